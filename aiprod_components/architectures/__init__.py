@@ -1,7 +1,9 @@
-"""a family's args -> the architecture that claims them -> the family
+"""Choose the architecture that serves a model, and build the model's family from its config args.
 
-Each architecture is a folder here, with a record `ARCHITECTURE` (`families/architecture.py`). Nothing outside imports from these folders.
-`hf/` is no architecture: it has what those on diffusers and transformers share.
+An architecture is the code for one kind of model; a family describes one model, with its weights and limits. Each architecture is a
+subpackage here that exports a record named `ARCHITECTURE` (see `families/architecture.py`). Code outside this package reaches them only
+through these records. `hf/` is not an architecture: it holds the code shared by those built on diffusers and transformers. Start at
+`make_family`.
 """
 
 import os
@@ -31,22 +33,22 @@ from aiprod_components.models.tensor_file import TensorFile, copy_errors
 from aiprod_components.models.tiny_decoder_file import ENDINGS, SAFETENSORS
 from aiprod_components.stages import stages_of
 
-FOLDERS = ("remote", "aiprod", "ltx2", "modular", "diffusers")  # the first that claims a family serves it
+FOLDERS = ("remote", "aiprod", "ltx2", "modular", "diffusers")  # in order: the first architecture that claims a model serves it
 ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in FOLDERS}
-FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}  # the built-in names
-ADDED = "AIPROD_ARCHITECTURE"  # names the record of one more, which has no options of its own
+FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}  # built-in model names
+ADDED = "AIPROD_ARCHITECTURE"  # environment variable that names one more architecture record, which has no options of its own
 
 NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
-ON_THE_HUB = (
+ON_THE_HUB = (  # the args whose values may name something on the Hugging Face Hub
     *(key for key in EXTRAS if key not in ("watermark", "flow_estimator", *ACCELERATION_ARGS, *LORA_BUDGETS, *ENCODING_ARGS)),
     *(key for each in ARCHITECTURES.values() for key in each.options.on_the_hub),
 )
-RESERVED = ("api",)  # the application of the API
-LARGE_CACHE = 0.5  # the miniature loses quality from 0.2 on; other weights get some room
+RESERVED = ("api",)  # names that no model may take: `api` is the API's Serve application
+LARGE_CACHE = 0.5  # warn of a `cache` threshold above this; the miniature loses quality from 0.2, other models may tolerate more
 
 
 def make_family(name: str, **args: Any) -> Family:
-    """Make a family of `EXTRAS` and the options of its architecture, as `FamilyArgs` describes them. None leaves one at its default.
+    """Build a family from the common args (`EXTRAS`) and its architecture's options (see `FamilyArgs`). None means the default.
 
     Raises UnknownModelError naming the known families, CheckpointError for weights that cannot be served, and ConfigError for options.
     """
@@ -72,7 +74,7 @@ def make_family(name: str, **args: Any) -> Family:
 
 
 def _with_helpers(family: Family, given: Mapping[str, Any]) -> Family:
-    """Add the folders of LoRAs and helper models. Of those on the hub only configs and headers are fetched."""
+    """Add the folders of LoRAs and helper models to a family. For those on the hub, fetch only configs and headers."""
     folders, named = dict[str, Path](), dict(family.named)
     for arg in (arg for arg in ("loras", *HELPERS) if arg in given):
         if (name := find_name(given[arg])) is None:

@@ -16,23 +16,23 @@ from torch import Tensor
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.kernels.attention_backends import ATTENTIONS, NATIVE
 
-SHORT = 1024  # keys: up to this length two plain matrix products beat PyTorch's fused kernel on a CPU (by a quarter at 144, in bfloat16)
-PACKAGES = tuple(name for name in ATTENTIONS if name != NATIVE)
-# Type of device -> the backends that are timed. The first one is PyTorch's, and always works.
+SHORT = 1024  # up to this many keys, two plain matmuls beat PyTorch's fused kernel on a CPU (by a quarter at 144 keys, in BF16)
+PACKAGES = tuple(name for name in ATTENTIONS if name != NATIVE)  # backends that need an extra package
+# The backends to time, by device type. The first one is PyTorch's own, and always works.
 BACKENDS = {"cpu": ("matmul",), "cuda": ("sdpa", *(name for name in PACKAGES if not ATTENTIONS[name].lossy))}
-PROBE = (1, 64, 2, 128)  # batch, tokens, heads, width of LTX-2's heads
-TIMED = (1, 8192, 16, 128)  # enough to fill a large card
-ROUNDS = 5
-# The share of the best time so far that a backend must stay below. Backends differ in their last bits, so noise must not decide: the ranks
-# of a replica, and the replica that resumes a request, each choose for themselves.
+PROBE = (1, 64, 2, 128)  # shape for testing whether a backend works: batch, tokens, heads, head width (as in LTX-2)
+TIMED = (1, 8192, 16, 128)  # shape for timing a backend; enough to fill a large GPU
+ROUNDS = 5  # timed runs of each backend; the fastest one counts
+# A backend wins only if it takes less than this fraction of the best time so far. Backends differ by rounding, and every rank and replica
+# chooses for itself, also when it resumes a request. So timing noise must not decide.
 MARGIN = 0.8
 
-Attend = Callable[[Tensor, Tensor, Tensor], Tensor]  # over B x tokens x heads x width
+Attend = Callable[[Tensor, Tensor, Tensor], Tensor]  # takes queries, keys and values, each batch x tokens x heads x width
 
 
 @cache
 def backend_for(device: torch.device, dtype: torch.dtype, head_width: int = PROBE[-1]) -> str:
-    """Return the fastest of the device's backends for such heads: PyTorch's own `matmul` or `sdpa`, or one of `PACKAGES`."""
+    """Return the fastest backend for this device, dtype and head width: PyTorch's `matmul` or `sdpa`, or one of `PACKAGES`."""
     own, *others = _backends_of(device)
     packages = {name: partial(attend_with, name) for name in others}
     fitting = {name: attend for name, attend in packages.items() if attends(attend, device, dtype=dtype, head_width=head_width)}
@@ -40,7 +40,7 @@ def backend_for(device: torch.device, dtype: torch.dtype, head_width: int = PROB
 
 
 def named_backend(option: str, device: torch.device, *, dtype: torch.dtype, head_width: int) -> str:
-    """Return the `backend` of `attention` for a key of `ATTENTIONS`. Raises ConfigError where it does not work."""
+    """Return the backend that the config option `attention` names. Raises ConfigError if it does not work on the device."""
     if option == NATIVE:
         return _backends_of(device)[0]
     if not attends(partial(attend_with, option), device, dtype=dtype, head_width=head_width):
@@ -75,7 +75,7 @@ def fastest(backends: Mapping[str, Attend], device: torch.device, *, dtype: torc
 
 @torch.inference_mode()
 def time_backends(backends: Mapping[str, Attend], device: torch.device, *, dtype: torch.dtype) -> dict[str, float]:
-    """Return the shortest seconds of each backend. They take turns, so that other work on the device slows all alike."""
+    """Return each backend's shortest time in seconds. Runs are interleaved, so that other work on the device slows all alike."""
     q, k, v = torch.randn(3, *TIMED, generator=torch.Generator().manual_seed(0)).to(device, dtype)
 
     def seconds(attend: Attend) -> float:

@@ -1,4 +1,4 @@
-"""The attention backends of all families. Planning reads this table, so nothing here imports torch."""
+"""List the attention backends that the option `attention` can name. Planning reads this table, so nothing here imports torch."""
 
 from dataclasses import dataclass
 
@@ -9,21 +9,21 @@ ATTENTION = "native (PyTorch's), flash3, flash4, flash, xformers, sage (rounds t
 
 @dataclass(frozen=True)
 class Backend:
-    """A backend, by its `name` in diffusers. Those named `*_hub` there are left out, since they download code."""
+    """An attention backend; `name` is its name in diffusers. Diffusers' `*_hub` backends are left out, since they download code."""
 
     name: str
     package: str
     module: str
-    float32: bool = False  # whether it computes in that too
+    float32: bool = False  # whether it also supports FP32
     lossy: bool = False
 
 
 NATIVE, FLASH4 = "native", "flash4"
-# Of those that are about equally fast, auto takes the first.
+# Among backends that are about equally fast, `auto` takes the first.
 ATTENTIONS = {
     NATIVE: Backend("native", "torch", "torch", float32=True),
     "flash3": Backend("_flash_3", "flash-attn-3", "flash_attn_interface"),
-    FLASH4: Backend("native", "flash-attn-4", "flash_attn.cute"),  # `flash4.py` answers its calls
+    FLASH4: Backend("native", "flash-attn-4", "flash_attn.cute"),  # diffusers has no such backend, so `flash4.py` takes over the calls
     "flash": Backend("flash", "flash-attn", "flash_attn"),
     "xformers": Backend("xformers", "xformers", "xformers", float32=True),
     "sage": Backend("sage", "sageattention 2.1.1 or later", "sageattention", lossy=True),

@@ -1,6 +1,6 @@
-"""Block-sparse attention: each block of queries attends to some blocks of keys, which differ by head.
+"""Compute block-sparse attention: each block of queries attends to selected blocks of keys, which differ by head.
 
-PyTorch's FlexAttention can do this only when it is compiled, which takes a request's time. Uncompiled, it ignores the choice of blocks.
+PyTorch's FlexAttention can do this only when compiled, which would delay a request. Uncompiled, it ignores the selection of blocks.
 """
 
 from typing import Any
@@ -15,11 +15,12 @@ from aiprod_components.kernels.fused import Noise, fused
 
 Heads = Float[Tensor, "B N H D"]
 
-KEYS = 64  # places in a block of keys
-HEAD = 128  # width in trials, as in Wan
+KEYS = 64  # slots in a block of keys
+HEAD = 128  # head width of the trial inputs, as in Wan
 
 
-# Trials have a row for each of their `tokens`: checks compare samples of these, and only rows are independent of each other.
+# Trials build the inputs on which the Triton kernel is checked (see `fused.py`). Here `tokens` sets the batch size, because a check
+# compares samples along that dimension, and only batch rows are independent of each other.
 def _padded_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
     q, k, v = (noise(tokens, 3 * KEYS, 1, HEAD) for _ in range(3))
     return q, k, v, noise(tokens, 1, 3, 3).topk(2).indices, torch.tensor([KEYS, 4, 48], device=q.device), KEYS
@@ -34,7 +35,7 @@ def _cut_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
 def attend_blocks(q: Heads, k: Heads, v: Heads, chosen: Int[Tensor, "B H M C"], sizes: Int[Tensor, " K"], queries: int) -> Heads:
     """Attend from each run of `queries` tokens to its `chosen` blocks of keys.
 
-    A block's keys are in its first places, and `sizes` says how many: at least one. The last run and the last block may be cut short.
+    A block's keys fill its first slots, and `sizes` says how many: at least one. The last run and the last block may be cut short.
     """
     rows, tokens, heads, _ = q.shape
     q, k, v = _as_blocks(q, queries), _as_blocks(k, KEYS), _as_blocks(v, KEYS)

@@ -1,7 +1,9 @@
-"""What the blocks of AIPROD v2 do to their tokens between two matrix products, each as one kernel.
+"""Fuse the norms, gates and rotations between the matmuls of an AIPROD v2 block, each sequence into one kernel.
 
-The sum of the blocks stays in float32. `dtype` is that of the next layer, in which a norm writes its result (None: as it comes).
-A gate, shift or scale has the shape batch x groups x width. The groups are equally long runs of tokens with one noise level.
+The residual stream stays in FP32. A norm writes its result in `dtype`, the dtype of the next layer (None: no cast). A gate, shift or scale
+has the shape batch x groups x width. A group is a run of tokens with one noise level; all are equally long.
+
+The `_*_trial` functions build the inputs on which each Triton kernel is checked against its PyTorch form (see `fused.py`).
 """
 
 from typing import Any
@@ -19,7 +21,7 @@ Hidden = Float[Tensor, "B N W"]
 ByGroup = Float[Tensor, "B _ W"]
 
 TRITON = "triton_blocks"
-HEADS = 12  # of trials, as at full size
+HEADS = 12  # sizes of the trial inputs, as in the full-size model
 HEAD = 64
 WIDTH = HEADS * HEAD
 

@@ -1,13 +1,13 @@
-"""Convolve volumes without unfolding them.
+"""Run 3D convolutions on a CPU through oneDNN, which does not unfold the input.
 
-For a single small volume PyTorch's CPU path copies the input once for each place of the kernel. oneDNN, which it takes for batches and for
-large volumes, needs neither that memory nor that time.
+For a single small input, PyTorch's CPU path copies the input once for each position of the kernel. oneDNN, which PyTorch itself uses for
+batches and large inputs, needs neither that memory nor that time.
 """
 
 import torch
 from torch import Tensor, nn
 
-# Types of devices. oneDNN has fast kernels for volumes on x86 only.
+# The device types on which oneDNN is used. It has fast 3D kernels on x86 only.
 WITH_ONEDNN = ["cpu"] if torch.backends.mkldnn.is_available() and torch.backends.cpu.get_cpu_capability().startswith("AVX") else []
 
 

@@ -1,6 +1,6 @@
-"""Weights in float8 with a scale for each row, and the layers that compute with them.
+"""Quantize weights to FP8 with one scale per row, and provide the layers that compute with them.
 
-A layer widens its weight for each call, or narrows its input too and multiplies in float8.
+A layer either dequantizes ("widens") its weight for each call, or also quantizes ("narrows") its input and multiplies in FP8.
 """
 
 from functools import cache
@@ -16,19 +16,19 @@ from aiprod_components.kernels.fused import fused
 NARROW = torch.float8_e4m3fn
 MULTIPLY: Any = torch.ops.aten._scaled_mm
 LARGEST = torch.finfo(NARROW).max
-MIN_SIZE = 1e-12  # of a row, so that one of zeros has a scale too
-MULTIPLE = 16  # that both sides of a weight must have for the cards' products
-SPACING = torch.finfo(NARROW).eps  # between neighbours from 1 to 2
-SMALLEST_NORMAL = torch.finfo(NARROW).smallest_normal  # below it the spacing stays the same
-# What a row's largest number may become: the largest float8 with each mantissa.
+MIN_SIZE = 1e-12  # lower bound on a row's largest magnitude, so that a row of zeros has a scale too
+MULTIPLE = 16  # FP8 matmuls on a GPU need both dimensions of a weight to be multiples of this
+SPACING = torch.finfo(NARROW).eps  # distance between neighbouring FP8 values from 1 to 2
+SMALLEST_NORMAL = torch.finfo(NARROW).smallest_normal  # below this value, FP8 values are evenly spaced
+# The values to which a row's maximum may be scaled: the largest FP8 value for each of the eight mantissas.
 PEAKS = (448.0, 416.0, 384.0, 352.0, 320.0, 288.0, 256.0, 240.0)
-SAMPLE = 32  # numbers of a row that tell whether it was float8 before
-ON_GRID = 0.01  # relative distance; a number and its row's largest were both rounded to bfloat16
-AT_ONCE = 2**20  # numbers that are narrowed together, so that no whole weight is held in float32
+SAMPLE = 32  # how many values of a row are tested to tell whether it was FP8 before
+ON_GRID = 0.01  # relative distance within which a value counts as FP8; it and its row's maximum were both rounded to BF16
+AT_ONCE = 2**20  # values quantized at a time, so that no whole weight is held in FP32
 
 
 def narrow_weight(weight: Tensor) -> tuple[Tensor, Tensor]:
-    """Return a weight in float8, and a scale for each output that broadcasts over it."""
+    """Quantize a weight to FP8. Return it with one scale per output channel, shaped to broadcast over it."""
     rows = weight.detach().flatten(start_dim=1)
     narrowed = rows.new_empty(rows.shape, dtype=NARROW)
     scale = rows.new_empty((len(rows), 1), dtype=torch.float32)
@@ -40,15 +40,15 @@ def narrow_weight(weight: Tensor) -> tuple[Tensor, Tensor]:
 
 
 def widen_weight(weight: Tensor, scale: Tensor, dtype: torch.dtype) -> Tensor:
-    """Return the numbers that a weight in float8 and its scales stand for."""
+    """Dequantize an FP8 weight to `dtype`."""
     return weight.to(dtype, copy=True).mul_(scale)
 
 
 def find_scales(rows: Float[Tensor, "M K"]) -> tuple[Float[Tensor, "M 1"], Bool[Tensor, " M"]]:
-    """Return a scale for each row, and whether the row is on the grid of float8 with that scale.
+    """Return a scale for each row, and whether the row's values are FP8 values under that scale.
 
-    A row that comes from a file in float8, scaled or not, gets a scale that brings back the file's
-    numbers. Any other scale would round it a second time. Other rows use float8's whole range.
+    A row from an FP8 file, scaled or not, gets a scale that restores the file's values. Any other scale would round it a second time. Other
+    rows use the whole range of FP8.
     """
     largest = rows.abs().amax(dim=1, keepdim=True).float().clamp(min=MIN_SIZE)
     candidates = largest / torch.tensor(PEAKS, dtype=torch.float32, device=rows.device)
@@ -99,7 +99,7 @@ def scaled_product(
 def multiplies(device: torch.device) -> bool:
     """Try whether the device multiplies float8 with a scale for each row. An H100 does, an A100 does not."""
     if device.type != "cuda":
-        return device.type == "meta"  # which stands for a card; a CPU's products are slower than those of wide numbers
+        return device.type == "meta"  # meta stands for a GPU; on a CPU, FP8 matmuls are slower than wider ones
     x, scale = narrow(torch.randn(MULTIPLE, MULTIPLE, generator=torch.Generator().manual_seed(0)))
     try:
         made = MULTIPLY(
@@ -112,7 +112,7 @@ def multiplies(device: torch.device) -> bool:
 
 
 class Float8Linear(nn.Linear):
-    """A linear layer whose weight is kept, and multiplied, in float8."""
+    """A linear layer whose weight is stored, and multiplied, in FP8."""
 
     scale: Tensor
 
@@ -130,14 +130,14 @@ class Float8Linear(nn.Linear):
 
 
 class WidenedLinear(Float8Linear):
-    """A linear layer whose weight is kept in float8, and widened for each call."""
+    """A linear layer whose weight is stored in FP8, and dequantized for each call."""
 
     def forward(self, input: Tensor) -> Tensor:
         return F.linear(input, widen_weight(self.weight, self.scale, self._dtype), self.bias)
 
 
 class WidenedConv3d(nn.Conv3d):
-    """A convolution padded with zeros whose weight is kept in float8, and widened for each call."""
+    """A zero-padded convolution whose weight is stored in FP8, and dequantized for each call."""
 
     scale: Tensor
 

@@ -1,4 +1,4 @@
-"""Convolve frames that have their channels last. Height and width are padded with zeros by the kernel, and time is not padded."""
+"""Convolve video frames in channels-last layout. Height and width are zero-padded; time is not padded."""
 
 import torch
 import torch.nn.functional as F
@@ -9,7 +9,7 @@ from aiprod_components.kernels.convolution import WITH_ONEDNN
 
 
 def convolve_frames(x: Float[Tensor, "T H W C"], weight: Float[Tensor, "D C k h w"], *, stride: int = 1) -> Float[Tensor, "t H W D"]:
-    """Convolve without a bias; `stride` is that in time."""
+    """Apply a 3D convolution without a bias. `stride` applies to time only."""
     _, _, depth, height, width = weight.shape
     padding = (0, height // 2, width // 2)
     if depth == 1:

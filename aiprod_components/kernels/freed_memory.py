@@ -1,14 +1,14 @@
-"""Have the C library keep the memory of freed tensors for the next ones.
+"""Make glibc's allocator keep the memory of freed tensors, so that the next tensors reuse it.
 
-By default it returns blocks of some megabytes to the system, which clears them page by page at their next use: a quarter of the time in
-which the miniature decodes a video.
+By default it returns blocks of a few megabytes to the system, which must zero them page by page at their next use. That costs a quarter of
+the time in which the miniature decodes a video.
 """
 
 import ctypes
 import platform
 
 MIB = 2**20
-# `mallopt`'s number of a setting -> its bytes
+# Values in bytes, by `mallopt` parameter number.
 SETTINGS = {
     -3: 32 * MIB,  # M_MMAP_THRESHOLD, at its highest: larger blocks are still returned
     -2: 64 * MIB,  # M_TOP_PAD: the size of a thread's heap, so that an empty one is kept
@@ -17,13 +17,13 @@ SETTINGS = {
 
 
 def keep_freed_memory() -> None:
-    """Change this for the whole process, where its C library is GNU's."""
+    """Apply `SETTINGS` to the whole process, if its C library is glibc."""
     if platform.libc_ver()[0] == "glibc":
         for setting, value in SETTINGS.items():
             ctypes.CDLL(None).mallopt(setting, value)
 
 
 def return_freed_memory() -> None:
-    """Give the system what the C library has kept so far, after work that does not come again."""
+    """Return the allocator's unused memory to the system. Call this after one-off work."""
     if platform.libc_ver()[0] == "glibc":
         ctypes.CDLL(None).malloc_trim(0)

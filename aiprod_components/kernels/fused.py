@@ -1,7 +1,7 @@
-"""A small function with two forms: plain PyTorch, and one Triton kernel that reads and writes its tensors once.
+"""Pair a small PyTorch function (its "plain" form) with a fused Triton kernel, and call the kernel wherever it works.
 
-The plain form runs on a CPU, with gradients, under `torch.compile`, and where the kernel fails its check. A kernel is checked beside its
-plain form at its first call for each device and dtype, which a replica makes while it warms up.
+The plain form runs on a CPU, with gradients, under `torch.compile`, and where the kernel fails its check. The check compares both forms on
+trial inputs. It runs at the first call for each device and dtype, which a replica makes while it warms up.
 """
 
 import logging
@@ -23,22 +23,22 @@ logger = logging.getLogger(__name__)
 
 P = ParamSpec("P")
 R = TypeVar("R")
-Noise = Callable[..., Tensor]  # sizes -> random numbers, on the device and in the dtype that are tried
-Trial = Callable[[Noise, int], tuple[Any, ...]]  # noise and a number of tokens -> arguments for a kernel
+Noise = Callable[..., Tensor]  # returns random numbers of the given sizes, on the device and in the dtype being checked
+Trial = Callable[[Noise, int], tuple[Any, ...]]  # builds a kernel's test arguments from a `Noise` and a number of tokens
 
-WITH_TRITON = ("cuda",)  # types of devices
-OLDEST_GPU = 7  # compute capability, as in PyTorch's compiler; a GTX 1070 has 6.1
+WITH_TRITON = ("cuda",)  # device types on which Triton is used
+OLDEST_GPU = 7  # minimum compute capability, as in PyTorch's compiler; a GTX 1070 has 6.1
 TRIAL_TOKENS = 6
-ROUNDINGS = 4  # of its dtype, by which a kernel's result may differ: plain forms also round between their operations
-MIN_TOLERANCE = 1e-5  # sums in float32 differ by their order
+ROUNDINGS = 4  # tolerance of the check, in rounding errors of the dtype; the plain form also rounds between its operations
+MIN_TOLERANCE = 1e-5  # FP32 sums differ by about this much with the order of their terms
 
-# Whoever counts work on the meta device sets this. It gets the call of a plain form, which a card would run as one kernel, and makes it.
+# A hook for code that counts work on the meta device. It receives a call of a plain form, runs it, and counts it as one GPU kernel.
 count_as_one: ContextVar[Callable[[partial[Any]], Any] | None] = ContextVar("count_as_one", default=None)
 _is_plain = ContextVar("is_plain", default=False)
 
 
 class Kernel(Generic[P, R]):
-    """Calls the fastest form that works. The first argument is a tensor, whose device and dtype decide."""
+    """Calls the Triton form if it works for the device and dtype of the first argument, and otherwise the plain form."""
 
     def __init__(self, plain: Callable[P, R], *, module: str, trials: Sequence[Trial]) -> None:
         self.name = plain.__name__
@@ -58,8 +58,8 @@ class Kernel(Generic[P, R]):
         return self.plain(*args, **kwargs)
 
     def triton(self, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Call the form in Triton. Raises ImportError where that is missing."""
-        with torch.cuda.device_of(args[0]):  # Triton launches on the current card
+        """Call the Triton form. Raises ImportError if Triton is not installed."""
+        with torch.cuda.device_of(args[0]):  # Triton launches on the current GPU
             return self._triton(*args, **kwargs)
 
     @cached_property

@@ -1,4 +1,4 @@
-"""Copy the tensors among a call's arguments or results to buffers whose addresses a graph can keep."""
+"""Copy the tensors among a call's arguments or results to static buffers, since a CUDA graph needs fixed addresses."""
 
 from collections.abc import Callable, Hashable, Iterable
 from types import NoneType
@@ -12,7 +12,7 @@ CONSTANTS = (NoneType, bool, int, float, str, torch.dtype, torch.device)
 
 
 class Buffer:
-    """A tensor with another one's layout, since that decides the order of a kernel's sums."""
+    """A static tensor with the shape and strides of another. The strides matter: they decide the order of a kernel's sums."""
 
     def __init__(self, like: Tensor) -> None:
         self.tensor = like.new_empty_strided(like.shape, like.stride())
@@ -27,9 +27,9 @@ class Buffer:
         own.copy_(source)
 
     def hold(self, source: Tensor, *, reader: object) -> None:
-        """Fill it unless it has this tensor already: all blocks of a pass get the same prompt and positions.
+        """Copy `source` in, unless the buffer holds it already: all blocks of a forward pass get the same prompt and positions.
 
-        A block that comes again begins another pass, before which the tensor may have been changed in place.
+        `reader` is the calling block. If it calls again, a new pass has begun, and the tensor may have been changed in place.
         """
         if self._source is None or self._source() is not source or id(reader) in self._readers:
             self.fill(source)

@@ -1,9 +1,11 @@
-"""a block's first call with some shapes -> a CUDA graph, compared with that call -> later calls replay it
+"""Capture each transformer block as a CUDA graph, and replay it on later calls with the same shapes.
 
-Each block has graphs of its own, so skipped passes and the block cache work as they do without them.
-A graph repeats kernels on fixed addresses, and none of the Python around them. So whatever a block reads
-besides its arguments and weights must be declared with `outside_graphs`, `depend_on` or `eagerly`.
-Exchanges between ranks stay outside, so each rank captures, replays or falls back by itself.
+A block's first call with new shapes runs eagerly, and the captured graph is checked against its result. Each block has its own graphs, so
+skipped passes and the block cache work as they do without graphs.
+
+A graph replays kernels on fixed addresses, and none of the Python around them. So whatever a block reads besides its arguments and weights
+must be declared with `outside_graphs`, `depend_on` or `eagerly`. Communication between ranks stays outside the graphs, so each rank
+captures, replays or falls back by itself.
 """
 
 import logging
@@ -30,14 +32,14 @@ R = TypeVar("R")
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 Replay = Callable[[], None]
 
-SHAPES = 16  # of a block's arguments, for which a network keeps graphs
-IDLE_SHAPES = 4  # that stay beside a new one. Each holds buffers, and each length of H3's prompt makes two
-IDLE_SECONDS = 60.0  # before a shape gives way to a new one, or requests that take turns would capture in every pass
-PAUSE_SECONDS = 300.0  # without graphs, after memory has run out
+SHAPES = 16  # a network keeps graphs for at most this many shapes of block arguments
+IDLE_SHAPES = 4  # idle shapes that stay when a new one is added; each holds buffers, and each prompt length of H3 makes two
+IDLE_SECONDS = 60.0  # a shape must be unused this long before it is evicted, or alternating requests would capture in every pass
+PAUSE_SECONDS = 300.0  # graphs stay off for this long after running out of memory
 
 
 class Pool(Protocol):
-    """Captures graphs that share their working memory, and counts its bytes."""
+    """Captures graphs that share one memory pool; `nbytes` is the pool's size."""
 
     nbytes: int
 
@@ -50,11 +52,11 @@ class CudaPool:
         self._device = device
         self._handle = torch.cuda.graph_pool_handle()
         self._stream = torch.cuda.Stream(device)
-        self._first: torch.cuda.CUDAGraph | None = None  # a pool ends with its last graph
+        self._first: torch.cuda.CUDAGraph | None = None  # held because a pool is freed with its last graph
 
     @contextmanager
     def capturing(self) -> Iterator[Replay]:
-        """Unlike `torch.cuda.graph`, this neither waits for the GPU nor empties the allocator's cache for each of hundreds of graphs."""
+        """Capture a graph. Unlike `torch.cuda.graph`, do not synchronize or empty the allocator's cache: there are hundreds of graphs."""
         graph = torch.cuda.CUDAGraph()
         self._first = self._first or graph
         before = torch.cuda.memory_reserved(self._device)
@@ -293,7 +295,7 @@ class BlockGraphs:
             self._buffers.form_of(eager.made)
             capture = _Capture(block, eager, between, self._buffers)
             if not shape.captures and self._device.type == "cuda":
-                torch.cuda.empty_cache()  # during a capture the allocator cannot do that to make room
+                torch.cuda.empty_cache()  # during a capture, the allocator cannot do this itself to free memory
             self._pool = self._pool or POOLS[self._device.type](self._device)
             capture.record(self._pool)
             if capture.equals(eager, between):

@@ -1,7 +1,7 @@
-"""Weights in int8 with a scale for each row, and the layer that computes with them.
+"""Dequantize INT8 weights that have one scale per row, and provide the linear layer that computes with them.
 
-With ConvRot, each group of a row's numbers is multiplied by a Hadamard matrix before it is rounded,
-which spreads outliers over the group. That matrix is its own inverse.
+In the ConvRot format, each group of a row's values was multiplied by a Hadamard matrix before rounding, which spreads outliers over the
+group. That matrix is its own inverse, so multiplying again undoes it.
 """
 
 from functools import cache
@@ -14,10 +14,10 @@ from aiprod_components.kernels.quantized import QuantizedLinear
 
 
 def widen_int8(codes: Int8[Tensor, "M K"], scale: Float[Tensor, "M 1"], *, group: int | None, dtype: torch.dtype) -> Float[Tensor, "M K"]:
-    """Return the weight that integers and their scales stand for. `group` is None without ConvRot."""
+    """Dequantize a weight to `dtype`. `group` is ConvRot's group size, or None without ConvRot."""
     weight = codes.to(dtype)
     if group is not None:
-        # Before the scale: integers and the matrix are exact in bfloat16, so only their sums are rounded.
+        # Rotate before scaling: the integers and the matrix are exact in BF16, so only their sums are rounded.
         build = _hadamard if torch.compiler.is_compiling() else _cached_hadamard
         weight = (weight.reshape(-1, group) @ build(group, dtype, codes.device)).view(codes.shape)
     return weight.mul_(scale)
@@ -32,11 +32,11 @@ def _hadamard(size: int, dtype: torch.dtype, device: torch.device) -> Float[Tens
     return matrix
 
 
-_cached_hadamard = cache(_hadamard)  # as a buffer, it would be copied to the card for each layer
+_cached_hadamard = cache(_hadamard)  # as a module buffer, it would be copied to the GPU once for each layer
 
 
 class Int8Linear(QuantizedLinear):
-    """A linear layer whose weight is kept in int8."""
+    """A linear layer whose weight is stored in INT8."""
 
     def __init__(self, layer: nn.Linear, *, group: int | None) -> None:
         super().__init__(layer, codes=torch.empty(layer.weight.shape, dtype=torch.int8, device="meta"))

@@ -1,7 +1,7 @@
-"""Weights in NVFP4, and the layer that computes with them on any device.
+"""Dequantize NVFP4 weights on any device, and provide the linear layer that computes with them.
 
-A number has four bits, and each block of 16 in a row has a scale in float8. One more scale belongs
-to the whole weight; here each row has a copy of it. AWQ adds a scale for each column.
+A value has four bits, and each block of 16 values in a row has an FP8 scale. One more scale belongs to the whole weight; here each row has
+a copy of it. AWQ adds a scale for each column.
 """
 
 from functools import cache
@@ -14,7 +14,7 @@ from torch import Tensor, nn
 from aiprod_components.kernels.quantized import QuantizedLinear
 
 BLOCK = 16
-MAGNITUDES = (0.0, 0.5, 1.0, 1.5, 2.0, 3.0, 4.0, 6.0)  # by the lower three bits; the fourth is the sign
+MAGNITUDES = (0.0, 0.5, 1.0, 1.5, 2.0, 3.0, 4.0, 6.0)  # indexed by a code's lower three bits; the fourth is the sign
 
 
 def widen_nvfp4(
@@ -25,7 +25,7 @@ def widen_nvfp4(
     *,
     dtype: torch.dtype,
 ) -> Float[Tensor, "M K"]:
-    """Return the weight that codes and their scales stand for. `block_scale` has the bits of float8."""
+    """Dequantize a weight to `dtype`. `block_scale` holds FP8 values as raw bytes."""
     build = _pairs if torch.compiler.is_compiling() else _cached_pairs
     blocks = F.embedding(codes.int(), build(dtype, codes.device)).view(len(codes), -1, BLOCK)
     blocks.mul_((block_scale.view(torch.float8_e4m3fn).float() * scale)[:, :, None])
@@ -34,7 +34,7 @@ def widen_nvfp4(
 
 
 def _pairs(dtype: torch.dtype, device: torch.device) -> Float[Tensor, "256 2"]:
-    """Build the two numbers of each byte. The first is in its high bits."""
+    """Build the lookup table of the two values that each byte encodes. The first is in the high bits."""
     numbers = (*MAGNITUDES, *(-each for each in MAGNITUDES))
     return torch.tensor([(first, second) for first in numbers for second in numbers], dtype=dtype, device=device)
 
@@ -43,7 +43,7 @@ _cached_pairs = cache(_pairs)
 
 
 class Nvfp4Linear(QuantizedLinear):
-    """A linear layer whose weight is kept in NVFP4."""
+    """A linear layer whose weight is stored in NVFP4."""
 
     block_scale: Tensor
     column_scale: Tensor | None
@@ -52,7 +52,7 @@ class Nvfp4Linear(QuantizedLinear):
         rows, columns = layer.weight.shape
         codes = torch.empty(rows, columns // 2, dtype=torch.uint8, device="meta")
         super().__init__(layer, codes=codes)
-        # A parameter, so that offloading takes it off the card. As bytes, so that no library takes float8 for the network's dtype.
+        # A parameter, so that offloading moves it off the GPU. Raw bytes, so that no library takes FP8 for the network's dtype.
         self.register_parameter("block_scale", nn.Parameter(codes.new_empty(rows, columns // BLOCK), requires_grad=False))
         self.register_buffer("column_scale", codes.new_empty(columns, dtype=torch.float32) if scales_columns else None)
 

@@ -1,4 +1,4 @@
-"""The base of linear layers whose weight stays in its file's format, such as int8."""
+"""Provide the base class of linear layers whose weight stays in its file's quantized format, such as INT8."""
 
 import torch
 import torch.nn.functional as F
@@ -7,7 +7,7 @@ from torch import Tensor, nn
 
 
 class QuantizedLinear(nn.Linear):
-    """A linear layer whose weight is kept as codes with a scale for each row, and widened for each call."""
+    """A linear layer whose weight is stored as quantized codes with one scale per row, and dequantized for each call."""
 
     scale: Tensor
 
@@ -23,7 +23,7 @@ class QuantizedLinear(nn.Linear):
         self.train(layer.training)
 
     def widen(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
-        """Return the weight where its codes are. Offloading leaves buffers on the card."""
+        """Return the dequantized weight on the device of its codes. Scales may be elsewhere: offloading leaves buffers on the GPU."""
         raise NotImplementedError
 
     def forward(self, input: Tensor) -> Tensor:

@@ -1,4 +1,7 @@
-"""Bring tokens into the order of VSA's tiles for `block_attention`, and its result back. Each kernel passes over the tokens once."""
+"""Reorder tokens into the tiles of Video Sparse Attention (VSA) for `block_attention`, and restore the order of its result.
+
+Each kernel passes over the tokens once.
+"""
 
 from typing import Any
 
@@ -9,13 +12,13 @@ from torch import Tensor
 from aiprod_components.kernels.block_attention import HEAD, KEYS, Heads
 from aiprod_components.kernels.fused import Noise, fused
 
-Tiled = Float[Tensor, "B P H D"]  # with `KEYS` places for each tile
+Tiled = Float[Tensor, "B P H D"]  # tokens in tile order, with `KEYS` slots for each tile
 TileMeans = Float[Tensor, "B H M D"]
 
-TRIAL_SIZES = (KEYS, 4, 9)  # of tiles
+TRIAL_SIZES = (KEYS, 4, 9)  # tokens in each tile of the trial inputs
 
 
-# Trials have a row for each of their `tokens`, as those of `attend_blocks` do.
+# Trials build the inputs on which the Triton kernels are checked. As in `block_attention`, `tokens` sets the batch size.
 def _gathering_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
     x = noise(tokens, sum(TRIAL_SIZES), 3, HEAD)
     members = 5 * torch.arange(KEYS * len(TRIAL_SIZES), device=x.device) % x.shape[1]
@@ -30,9 +33,9 @@ def _ungathering_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
 
 @fused("triton_tiles", _gathering_trial)
 def gather_tiles(x: Heads, members: Int[Tensor, " P"], sizes: Int[Tensor, " M"]) -> tuple[Tiled, TileMeans]:
-    """Return the tokens by tiles, and each tile's mean in float32.
+    """Return the tokens in tile order, and each tile's mean in FP32.
 
-    `members` names the token of each place. Only the first `sizes` places of a tile count, and the others get zeros.
+    `members` gives the token index for each slot. Only the first `sizes` slots of a tile are used; the others get zeros.
     """
     is_empty = torch.arange(KEYS, device=x.device) >= sizes[:, None]
     tiles = x.index_select(1, members).unflatten(1, (-1, KEYS)).masked_fill_(is_empty[:, :, None, None], 0)
@@ -41,5 +44,5 @@ def gather_tiles(x: Heads, members: Int[Tensor, " P"], sizes: Int[Tensor, " M"])
 
 @fused("triton_tiles", _ungathering_trial)
 def add_coarse(exact: Tiled, coarse: TileMeans, gate: Heads, places: Int[Tensor, " N"]) -> Heads:
-    """Return for each token what is `exact` at its place, plus its tile's `coarse` result times its gate."""
+    """Return, in token order, the `exact` result in each token's slot plus its tile's `coarse` result times its gate."""
     return exact.index_select(1, places).addcmul_(coarse.transpose(1, 2).index_select(1, places // KEYS), gate)

@@ -1,7 +1,9 @@
-"""What the blocks of Wan, LTX-2 and H3 do to their tokens between two matrix products, each as one kernel. All compute in float32.
+"""Fuse the norms, gates and rotations between the matmuls of Wan, LTX-2 and H3 blocks, each sequence into one FP32 kernel.
 
-A gate, shift or scale has the shape batch x groups x width. The groups are equally long runs of tokens with one noise level.
-Or `groups` gives the number of each token's group, and the whole batch shares them.
+A gate, shift or scale has the shape batch x groups x width. A group is a run of tokens with one noise level; all are equally long.
+Alternatively, `groups` gives each token's group index, and the whole batch shares the groups.
+
+The `_*_trial` functions build the inputs on which each Triton kernel is checked against its PyTorch form (see `fused.py`).
 """
 
 from functools import partial
@@ -19,13 +21,13 @@ ByGroup = Float[Tensor, "#B _ W"]
 Groups = Int[Tensor, " N"]
 
 TRITON = "triton_tokens"
-HEADS = 12  # of trials, as in Wan 1.3B
+HEADS = 12  # sizes of the trial inputs, as in Wan 1.3B
 HEAD = 128
 WIDTH = HEADS * HEAD
 
 
 class Norm(NamedTuple):
-    """Stands for `normalized tokens * weight * (1 + scale) + shift`."""
+    """The parameters of a modulated norm: `normalized tokens * weight * (1 + scale) + shift`."""
 
     kind: Literal["layer", "rms", "none"]
     epsilon: float = 0.0
@@ -35,11 +37,11 @@ class Norm(NamedTuple):
 
 
 class Angles(NamedTuple):
-    """Cosines and sines, as batch x tokens x heads x half a head's width. Batch and heads may be 1."""
+    """The cosines and sines of RoPE, as batch x tokens x heads x half a head's width. Batch and heads may be 1."""
 
     cos: Tensor
     sin: Tensor
-    is_interleaved: bool  # a channel turns with its neighbour, and else with the one half a head away
+    is_interleaved: bool  # whether a channel is rotated with its neighbour, rather than with the channel half a head away
 
 
 def _norm_trial(kind: Any, noise: Noise, tokens: int) -> tuple[Any, ...]:

@@ -1,4 +1,4 @@
-"""Triton's kernel for `block_attention`. One program computes a block of queries of one head, with a running softmax in float32."""
+"""Implement `block_attention.py` in Triton. One program computes one block of queries of one head, with an online softmax in FP32."""
 # Triton gives the parameters their types.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
 # ruff: noqa: N803
@@ -13,7 +13,7 @@ from torch import Tensor
 
 from aiprod_components.kernels.block_attention import KEYS
 
-MIN_WIDTH = 16  # of Triton's matrix products
+MIN_WIDTH = 16  # the smallest dimension that Triton's matmul accepts
 QUERIES_OF_A_WARP = 16
 
 
@@ -36,7 +36,7 @@ def _attend_blocks(
     KEYS: tl.constexpr,
     PRECISION: tl.constexpr,
 ):
-    program = tl.program_id(0).to(tl.int64)  # counts as `chosen` does: row, head, block
+    program = tl.program_id(0).to(tl.int64)  # indexes (batch row, head, query block), in the order of `chosen`
     first_query = program % blocks * QUERIES
     head = program // blocks % heads
     start = (program // blocks // heads * tokens * heads + head) * WIDTH

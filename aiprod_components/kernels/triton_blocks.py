@@ -1,6 +1,6 @@
-"""Triton's kernels for `blocks`. One program computes one token, in float32.
+"""Implement the fused operations of `blocks.py` in Triton. One program computes one token, in FP32.
 
-Only a model's widths are compiled in, so a new size of video compiles nothing.
+Only a model's widths are compile-time constants, so a new video size needs no recompilation.
 """
 # Triton gives the parameters their types, and its constants capitals.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
@@ -24,6 +24,7 @@ RMS_EPSILON = torch.finfo(torch.float32).eps
 
 @triton.jit(do_not_specialize=["gate_tokens"])
 def _ended(x, h, update, out, gate, gate_step, gate_tokens, weight, WIDTH: tl.constexpr, BLOCK: tl.constexpr):
+    """Compute the end of a block: `h + gate * update + weight * x`."""
     token = tl.program_id(0).to(tl.int64)
     channels = tl.arange(0, BLOCK)
     inside = channels < WIDTH
@@ -47,6 +48,7 @@ def _normed_heads(
     HEADS_BLOCK: tl.constexpr,
     HALF_BLOCK: tl.constexpr,
 ):
+    """Apply RMSNorm to each attention head of a token, then RoPE if `cos` and `sin` are given."""
     token = tl.program_id(0).to(tl.int64)
     heads = tl.arange(0, HEADS_BLOCK)[:, None]
     pairs = tl.arange(0, HALF_BLOCK)[None, :]

@@ -1,4 +1,4 @@
-"""Triton's kernels for `tiles`. One program computes some channels of a tile or of a token, in float32."""
+"""Implement the tile reordering of `tiles.py` in Triton. One program computes a slice of one tile's or token's channels, in FP32."""
 # Triton gives the parameters their types, and its constants capitals.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
 # ruff: noqa: N803
@@ -12,13 +12,14 @@ from torch import Tensor
 
 from aiprod_components.kernels.block_attention import KEYS
 
-TILE_CHANNELS = 128  # of a program
+TILE_CHANNELS = 128  # channels that one program computes
 TOKEN_CHANNELS = 1024
 
 
 @triton.jit(do_not_specialize=["count"])
 def _gather_tiles(x, row_step, token_step, members, sizes, tiles, means, count, width, KEYS: tl.constexpr, CHANNELS: tl.constexpr):
-    program = tl.program_id(0).to(tl.int64)  # counts rows, then their tiles
+    """Copy a tile's tokens into its slots, and store their mean."""
+    program = tl.program_id(0).to(tl.int64)  # indexes (batch row, tile)
     tile = program % count
     channels = tl.program_id(1) * CHANNELS + tl.arange(0, CHANNELS)
     inside = channels < width
@@ -33,7 +34,8 @@ def _gather_tiles(x, row_step, token_step, members, sizes, tiles, means, count, 
 
 @triton.jit(do_not_specialize=["tokens", "count"])
 def _add_coarse(exact, coarse, gate, row_step, token_step, places, out, tokens, count, width, KEYS: tl.constexpr, CHANNELS: tl.constexpr):
-    program = tl.program_id(0).to(tl.int64)  # counts rows, then their tokens
+    """Add its tile's gated coarse result to a token's exact result."""
+    program = tl.program_id(0).to(tl.int64)  # indexes (batch row, token)
     row = program // tokens
     token = program % tokens
     channels = tl.program_id(1) * CHANNELS + tl.arange(0, CHANNELS)

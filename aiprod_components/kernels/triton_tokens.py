@@ -1,6 +1,6 @@
-"""Triton's kernels for `tokens` and `float8`. One program computes one token, in float32.
+"""Implement the fused operations of `tokens.py` and `float8.py` in Triton. One program computes one token, in FP32.
 
-Only a model's widths are compiled in, so a new size of video compiles nothing.
+Only a model's widths are compile-time constants, so a new video size needs no recompilation.
 """
 # Triton gives the parameters their types, and its constants capitals.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
@@ -17,7 +17,7 @@ from torch import Tensor
 from aiprod_components.kernels.float8 import LARGEST, MIN_SIZE, NARROW
 from aiprod_components.kernels.tokens import Angles, Norm
 
-PER_WARP = 1024  # numbers, so that a token stays in registers
+PER_WARP = 1024  # values that one warp handles, so that a token stays in registers
 
 
 @triton.jit
@@ -27,6 +27,7 @@ def load_float32(pointers, inside):
 
 @triton.jit
 def _group_of(token, groups, group_tokens):
+    """Return the index of a token's group, which selects its gate, shift and scale."""
     return token // group_tokens if groups is None else tl.load(groups + token)
 
 
@@ -52,6 +53,7 @@ def _add_and_normalize(
     WIDTH: tl.constexpr,
     BLOCK: tl.constexpr,
 ):
+    """Add a gated update to a token, then normalize and modulate the sum. Arguments that are None are skipped."""
     token = tl.program_id(0).to(tl.int64)
     channels = tl.arange(0, BLOCK)
     inside = channels < WIDTH
@@ -101,7 +103,7 @@ def _normalize_and_rotate(
     inside = (heads < HEADS) & (pairs < HALF)
     x += token * HEADS * 2 * HALF
     out += token * HEADS * 2 * HALF
-    if INTERLEAVED:  # whole heads are read and then split, since a card reads every second number slowly
+    if INTERLEAVED:  # whole heads are read and then split, since a GPU reads every second number slowly
         channels = tl.arange(0, 2 * HALF_BLOCK)[None, :]
         at = heads * 2 * HALF + channels
         in_head = (heads < HEADS) & (channels < 2 * HALF)

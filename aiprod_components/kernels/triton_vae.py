@@ -1,4 +1,4 @@
-"""Triton's kernels for `vae`. One program computes the channels of several pixels, in float32."""
+"""Implement the fused operations of `vae.py` in Triton. One program computes all channels of several pixels, in FP32."""
 # Triton gives the parameters their types.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
 # ruff: noqa: N803
@@ -11,14 +11,15 @@ from torch import Tensor
 
 from aiprod_components.kernels.vae import MIN_NORM
 
-NUMBERS = 2048  # that one program computes
+NUMBERS = 2048  # values that one program computes
 
 
 @triton.jit(do_not_specialize=["new_rows", "past_rows"])
 def _activate_frames(
     x, bias, gamma, past, joined, kept, new_rows, past_rows, scale, minimum, WIDTH: tl.constexpr, ROWS: tl.constexpr, BLOCK: tl.constexpr
 ):
-    row = tl.program_id(0).to(tl.int64) * ROWS + tl.arange(0, ROWS)[:, None]  # of the joined frames
+    """Append SiLU(RMSNorm(x + bias)) to the past frames, and copy the last frames out as the next call's past."""
+    row = tl.program_id(0).to(tl.int64) * ROWS + tl.arange(0, ROWS)[:, None]  # a row is one pixel of `joined`
     at = tl.arange(0, BLOCK)[None, :]
     inside = (at < WIDTH) & (row - past_rows < new_rows)
     is_new = row >= past_rows
@@ -34,6 +35,7 @@ def _activate_frames(
 
 @triton.jit(do_not_specialize=["rows"])
 def _add_shortcut(x, bias, shortcut, rows, WIDTH: tl.constexpr, ROWS: tl.constexpr, BLOCK: tl.constexpr):
+    """Add the bias and the shortcut to `x`, in place."""
     row = tl.program_id(0).to(tl.int64) * ROWS + tl.arange(0, ROWS)[:, None]
     at = tl.arange(0, BLOCK)[None, :]
     inside = (at < WIDTH) & (row < rows)
@@ -62,7 +64,7 @@ def _rows(x: Tensor) -> int:
 
 
 def _launch(kernel: Any, *args: Any, over: Tensor) -> None:
-    """Run a kernel for all pixels of a tensor, on that tensor's card."""
+    """Run a kernel for all pixels of a tensor, on that tensor's GPU."""
     width = over.shape[-1]
     block = 1 << (width - 1).bit_length()
     rows = max(NUMBERS // block, 1)

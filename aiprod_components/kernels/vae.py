@@ -1,6 +1,7 @@
-"""What Wan's VAE does between its convolutions, on frames with their channels last.
+"""Fuse the operations between the convolutions of Wan's VAE, on frames in channels-last layout.
 
-Both functions add the bias of the convolution before them, for which cuDNN would pass over the frames once more.
+Both functions also add the bias of the preceding convolution, which would cost cuDNN another pass over the frames. The `_*_trial` functions
+build the inputs on which the Triton kernels are checked (see `fused.py`).
 """
 
 import math
@@ -12,7 +13,7 @@ from torch import Tensor
 
 from aiprod_components.kernels.fused import Noise, fused
 
-MIN_NORM = 1e-12  # as in `F.normalize`
+MIN_NORM = 1e-12  # lower bound of the norm, as in `F.normalize`
 TRIAL_WIDTH = 96
 
 
@@ -41,5 +42,5 @@ def activate_frames(
 
 @fused("triton_vae", _shortcut_trial)
 def add_shortcut(x: Float[Tensor, "T H W C"], bias: Float[Tensor, "C"], shortcut: Float[Tensor, "T H W C"]) -> Float[Tensor, "T H W C"]:
-    """Return the sum of the three, which may overwrite `x`."""
+    """Return `x + bias + shortcut`. May overwrite `x`."""
     return x.copy_(x.float().add_(bias).add_(shortcut))

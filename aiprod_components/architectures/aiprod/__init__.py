@@ -1,4 +1,8 @@
-"""AIPROD v2: the models that users train, and the miniature. Their networks are in `models/`."""
+"""Declare the AIPROD v2 architecture, which serves the models that users train and the built-in miniature.
+
+`ARCHITECTURE` maps each stage to the class that runs it and to the networks that it loads. Classes are named by strings, so they are
+imported only when needed.
+"""
 
 from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.architectures.aiprod.recognition import default_name, holds_aiprod

@@ -1,4 +1,4 @@
-"""Encode and decode sound with the networks of AIPROD v2."""
+"""Encode audio to latents, and decode latents to a waveform, with the audio VAE and vocoder of AIPROD v2."""
 
 from jaxtyping import Float
 from torch import Tensor

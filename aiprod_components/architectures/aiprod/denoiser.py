@@ -1,8 +1,8 @@
-"""The denoiser and the refiner of AIPROD v2: sampler steps with the backbone.
+"""Run the sampler steps of AIPROD v2's denoiser (stage 1) and refiner (stage 2).
 
-In a step the samplers of pictures and sound ask for velocities. Each question becomes one row per guidance pass, all rows go through the
-networks together, and guidance combines the answers. Requests of one shape can take their steps together: the LoRAs that all of
-them have are fused into the weights, and the others are computed beside the weights for their own rows.
+In each step, the video and audio samplers ask for velocities. Each query becomes one batch row per guidance pass, all rows go through the
+networks together, and guidance combines the predictions. Requests of the same shape can be batched: LoRAs that all of them use are fused
+into the weights, and the others are applied unfused to their own rows.
 """
 
 from collections.abc import Hashable, Sequence
@@ -42,7 +42,7 @@ PREVIEW_FRAMES = 9
 
 
 class FlowStage(PreparesSampling):
-    """Samples latents with one of the family's backbones, and with `sound` also audio latents with that network."""
+    """Samples video latents with the backbone named `component`, and audio latents too if an audio network is named."""
 
     def __init__(self, family: AiprodFamily, *, component: str, sound: str | None = None, device: torch.device) -> None:
         fuser = load_backbone(family, component, device=device)
@@ -72,12 +72,13 @@ class FlowStage(PreparesSampling):
         return replace(state, group=1) if self._family.options.reference else state
 
     def kind(self, state: FlowState) -> Hashable:
-        loras = state.loras if self._family.options.compile else ()  # compiled blocks do not see LoRAs beside the weights
+        """Return the batching key: states with equal keys can take a step together."""
+        loras = state.loras if self._family.options.compile else ()  # compiled blocks ignore unfused LoRAs
         return state.video, state.pictures is None, state.follows_audio, state.guides.values.shape, loras
 
     @torch.inference_mode()
     def step(self, states: Sequence[FlowState]) -> list[FlowState]:
-        """Take one sampler step for each state. Raises ValueError unless all are of one kind."""
+        """Take one sampler step for each state. Raises ValueError unless all have the same `kind`."""
         if len({self.kind(state) for state in states}) != 1:
             raise ValueError(
                 "states of one step need one video shape, as many guide tokens, all or none a given sound, and if compiled the same LoRAs"
@@ -155,14 +156,14 @@ def _heading(before: FlowState, after: FlowState) -> Float[Tensor, "1 C T H W"]:
 
 
 class Denoiser(FlowStage):
-    """Stage 1: makes latents from noise, with their sound where the family makes it."""
+    """Stage 1: generates video latents from noise, and audio latents if the model has audio."""
 
     def __init__(self, family: AiprodFamily, *, device: torch.device) -> None:
         super().__init__(family, component="denoiser", sound="sound_stream", device=device)
 
 
 class Refiner(FlowStage):
-    """Stage 2: adds detail to upsampled latents. Their sound stays as it is."""
+    """Stage 2: adds detail to upsampled video latents, and leaves the audio unchanged."""
 
     def __init__(self, family: AiprodFamily, *, device: torch.device) -> None:
         super().__init__(family, component="refiner", device=device)

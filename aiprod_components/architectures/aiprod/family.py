@@ -1,4 +1,4 @@
-"""A family of AIPROD v2, whose folder has NAME.safetensors and NAME.json for each network."""
+"""Describe an AIPROD v2 model and load its networks. Its folder has NAME.safetensors and NAME.json for each network."""
 
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from aiprod_components.models.checkpoint import Layers
 
 MINIATURE = "miniature"
-BACKBONE_IN_FLOAT8 = 0.52  # of its bytes in bfloat16 at full size; the layers around the blocks stay float32
-TOKENIZER_ENDINGS = (".json", ".model", ".txt")  # its folder may have weights too, such as those of mT5
+BACKBONE_IN_FLOAT8 = 0.52  # size in FP8 as a fraction of the size in BF16, for the full-size model; layers outside the blocks stay FP32
+TOKENIZER_ENDINGS = (".json", ".model", ".txt")  # extensions of a tokenizer's files; its folder may also hold weights, such as mT5's
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,7 +42,7 @@ class AiprodFamily(Family):
     options: BackboneOptions
     components: Mapping[str, Component]
     is_miniature: bool = False
-    own_magnitudes: tuple[Magnitudes, ...] = ()  # that training has left in its folder
+    own_magnitudes: tuple[Magnitudes, ...] = ()  # MagCache calibration tables that training left in the model's folder
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
@@ -62,7 +62,7 @@ class AiprodFamily(Family):
 
     @cached_property
     def lora_keys(self) -> tuple[str, ...]:
-        """Know a trained model by its denoiser alone: another one of the same name has other latents."""
+        """Identify a trained model by its denoiser's weights alone: another model of the same name has different latents."""
         denoiser = self.weights and self.weights / "denoiser.safetensors"
         if self.is_miniature or denoiser is None or not denoiser.is_file():
             return super().lora_keys

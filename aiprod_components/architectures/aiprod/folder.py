@@ -1,4 +1,4 @@
-"""a folder of AIPROD v2, here or on the hub -> what its configs and its `model.json` change in the family"""
+"""Read an AIPROD v2 model folder, local or on the hub, and apply its configs and `model.json` to the family."""
 
 from contextlib import suppress
 from dataclasses import replace
@@ -17,12 +17,12 @@ from aiprod_components.models.tiny_decoder_file import OWN_FILE
 from aiprod_components.values import VideoShape
 
 OWN_LICENCE = "set by whoever trained it; see README.md in its folder"
-UPSCALE = 2  # from the sides of a draft to those of its video
-LONGEST = 5  # a video may have at least this many times the frames of a chunk
+UPSCALE = 2  # the final video's height and width, divided by those of stage 1
+LONGEST = 5  # the frame limit of a video is at least this many times the frames of one chunk
 
 
 def fetch_weights(weights: str) -> Path:
-    """Return a folder that is here, or fetch one from the hub. Raises CheckpointError."""
+    """Return the local folder of the weights, downloading it first if they are on the hub. Raises CheckpointError."""
     if (name := find_name(weights)) is None:
         return Path(weights)
     if MODEL_FILE in name.sizes:
@@ -34,7 +34,7 @@ def fetch_weights(weights: str) -> Path:
 
 
 def with_folder(family: AiprodFamily, folder: Path) -> AiprodFamily:
-    """Return the family as a folder describes it. Raises CheckpointError for a damaged `model.json`."""
+    """Return the family updated from the files in a model folder. Raises CheckpointError for a damaged `model.json`."""
     family = _with_sizes(replace(family, weights=folder), folder)
     if (folder / OWN_FILE).is_file():
         family = replace(family, tiny_decoder=folder / OWN_FILE)

@@ -1,4 +1,4 @@
-"""Rows of latents -> one batch of tokens -> the velocities of each row"""
+"""Batch the guidance passes of several requests, run AIPROD v2's networks on them, and return each row's velocities."""
 
 import math
 from collections.abc import Callable, Sequence
@@ -27,13 +27,13 @@ from aiprod_components.stages.guided_step import Predicted
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.values import LatentGrid, VideoShape
 
-SIDE = 64.0  # pixels: a sound without pictures is made as beside a draft of this size
+SIDE = 64.0  # pixels; audio without video is generated as if it belonged to a stage 1 video of this size
 
-LorasOf = Callable[[Sequence[int]], AbstractContextManager[None]]  # applies the LoRAs of these rows to a batch of them alone
+LorasOf = Callable[[Sequence[int]], AbstractContextManager[None]]  # given row numbers, applies their LoRAs to a batch of just those rows
 
 
 class Row(NamedTuple):
-    """One pass of one request: its pictures, its sound, or both, with their noise levels."""
+    """One guidance pass of one request: its video latents, its audio latents, or both, with their noise levels."""
 
     pictures: Query | None
     sound: Query | None
@@ -41,21 +41,21 @@ class Row(NamedTuple):
     embeds: Float[Tensor, "1 S E"]
     mask: Bool[Tensor, "1 S"]
     skipped_blocks: tuple[int, ...] = ()  # attention blocks whose self-attention is skipped
-    is_joined: bool = True  # whether pictures and sound take notice of each other
+    is_joined: bool = True  # whether video and audio attend to each other
     loras: tuple[LoraUse, ...] = ()
-    computed: Computed | None = None  # what the block cache remembers of this kind of pass; without that cache, the pass is skipped
-    group: int = 1  # consecutive tokens of the pictures that share a noise level
-    remembers: bool = False  # whether the next step skips this kind of pass
+    computed: Computed | None = None  # the cached result of an earlier pass of this kind; if the block cache is off, it replaces this pass
+    group: int = 1  # how many consecutive video tokens share a noise level
+    remembers: bool = False  # whether to cache this pass, because the next step skips it
 
 
 class FlowNetwork:
-    """A backbone for the pictures, and a network for their sound (None: silent)."""
+    """The video backbone together with the audio network, which is None for a silent model."""
 
     def __init__(self, backbone: HybridBackbone, audio: SoundStream | None, *, grid: LatentGrid, device: torch.device) -> None:
         self._backbone, self._audio, self._grid, self._device = backbone, audio, grid, device
 
     def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[Predicted]:
-        """Predict all rows together. Either all of them have pictures or none, and the same holds for sound."""
+        """Predict all rows in one batch. Either all rows have video or none has, and likewise for audio."""
         images, audio = self._image_tokens(rows, video=video), self._audio_tokens(rows)
         context, kept = self._context(rows, video=video), self._kept(rows)
         if images is None:
@@ -67,7 +67,7 @@ class FlowNetwork:
         return [Predicted(*parts) for parts in zip(_clips(velocities.pictures, images.grid), _audios(velocities.sound), strict=True)]
 
     def predict_cached(self, rows: Sequence[Row], runner: BlockRunner, *, video: VideoShape, loras_of: LorasOf) -> list[Predicted]:
-        """Predict rows that skip blocks or are remembered. Each row decides for itself, and only those that cannot skip are computed."""
+        """Predict rows that read or fill the block cache. Each row decides whether it can skip blocks; only the others are computed."""
         images, audio = self._image_tokens(rows, video=video), self._audio_tokens(rows)
         context = self._context(rows, video=video)
         parts = [] if images is None else [(self._backbone, images)]
@@ -92,7 +92,7 @@ class FlowNetwork:
         return [Predicted(*each) for each in zip(clips, audios, runner.computed, strict=True)]
 
     def _first_block(self, rows: Sequence[Row], entered: Streams, shared: Sequence[Shared]) -> Streams:
-        """Apply the first block to the pictures and the sound of these rows."""
+        """Apply the first block to the video and audio of these rows."""
         has_images = rows[0].pictures is not None
         kept = self._kept(rows) if has_images else None
         made = [self._backbone.relate(0, entered[0], shared[0], kept)] if has_images else []
@@ -178,7 +178,7 @@ def load_audio_stream(family: AiprodFamily, name: str, *, device: torch.device) 
 
 
 def _hears(rows: Sequence[Row]) -> bool:
-    """Return whether the pictures listen. They learned to follow a given sound; one that is made with them follows them."""
+    """Return whether the video attends to the audio. In training, video follows given audio, and generated audio follows video."""
     return not any(row.sound.sigma.any() for row in rows if row.sound is not None)
 
 

@@ -1,4 +1,4 @@
-"""The options of AIPROD v2."""
+"""Define and validate the config options of AIPROD v2 models."""
 
 from dataclasses import dataclass, field
 from typing import Annotated
@@ -41,7 +41,7 @@ class BackboneOptions(Options):
         if self.precision not in (AUTO, "float32", "bfloat16", FLOAT8):
             raise ConfigError(f"precision {self.precision!r} is unknown to this family; it is float32, bfloat16 or float8, or auto")
         if self.compile and self.precision == FLOAT8:
-            # Compiled blocks see only the LoRAs that are fused, and float8 would round those away.
+            # Compiled blocks see only fused LoRAs, and fusing a LoRA into FP8 weights would round it away.
             raise ConfigError("compile and precision: float8 do not go together; leave out one of them")
         if self.attention not in (AUTO, *ATTENTIONS):
             raise ConfigError(f"attention {self.attention!r} is unknown to this family; it is {', '.join(ATTENTIONS)}, or auto")

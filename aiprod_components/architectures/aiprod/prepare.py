@@ -1,4 +1,4 @@
-"""Apply a family's precision, compilation and CUDA graphs to a backbone."""
+"""Apply a model's precision, attention, `torch.compile` and CUDA graph options to its backbone."""
 
 from typing import cast
 
@@ -14,11 +14,11 @@ from aiprod_components.kernels.float8 import WidenedConv3d, WidenedLinear
 from aiprod_components.kernels.graphs import graph_blocks
 from aiprod_components.models.aiprod_v2.backbone import AttentionBlock, ConvolutionBlock, HybridBackbone, SelfAttention
 
-VARIANTS = 64  # of a compiled block; beyond PyTorch's default of 8, blocks would silently run uncompiled
+VARIANTS = 64  # recompilation limit of a block; beyond PyTorch's default of 8, blocks would silently run uncompiled
 
 
 def read_backbone(family: AiprodFamily, name: str, *, device: torch.device) -> HybridBackbone:
-    """Load a backbone into main memory with the options for a device. Its layers are narrowed while they are read."""
+    """Load a backbone into RAM, prepared for `device`. For BF16, layers are cast while they are read."""
     is_narrowed = dtype_of_blocks(family.options, device) == torch.bfloat16
     backbone = family.load(name, narrowed=_products if is_narrowed else None)
     return prepare_backbone(cast(HybridBackbone, backbone), family.options, device=device)
@@ -34,7 +34,7 @@ def prepare_backbone(backbone: HybridBackbone, options: BackboneOptions, *, devi
         check_float8(options.precision, device)
         _store_in_float8(blocks)
     if dtype == torch.bfloat16:
-        # Not autocast, which keeps the weights in float32 and would round the positions. Norms and the sum of the blocks stay float32.
+        # Autocast would keep the weights in FP32 and round the positions. Here, norms and the residual stream stay FP32.
         for layer in _products(backbone):
             layer.register_forward_pre_hook(_narrow_input)
         for layer in blocks.modules():
@@ -79,7 +79,7 @@ def dtype_of_blocks(options: BackboneOptions, device: torch.device) -> torch.dty
 
 
 def _multiplies_bfloat16(device: torch.device) -> bool:
-    """Return whether a device has tensor cores for bfloat16. The meta device stands for such a card."""
+    """Return whether a device has tensor cores for bfloat16. The meta device stands for such a GPU."""
     return device.type == "meta" or (device.type == "cuda" and not lacks_bfloat16(device))
 
 

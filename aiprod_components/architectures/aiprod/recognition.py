@@ -1,4 +1,4 @@
-"""Recognize a folder of AIPROD v2, here or on the hub, by the names of its files."""
+"""Recognize an AIPROD v2 model folder, local or on the hub, by its file names."""
 
 import os
 from pathlib import Path
@@ -12,7 +12,7 @@ from aiprod_components.hub.catalogue import CATALOGUE, short_name
 from aiprod_components.hub.repositories import find_name, is_named
 
 DENOISER_CONFIG = "denoiser.json"
-OF_DIFFUSERS = {INDEX, MODULAR_INDEX}
+OF_DIFFUSERS = {INDEX, MODULAR_INDEX}  # index files that mark a diffusers model
 
 
 def holds_aiprod(weights: str) -> bool:
@@ -35,7 +35,7 @@ def check_layout(name: str, weights: str) -> None:
 
 
 def _find_marks(weights: str) -> set[str]:
-    """Return the files of a model that tell its layout."""
+    """Return which of the marker files, whose names reveal a model's layout, the weights contain."""
     if weights == RANDOM:
         return set()
     is_listed = weights.partition("@")[0] in CATALOGUE or short_name(weights)

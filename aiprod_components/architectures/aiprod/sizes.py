@@ -1,4 +1,4 @@
-"""The two sizes of AIPROD v2: the one that users train, and the miniature, whose weights are part of the package."""
+"""Build the family of an AIPROD v2 model in one of two sizes: the full size that users train, or the miniature in this package."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -34,9 +34,9 @@ from aiprod_components.models.configs import (
 )
 from aiprod_components.values import LatentGrid, VideoShape
 
-AUDIO = ("audio_vae", "sound_stream", "vocoder")  # weights without one of these are served silent
+AUDIO = ("audio_vae", "sound_stream", "vocoder")  # the audio networks; a model that lacks any of them makes silent videos
 
-DECODED_BYTES = 64 * 2**20  # of a video's frames: they travel, and are all in the decoder's memory at the end
+DECODED_BYTES = 64 * 2**20  # limit on a video's decoded frames, which are sent between stages and all end up in the decoder's memory
 COMPONENTS = {
     "text_encoder": Component(TextEncoderConfig, TEXT_ENCODER),
     "vae": Component(VideoVAEConfig, VAE),
@@ -70,7 +70,7 @@ def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
 
 
 def _check_optional(family: Family) -> None:
-    """Raise CheckpointError for the config of a network without its weights, where videos would be made without that network."""
+    """Raise CheckpointError if an optional network has a config but no weights: it would be left out unnoticed."""
     for network in (*AUDIO, "reward"):
         if family.weights is not None and (config := family.weights / f"{network}.json").is_file() and not family.has(network):
             raise CheckpointError(f"{config} has no {network}.safetensors beside it; fetch that file, or delete the config to do without")
@@ -97,7 +97,7 @@ def _denoiser_config(folder: Path) -> BackboneConfig:
 
 
 def _with_audio(family: Family) -> Family:
-    """Let a family make sound when it has all networks for that."""
+    """Enable audio if the family has all audio networks."""
     if not all(family.has(network) for network in AUDIO):
         return family
     config = AudioVAEConfig(**family.describe("audio_vae", family.folder_of("audio_vae")).config)

@@ -1,4 +1,4 @@
-"""The state of a request between two sampler steps, and how it starts."""
+"""Define the state of an AIPROD v2 request between two sampler steps, and build its initial state."""
 
 import math
 from collections.abc import Mapping
@@ -23,7 +23,7 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 @dataclass(frozen=True)
 class Stream:
-    """The latents of pictures or sound between two steps.
+    """The video or audio latents between two steps.
 
     `mask` scales each position's noise level: 0 keeps it as it is. `memory` and `momentum` belong to the sampler and to guidance.
     `velocity` is the guided prediction at the start of the last step. Previews use it, because the difference of two states also contains
@@ -33,7 +33,7 @@ class Stream:
     x: Float[Tensor, "1 *shape"]
     mask: Float[Tensor, "1 *levels"]
     sigmas: tuple[float, ...]
-    purpose: str  # names the noise that is drawn on the way
+    purpose: str  # label from which the noise of each step is seeded
     memory: Memory | None = None
     momentum: Float[Tensor, "1 *shape"] | None = None
     velocity: Float[Tensor, "1 *shape"] | None = None
@@ -52,12 +52,14 @@ class Stream:
 
 @dataclass(frozen=True)
 class FlowState:
-    """A request between two steps: its pictures, its sound, or both.
+    """A request between two steps: its video stream, its audio stream, or both.
 
-    `done` counts finished steps. `guide_noise` is added to guides below strength 1. `made_audio` is sound that was made before, and stays.
-    `follows_audio`: all of the sound was given, so the pictures listen to it, which the network does for a whole batch.
-    `block_cache` has the last pass of each kind through all blocks, with the family's option `cache` or before a skipped pass.
-    `group` is how many consecutive tokens of pictures and guides share a noise level in every step.
+    - `done` counts finished steps.
+    - `guide_noise` is added to guides whose strength is below 1.
+    - `made_audio` is audio that was generated earlier, and stays unchanged.
+    - `follows_audio` means that all audio was given, so the video attends to it. The network does that for a whole batch.
+    - `block_cache` holds the last full pass of each kind, if the option `cache` is on or the next pass is skipped.
+    - `group` is how many consecutive video and guide tokens share a noise level in every step.
     """
 
     pictures: Stream | None
@@ -93,7 +95,7 @@ class FlowState:
         return {kind: each.added[0] for kind, each in self.block_cache.items()}
 
     def noisy_guides(self, levels: Float[Tensor, "1 1 T H W"]) -> GuideTokens:
-        """Return the guides with the noise that they have when the pictures are at these levels."""
+        """Return the guides with the noise that they have when the video is at these noise levels."""
         assert self.pictures is not None, "guides are for pictures"
         sigma = levels.max() / self.pictures.mask.max().clamp(min=1e-6)  # of a position without pins
         level = self.guides.levels * sigma
@@ -112,7 +114,7 @@ def start_flow(
 ) -> FlowState:
     """Start from noise at the first sigma, in stage 2 mixed with the upsampled latents. Pinned positions get less noise, or none.
 
-    `sound` describes the network that makes sound (None: none is made). `noise` is `first_noise`, if that is drawn already.
+    `sound` describes the network that generates audio (None: none is made). `noise` is `first_noise`, if that is drawn already.
     `patch` is the backbone's.
     """
     sampling = call.sampling
@@ -144,7 +146,7 @@ def start_flow(
 
 
 def first_noise(call: Denoise | Refine, *, grid: LatentGrid) -> Float[Tensor, "1 C T H W"]:
-    """Draw the noise that a call's pictures start from."""
+    """Draw the initial noise of a call's video latents."""
     return draw_noise((1, *grid.shape_of(call.video)), seed=call.sampling.seed, purpose=_purpose_of(call))
 
 

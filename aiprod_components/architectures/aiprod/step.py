@@ -1,4 +1,4 @@
-"""The rows and the guided velocities of AIPROD v2's sampler step (`stages/guided_step.py`)."""
+"""Build the batch rows of one AIPROD v2 sampler step, and apply guidance to their predictions (see `stages/guided_step.py`)."""
 
 from dataclasses import replace
 
@@ -13,6 +13,8 @@ from aiprod_components.stages.guided_step import GuidedStep, StreamStep, Velocit
 
 
 class RunningStep(GuidedStep):
+    """One request's sampler step in progress, for its video and audio streams."""
+
     def __init__(self, state: FlowState, *, is_cached: bool) -> None:
         def start(stream: Stream | None, guidance: Guidance) -> StreamStep | None:
             return stream and StreamStep(stream, stream.start_step(state.done, sampling=sampling), guidance, _guide)
@@ -24,10 +26,11 @@ class RunningStep(GuidedStep):
         self._state = state
 
     def _query(self, step: StreamStep) -> Query:
-        """Return the sampler's question, or where the stream waits for the other one: all that is pinned takes a single question."""
+        """Return the sampler's next query. A stream that has finished its step waits for the other one, and returns its new latents."""
         return step.query if step.point is None else Query(step.point.x, step.stream.levels(self._state.done + 1))
 
     def rows(self) -> list[Row]:
+        """Return one batch row for each guidance pass."""
         state = self._state
         images, audio = (step and self._query(step) for step in self._streams)
         guides = state.guides if images is None else state.noisy_guides(images.sigma)

@@ -1,4 +1,4 @@
-"""Encode prompts."""
+"""Encode a prompt and its negative prompt with the text encoder of AIPROD v2."""
 
 from typing import cast
 

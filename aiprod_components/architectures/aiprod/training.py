@@ -1,4 +1,4 @@
-"""The backbone of AIPROD v2 in training."""
+"""Adapt the backbone of AIPROD v2 to the shared fine-tuning loop, and set its training defaults."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -24,14 +24,17 @@ from aiprod_components.models.checkpoint import save_model
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
 
+# For fine-tuning the miniature.
 MINIATURE = Defaults(learning_rate=1e-3, batch=4, steps_a_clip=200, fewest=300, most=2000, checkpointing=False, uses_muon=True)
-# A new word gets its meaning from factors of its own, so the others need to change little. In the miniature's few latents, text decides
-# shapes and colours at noise levels from 0.8 to 0.99, which are rarely drawn otherwise.
+# Defaults for teaching the miniature a new word. The word has LoRA factors of its own, so the other factors need to change little. The
+# noise levels are spread wider, because text decides shapes and colours at levels from 0.8 to 0.99, which are otherwise rarely drawn.
 NEW_WORD = replace(MINIATURE, learning_rate=3e-4, rank=8, steps_a_clip=80, composition=1.0, noise_spread=1.6)
 ORDINARY_PROMPTS = SHIPPED_WEIGHTS.with_name("ordinary_prompts.txt")
 
 
 class AiprodNetwork:
+    """The denoiser as the training loop sees it: a module, its blocks, and `predict`."""
+
     def __init__(self, family: AiprodFamily, placement: Placement) -> None:
         self._grid, self._device = family.grid, placement.device
         backbone = cast(HybridBackbone, family.load("denoiser")).to("cpu" if placement.sharded else self._device)

@@ -1,4 +1,4 @@
-"""Change the size or frame rate of latents."""
+"""Change the resolution or frame rate of latents with the upsampler networks of AIPROD v2."""
 
 from typing import cast
 

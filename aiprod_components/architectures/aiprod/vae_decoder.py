@@ -1,4 +1,4 @@
-"""Decode latents with the VAE of AIPROD v2, chunk by chunk."""
+"""Decode latents to frames with the VAE of AIPROD v2, chunk by chunk."""
 
 from collections.abc import Iterator, Sequence
 from typing import Any, cast, overload
@@ -53,7 +53,7 @@ class VAEDecoder(VideoDecoder):
         return DecodedClip(to_bytes(frames[:, :, call.repeated :]), frames[:, :, -call.tail :].clone())
 
     def decoding_bytes(self, call: DecodeVideo | DecodeClip) -> float:
-        if isinstance(call, DecodeVideo) and len(call.decoded) == len(call.clips):  # a part of a stream that is only encoded
+        if isinstance(call, DecodeVideo) and len(call.decoded) == len(call.clips):  # all clips are decoded already; only encoding is left
             return 0.0
         return working_bytes(self._room, self._vae, self._grid.shape_of(call.video)[1:])
 

@@ -1,4 +1,4 @@
-"""Encode images, reference videos and the last frames of clips as latents."""
+"""Encode images, reference videos and the last frames of clips to latents with the VAE of AIPROD v2."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -90,7 +90,7 @@ class VAEEncoder:
         return self._compress(decode_last(self._vae, latents, count=count, tiling=tiling))
 
     def _encode(self, pixels: UInt8[Tensor, "1 T H W 3"], *, watch: Callable[[], None]) -> Tensor:
-        """Encode frames in main memory. Each chunk travels as bytes, after a call of `watch`."""
+        """Encode frames that are in RAM. Each chunk is copied to the device as bytes, after a call of `watch`."""
 
         def load(chunk: Tensor) -> Tensor:
             watch()

@@ -1,4 +1,7 @@
-"""Tell a client what the shipped miniature cannot make of a request. Decodes the request's pictures, and the beginning of its video."""
+"""Warn a client about the parts of a request that the built-in miniature model cannot render.
+
+The checks decode the request's images and the first frames of its video.
+"""
 
 from aiprod_components.calls import EncodeImage, EncodePrompt
 from aiprod_components.families.base import Family
@@ -34,7 +37,7 @@ def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[s
 
 
 def _scene_of(request: VideoRequest) -> Footage | None:
-    """Return the given video that the model has to draw again, or to follow."""
+    """Return the input video that the model has to regenerate or follow, if any."""
     if isinstance(request, Retake) or (isinstance(request, ICLora) and request.reference_shows == "scene"):
         return request.reference_video and request.reference_video.footage
     return None

@@ -1,6 +1,7 @@
-"""Wan and the other models of diffusers, told by the `model_index.json` of their folders. `kinds.py` has a row for each.
+"""Declare the `diffusers` architecture, which serves Wan and the other models whose folder has diffusers' `model_index.json`.
 
-The stages call diffusers' own pipeline and take it over between its parts (`pipeline.py`).
+Each stage calls diffusers' own pipeline, but runs only its own part of it. Start at `pipeline.py`, which explains how, and at `kinds.py`,
+which has a row for each supported model.
 """
 
 from functools import partial
@@ -13,17 +14,17 @@ from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER
 
 
 def _half_of_vae(half: str, family: Any) -> str | None:
-    """Return the half of Wan's VAE that a stage keeps and rebuilds. Other VAEs stay whole."""
+    """Return which half of Wan's VAE (encoder or decoder) a stage loads and rebuilds, or None if it uses the whole VAE."""
     is_wan = family.parts.get("vae") == ("diffusers", "AutoencoderKLWan")
     return half if is_wan and not family.options.reference else None
 
 
 def _attention_of(family: Any) -> str | None:
-    """Name the sparse attention that a denoiser builds into its transformers."""
+    """Return the name of the sparse attention that a denoiser builds into its transformers, if any."""
     return family.sparse and f"{family.sparse.method.title} {family.sparse.sparsity}"
 
 
-# A stage loads every part whose name begins as one of its networks does.
+# Each stage lists name prefixes, and loads every part of the model whose name starts with one of them.
 ARCHITECTURE = Architecture[Family](
     name="diffusers",
     claims=lambda args: args.get("weights", RANDOM) != RANDOM,

@@ -1,8 +1,8 @@
-"""What the cache, batches and ranks must know about each class of transformer that is served."""
+"""Describe the structure of each supported transformer class, as step skipping, batching and sequence parallelism need to know it."""
 
 from dataclasses import dataclass, replace
 
-# The arguments of transformers that have a row for each request, or for each pass of guidance.
+# The transformer arguments with a batch dimension: one row for each request, or for each guidance pass.
 ROWS = (
     *("hidden_states", "timestep", "guidance", "control_hidden_states"),
     *("encoder_hidden_states", "encoder_hidden_states_image", "encoder_attention_mask", "pooled_projections"),
@@ -11,18 +11,18 @@ ROWS = (
 
 @dataclass(frozen=True)
 class Build:
-    """How a transformer is built.
+    """The structure of one transformer class.
 
-    blocks          the lists of blocks that the cache may skip, in their order; all return the same streams of tokens
-    stream          the place of the video's tokens among these
-    has_text        whether the blocks return the prompt's tokens too
-    early_blocks    a list before them, in which the picture's tokens are still apart from the prompt's; only a skipped pass leaves it out
-    text_first      whether these tokens are then joined with the prompt's in front
-    text_blocks     a list that only the prompt goes through, which a skipped pass has no use for
-    control_blocks  the list of blocks beside them, whose hints are added to the video's tokens
-    has_rows        whether its passes can be joined and divided by `ROWS`: prompts have one length, and nothing else differs by row
-    guides_in_rows  whether its pipeline computes both passes of guidance as two rows of one
-    shares_tokens   whether it has Wan's layers, which `wan_blocks.py` fuses and `sequence.py` divides among ranks
+    - `blocks`: the block lists that the block cache may skip, in order. All return the same token streams.
+    - `stream`: the index of the video tokens among these streams.
+    - `has_text`: whether the blocks also return the prompt tokens.
+    - `early_blocks`: a list before them, in which image and prompt tokens are still separate. Only a skipped pass leaves it out.
+    - `text_first`: whether the prompt tokens come first when the two are then joined.
+    - `text_blocks`: a list that only the prompt goes through, which a skipped pass does not need.
+    - `control_blocks`: a parallel list of blocks, whose hints are added to the video tokens.
+    - `has_rows`: whether passes can be batched and split along `ROWS`: prompts have one length, and nothing else differs by row.
+    - `guides_in_rows`: whether its pipeline computes both guidance passes as one batch of two rows.
+    - `shares_tokens`: whether it has Wan's layers, which `wan_blocks.py` fuses and `sequence.py` shards among ranks.
     """
 
     blocks: tuple[str, ...] = ("transformer_blocks",)

@@ -1,4 +1,7 @@
-"""Run the blocks of diffusers' models by `stages/block_cache.py`, and skip the other lists of blocks that some have with them."""
+"""Connect diffusers' transformers to the block cache (`stages/block_cache.py`), which skips blocks by reusing an earlier result.
+
+Some models have further block lists (early, text or control blocks). A skipped pass skips these too.
+"""
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -13,14 +16,14 @@ from aiprod_components.stages.block_cache import BlockRunner, Streams
 
 
 def route_blocks(transformer: nn.Module, build: Build) -> None:
-    """Let each pass choose which blocks it computes."""
+    """Wrap the transformer's block lists, so that each forward pass can choose which blocks to compute."""
     for name in filter(None, (*build.blocks, build.early_blocks, build.text_blocks, build.control_blocks)):
         setattr(transformer, name, RoutedBlocks(getattr(transformer, name)))
 
 
 @contextmanager
 def running_blocks(runner: BlockRunner, transformer: Any, build: Build) -> Iterator[None]:
-    """Let a runner skip or remember the blocks in the pass that is made inside."""
+    """Let `runner` skip the blocks, or cache their result, in the forward pass that runs inside this context."""
 
     def lists(*names: str | None) -> list[RoutedBlocks]:
         return [getattr(transformer, name) for name in names if name]
@@ -30,7 +33,7 @@ def running_blocks(runner: BlockRunner, transformer: Any, build: Build) -> Itera
     with ExitStack() as routes:
         if runner.is_skipped:
             routes.enter_context(intercepted(lists(build.early_blocks, build.text_blocks), _unchanged))
-            # A hint for the last block's result is no part of what was remembered, and is computed again.
+            # A control hint for the last block's output is not part of the cached result, so it must be computed again.
             if build.control_blocks and len(transformer.blocks) - 1 not in transformer.config.vace_layers:
                 routes.enter_context(intercepted(lists(build.control_blocks), _no_hint))
         elif not runner.is_plain and not runner.threshold:
@@ -40,7 +43,7 @@ def running_blocks(runner: BlockRunner, transformer: Any, build: Build) -> Itera
 
 
 class _EarlyTokens:
-    """The image's tokens before the early blocks. A skipped pass leaves these blocks out, so what they add is remembered too."""
+    """Records the image tokens before the early blocks. A skipped pass omits these blocks, so the cache must cover what they add."""
 
     def __init__(self, *, text_first: bool) -> None:
         self._text_first = text_first
@@ -52,7 +55,7 @@ class _EarlyTokens:
         return block(*args, **kwargs)
 
     def restore(self, entered: Streams) -> Streams:
-        """Return the joined tokens of image and prompt as a skipped pass has them."""
+        """Return the joined image and prompt tokens as a skipped pass would see them, without the early blocks."""
         if self._tokens is None:
             return entered
         (joined,), count = entered, self._tokens.shape[1]

@@ -1,4 +1,4 @@
-"""Sample latents step by step, with the loop, the schedule and the guidance of a model's own pipeline."""
+"""Run the denoiser stage of a diffusers model step by step, with the loop, scheduler and guidance of its own pipeline."""
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -27,7 +27,7 @@ from aiprod_components.tensors import TensorTree
 
 
 class _SteppingTransformers(Transformers):
-    """The transformers of a rank, with the pipeline by which it takes the steps of a subgroup."""
+    """One rank's transformers, with a pipeline of its own, so that a subgroup of ranks can take whole sampler steps."""
 
     def __init__(self, family: DiffusersFamily, stage: str, device: torch.device) -> None:
         super().__init__(family, stage, device)
@@ -39,15 +39,18 @@ class _SteppingTransformers(Transformers):
         return _take_steps(self.pipeline, states, self.predict, divides_passes=divides_passes)
 
     def lighten(self, state: LoopState) -> LoopState:
+        """Return the state without its cached passes, which are large."""
         return replace(state, cached={}) if state.cached else state
 
 
 class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
+    """The denoiser stage, which runs on one GPU or on several ranks."""
+
     stage = Sample.stage
-    starts_with_latents = False  # a pipeline makes them in its first step
+    starts_with_latents = False  # the pipeline creates the latents in its first step
 
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
-        """With `ranks`, other processes compute a share of every pass."""
+        """Load the transformers. With `ranks`, other processes compute a shard of every pass."""
         self._family, self._device = family, device
         self._tiny = load_tiny_decoder(family, device=device)
         self._colours = None if self._tiny else load_colours(family, _fit_colours)
@@ -63,7 +66,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         return 1 if self._pipeline.is_wan else call.passes
 
     def _draw(self, call: Sample) -> tuple[Tensor, Tensor] | None:
-        """Draw as Wan's pipelines do, and return the generator's state too. Other pipelines draw in their first step."""
+        """Draw the initial noise as Wan's pipelines do, and return the generator's state too. Others draw it in their first step."""
         if not self._pipeline.is_wan:
             return None
         _, frames, height, width = self._family.grid.shape_of(call.video)
@@ -101,7 +104,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         return self._call_ranks("predict", passes) if passes else []
 
     def finish(self, state: LoopState) -> TensorTree:
-        """Return what the VAE decodes, or the other pool goes on from. Raises NumericalError when numbers overflowed: a black video."""
+        """Return the input of the VAE decoder, or of `denoiser_2`. Raises NumericalError after an overflow, which gives a black video."""
         if state.call.high_steps is not None and not isinstance(state.call, SampleRest):
             return _kept(state)
         return _to_decode(state)
@@ -115,12 +118,12 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         return _to_decode(skip_to_end(self._pipeline, after))
 
     def keep(self, state: LoopState) -> TensorTree:
-        """Keep the arguments of the passes that are remembered, and not their memory, which has gigabytes."""
+        """Return a sampler checkpoint. Of the cached passes it holds only the arguments, since their results take gigabytes."""
         return _kept(state, asked=list(state.asked.items()))
 
     @torch.inference_mode()
     def resume(self, state: LoopState, kept: TensorTree) -> LoopState:
-        """Return the kept state. With `cache` or before a skipped pass this takes up to one step, to compute what was remembered."""
+        """Restore a state from a checkpoint. With `cache` or before a skipped pass, recomputing the cached passes takes up to one step."""
         values = kept.open(self._device)
         asked = dict(values.pop("asked", ()))
         passes = [Asked(name, number, args, kwargs, state.call.loras, remembers=True) for (name, number), (args, kwargs) in asked.items()]

@@ -1,4 +1,4 @@
-"""A family from the folder of a model of diffusers: which model it is, and its parts."""
+"""Build a family from a diffusers model folder: identify the model, check its parts, and derive its limits and defaults."""
 
 import math
 from collections.abc import Collection, Iterator, Mapping
@@ -63,8 +63,8 @@ if TYPE_CHECKING:
     from aiprod_components.lora.files import Lora
 
 LIBRARIES = ("diffusers", "transformers")
-WEIGHTED = "config.json"  # which only parts with weights have
-# Fields of requests -> what a model does without them, and the way out.
+WEIGHTED = "config.json"  # only parts with weights have this file
+# For each request field that a model may not support: the end of the error message, which follows the model's name.
 ABSENT = {
     "image": "begins with text alone; leave it out, or name a model that takes a picture",
     "first_frame_model": "begins with text alone; leave it out, or name a model that takes a picture",
@@ -80,16 +80,16 @@ ABSENT = {
     **dict.fromkeys(("guidance_scale_2", "boundary_ratio"), "has one transformer; leave it out"),
     **dict.fromkeys(PARTIAL_GUIDANCE, "treats all steps alike; leave it out, or name Wan or SkyReels"),
 }
-# The networks that LoRAs change. Of two, the second denoises what little noise is left.
+# The networks that LoRAs apply to. If a model has two, the second handles the low noise levels.
 TRANSFORMER, TRANSFORMER_2 = "transformer", "transformer_2"
 NOISES = {TRANSFORMER: "high", TRANSFORMER_2: "low"}
-POOLS = {Sample.stage: TRANSFORMER, SampleRest.stage: TRANSFORMER_2}  # with the option `split`
-VAE_SPACE = 8  # pixels of a latent of CogVideoX, whose learned positions are for one size
-UMT5_EMBEDDINGS = 0.185  # of its weights; they are one layer
-BLOCKS_ON_GPU = 2  # of an offloaded transformer: one computes while the next arrives
-AROUND_BLOCKS = 0.017  # of a Wan's weights: the layers before and after its blocks, which are on the card for the whole pass
-FEW_STEPS_SHIFT = 5.0  # at which lightx2v distilled Wan's LoRAs, with Euler's sampler
-# Pixels along a token of Wan, which has 2 x 2 latents -> these latents. Wan 2.2 A14B and SkyReels have those of Wan 2.1.
+POOLS = {Sample.stage: TRANSFORMER, SampleRest.stage: TRANSFORMER_2}  # the transformer of each stage, with the option `split`
+VAE_SPACE = 8  # pixels along one side of a CogVideoX latent; its learned positions fit one video size
+UMT5_EMBEDDINGS = 0.185  # fraction of UMT5's weights that is in its embeddings, a single layer
+BLOCKS_ON_GPU = 2  # blocks of an offloaded transformer on the GPU: one computes while the next is copied
+AROUND_BLOCKS = 0.017  # fraction of Wan's weights outside its blocks; these stay on the GPU for the whole pass
+FEW_STEPS_SHIFT = 5.0  # the flow shift at which lightx2v distilled Wan's LoRAs, with the Euler sampler
+# Wan's latent formats, by the pixels along one side of a token (2 x 2 latents). Wan 2.2 A14B and SkyReels use Wan 2.1's.
 WAN_LATENTS = {
     16: TinyLatents(LatentGrid(time=4, space=8, channels=16), "taew2_1"),
     32: TinyLatents(LatentGrid(time=4, space=16, channels=48), "taew2_2"),
@@ -101,7 +101,7 @@ DEFAULTS = DiffusersOptions()
 
 @dataclass(frozen=True, kw_only=True)
 class DiffusersFamily(FolderFamily):
-    """A model of diffusers from its folder, which is `weights`. `parts` are the folder's, without those that it leaves out."""
+    """A diffusers model, loaded from the folder `weights`. `parts` lists the components that the folder contains."""
 
     architecture = ARCHITECTURE
 
@@ -111,7 +111,7 @@ class DiffusersFamily(FolderFamily):
     boundary: float | None = None  # the noise level between two transformers, of which the folder may leave one out
     own_shift: float | None = None  # in the scheduler's config
     blocks: int = 0  # `num_layers` of the first transformer, which tells the sizes of Wan apart
-    heads: int = 0  # the most ranks that can divide the `num_attention_heads` of all transformers; 0: the configs do not tell
+    heads: int = 0  # the max number of ranks that divides `num_attention_heads` of all transformers; 0 if the configs do not say
     sparse: Sparse | None = None  # the attention of those transformers whose weights have its layers
 
     @property
@@ -122,7 +122,10 @@ class DiffusersFamily(FolderFamily):
 
     @property
     def offload_shares(self) -> Mapping[str, float]:
-        """Count two blocks of a Wan, one transformer of two in a stage, since only one computes at a time, and UMT5's large embeddings."""
+        """Return the fraction of each stage's weights that is on the GPU with offloading.
+
+        That is two blocks of a Wan; one of a stage's two transformers, since only one computes at a time; and UMT5's large embeddings.
+        """
         shares = dict(super().offload_shares)
         if self.blocks and self.build.shares_tokens:
             shares |= {stage: min(BLOCKS_ON_GPU / self.blocks + AROUND_BLOCKS, shares[stage]) for stage in POOLS}
@@ -133,7 +136,7 @@ class DiffusersFamily(FolderFamily):
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
-        """What the model has no use for."""
+        """Return the request fields that this model does not support, each with its error message."""
         return {name: f"{self.name} {ABSENT[name]}" for name in self._absent()}
 
     def _absent(self) -> Iterator[str]:
@@ -155,7 +158,7 @@ class DiffusersFamily(FolderFamily):
 
     @property
     def has_token_levels(self) -> bool:
-        """Whether each token has a noise level of its own, as in Wan 2.2 5B. A given picture is then encoded alone."""
+        """Whether each token has a noise level of its own, as in Wan 2.2 5B. A given image is then encoded alone."""
         return bool(self.kind.where.get("expand_timesteps"))
 
     @property
@@ -337,7 +340,7 @@ class DiffusersFamily(FolderFamily):
 
 
 def make(name: str, weights: str, options: DiffusersOptions) -> Family:
-    """Make the family `name` of a folder. Raises CheckpointError when it cannot be served, naming the file at fault and the way out."""
+    """Make the family `name` of a folder. Raises CheckpointError when it cannot be served, naming the file responsible and the way out."""
     check_packages(f"model {name}")
     folder, hub = open_folder(weights)
     with checkpoint_errors(folder):

@@ -1,6 +1,6 @@
-"""What to know about each pipeline of diffusers that is served, beyond its configs.
+"""List the supported diffusers models in the table `KINDS`, with the facts that their configs do not state.
 
-A new model of a known kind is a row of `KINDS`, and a case in `tiny_diffusers.py` and `true_sizes.py` of `testbed/models`.
+To add a model like a known one, add a row to `KINDS`, and a case to `tiny_diffusers.py` and `true_sizes.py` in `testbed/models`.
 """
 
 from collections.abc import Mapping
@@ -13,59 +13,61 @@ from aiprod_components.architectures.hf.folder import Config, config_of, read_js
 from aiprod_components.values import LatentGrid
 
 Values = Mapping[str, Any]
-# How a model follows the prompt more closely: by another pass with the negative prompt or with an empty one, by a scale that its network
-# reads, or not at all.
+# How a model does guidance: by a second pass with the negative prompt ("prompts") or with an empty one ("empty"), by a scale that its
+# network reads ("embedded"), or not at all.
 Guiding = Literal["prompts", "empty", "embedded", "none"]
-SET = "set"  # in `where`: any value but null
-LARGE = 640 * 960  # pixels, above which a frame counts as 720p
+SET = "set"  # as a value in `Kind.where`, matches anything but null
+LARGE = 640 * 960  # a frame with more pixels than this counts as 720p
 
 
 @dataclass(frozen=True)
 class Pipeline:
-    """A pipeline class of diffusers, the class that reads its LoRAs (None: there is none), and the defaults of its call.
+    """A diffusers pipeline class, its LoRA loader class (None if it has none), and the default arguments of its `__call__`.
 
-    They stand here since importing diffusers takes seconds and loads torch. A test compares them with the class.
+    They are copied here because importing diffusers takes seconds and loads torch. A test compares them with the real class.
     """
 
     name: str
     lora_loader: str | None
     call: Values
-    template_tokens: int = 0  # of its chat template, at most, that stand before the prompt within `max_sequence_length`
+    template_tokens: int = 0  # max tokens of its chat template before the prompt, which count towards `max_sequence_length`
 
 
 @dataclass(frozen=True)
 class Kind:
-    """What neither a config nor a signature says of the folders of a pipeline class."""
+    """One supported model: the facts that neither its configs nor its pipeline's signature state."""
 
     pipeline: Pipeline
     title: str
-    licence: str  # where the folder says none
-    grid: LatentGrid  # frames and pixels of a token of the transformer
-    most_pixels: int  # of a frame, by the largest size that the model is published for
-    in_float8: tuple[float, float]  # the share of their bytes in bfloat16 that text encoders and transformers keep: some layers stay wide
+    licence: str  # used if the folder names none
+    grid: LatentGrid  # how many frames and pixels one transformer token covers
+    most_pixels: int  # per frame, from the largest size that the model is published for
+    # Size in FP8 as a fraction of BF16, for text encoders and for transformers; some layers are not quantized.
+    in_float8: tuple[float, float]
     max_frames: int = 1
     min_frames: int = 1
     min_steps: int = 1
-    frame_rate: float = 24.0  # of the training videos
-    source: str = "the defaults of its pipeline in diffusers"  # of its settings
-    defaults: Values = field(default_factory=dict[str, Any])  # instead of the call's
-    settings: Values = field(default_factory=dict[str, Any])  # defaults of the fields of requests that the call does not have
-    # The published shift at 480p and at 720p, and the one that diffusers' conversion script writes instead. Any other is the folder's own.
+    frame_rate: float = 24.0  # frame rate of its training videos
+    source: str = "the defaults of its pipeline in diffusers"  # where its default settings come from
+    defaults: Values = field(default_factory=dict[str, Any])  # overrides of the pipeline's default arguments
+    settings: Values = field(default_factory=dict[str, Any])  # defaults of request fields that are not arguments of the pipeline
+    # The published flow shift at 480p and at 720p, and the one that diffusers' conversion script writes instead. A folder with any other
+    # shift keeps its own.
     shifts: tuple[float, float, float] | None = None
-    # Values that tell this row from others of the class: in model_index.json, or as PART.KEY in the config of a part.
+    # Config values that distinguish this row from others of its class: keys of model_index.json, or PART.KEY for a part's config.
     where: Values = field(default_factory=dict[str, Any])
     wide_vae: bool = False  # whether the VAE computes in float32 whatever the precision
-    with_picture: Pipeline | None = None  # makes a video from a picture; the folder's own class where it cannot do without one
-    takes: tuple[str, ...] = ()  # of `RARE_FIELDS`
-    needs: tuple[str, ...] = ()  # fields without which it makes nothing
+    with_picture: Pipeline | None = None  # the image-to-video pipeline; the folder's own class if the model needs an image
+    takes: tuple[str, ...] = ()  # which of `RARE_FIELDS` it accepts
+    needs: tuple[str, ...] = ()  # request fields that it requires
     class_name: str | None = None  # in model_index.json, where that is not the pipeline's
-    text: Pipeline | None = None  # encodes prompts, where the folder's own class needs a picture or more packages for it
+    text: Pipeline | None = None  # encodes prompts, where the folder's own class needs an image or more packages for it
     guidance: Guiding = "prompts"
     scale: str = "guidance_scale"  # the argument for the scale of guidance
     unguided: float = 1.0  # the value of that argument which turns guidance off
     tokenizer: str = "tokenizer"  # the part that reads the longest prompts
     is_flow: bool = True  # whether its noise levels fall from 1 to 0, as in flow matching
-    latents: str = "b c t h w"  # the order of dimensions in the denoising loop, where latents are neither pictures nor tokens
+    latents: str = "b c t h w"  # the order of dimensions in the denoising loop, where latents are neither images nor tokens
     sparse: Sparse | None = None  # the attention that it is published with; a config's `sla_topk` replaces the sparsity
 
     def fits(self, folder: Path, index: Config) -> bool:
@@ -123,7 +125,7 @@ PARTIAL_GUIDANCE = ("guidance_interval", "guidance_reuse_after")
 WAN_FIELDS = ("sampler", *PARTIAL_GUIDANCE)
 RARE_FIELDS = (*WAN_FIELDS, *EDITING)
 
-STILL = LatentGrid(time=1, space=16, channels=64)  # of models that make pictures
+STILL = LatentGrid(time=1, space=16, channels=64)  # the grid of image models
 TWO_MEGAPIXELS = 2 * 1024 * 1024
 APACHE = "Apache-2.0"
 TENCENT = "Tencent Hunyuan Community License, which excludes the EU, the United Kingdom and South Korea"
@@ -361,7 +363,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         most_pixels=848 * 480,
         in_float8=(0.62, 0.64),
         max_frames=163,
-        min_steps=2,  # its schedule is of two parts
+        min_steps=2,  # its schedule has two parts
         defaults={"height": 480, "width": 848, "num_frames": 85},
     ),
     # Others of the family have sparse attention, which needs a compiled transformer.

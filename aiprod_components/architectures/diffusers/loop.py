@@ -1,8 +1,10 @@
-"""Take one step of the loop in a model's own pipeline, from a state that is plain data.
+"""Run a single step of the denoising loop of a diffusers pipeline, from a state that is plain data.
 
-Each step is a new call of the pipeline. Its property `interrupt` skips the iterations that are done, but for the last of them. That one
-runs without the transformer, and its `scheduler.step` returns the kept result and restores scheduler and generator. The next iteration
-is computed, and the call ends there; after the last step it goes on to `vae.decode`.
+Diffusers offers only the whole loop, so each step is a new call of the pipeline:
+
+1. The pipeline's `interrupt` property skips all finished iterations but the last.
+2. That one is replayed without the transformer: `scheduler.step` returns the saved result, and restores scheduler and generator.
+3. The next iteration is computed, and the call is ended there. After the final step, it runs on until `vae.decode`.
 """
 
 import itertools
@@ -25,25 +27,25 @@ from aiprod_components.calls.partial_guidance import PASSES, StepGuidance
 from aiprod_components.stages.block_cache import Computed
 
 Predict = Callable[[list[Asked]], list[Predicted]]
-Place = tuple[str, int]  # of a pass: its transformer, and its number in the step
+Place = tuple[str, int]  # identifies a forward pass: its transformer's name, and its number within the step
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]
-KINDS: tuple[Pass, ...] = ("conditional", "unconditional")  # of the passes of a step, by their numbers
-PROMPT = "encoder_hidden_states"  # among the arguments of Wan's transformers
+KINDS: tuple[Pass, ...] = ("conditional", "unconditional")  # the guidance passes of a step, by number
+PROMPT = "encoder_hidden_states"  # the argument in which Wan's transformers get the prompt
 
 
 @dataclass(frozen=True)
 class LoopState:
-    """A request between two steps. Steps count in its whole schedule, of which this stage takes those from `begin` to `end`.
+    """A request between two steps. Steps are numbered over the whole schedule; this stage runs those from `begin` to `end`.
 
-    carried   what the next step needs of the last: its `prediction`, what the scheduler returned and remembers, the generator's state,
-              and the `difference` of guidance if it reuses that
-    result    after the last step, the arguments of `vae.decode`, in place and by name
-    drawn     noise that was drawn before the call's turn, for the pipeline's argument `latents`, and the generator's state after it
-    prepared  the first noise, and the generator's state after it, so that no step draws it again
-    heading   for previews and drafts, the clean latents that the last step predicted
-    cached    what the cache, or the next step's skipped passes, remember of the last step's passes, by transformer and number
-    asked     for each of these the transformer's arguments, from which that memory can be computed again
-    guidance  how each step is guided, where the request guides only some
+    - `carried`: what the next step needs from the last one: its `prediction`, the scheduler's output and state, the generator's state, and
+      the guidance `difference` if it is reused.
+    - `result`: after the final step, the positional and keyword arguments of `vae.decode`.
+    - `drawn`: noise drawn ahead of time for the pipeline's `latents` argument, and the generator's state after it.
+    - `prepared`: the initial noise and the generator's state after it, so that no step draws it again.
+    - `heading`: the clean latents that the last step predicted, for previews and drafts.
+    - `cached`: results of the last step's passes, for the block cache or for passes that the next step skips.
+    - `asked`: the transformer's arguments for each cached pass, from which its result can be recomputed.
+    - `guidance`: how each step is guided, if the request guides only some steps.
     """
 
     call: Sample
@@ -126,7 +128,7 @@ def _run(pipelines: PartialPipeline, step: "_Step") -> LoopState:
     take_over(pipeline.vae, "decode", lambda *args, **kwargs: stop((args, kwargs)))
     if pipelines.pairs_passes:
         take_over(pipeline, "encode_prompt", partial(step.note_negative, pipeline, pipeline.encode_prompt))
-    if pipelines.is_wan and state.prepared is not None:  # only `prepare_latents` reads the placeholder picture
+    if pipelines.is_wan and state.prepared is not None:  # only `prepare_latents` reads the placeholder image
         take_over(pipeline.video_processor, "preprocess", lambda *_, **__: torch.empty(0))
     if state.drawn is not None:
         arguments = {**arguments, "latents": state.drawn[0]}
@@ -163,7 +165,7 @@ class _Step:
 
     def __init__(self, state: LoopState, predict: Predict, *, only_asks: bool = False) -> None:
         self.state, self._predict, self._only_asks = state, predict, only_asks
-        self.generator = torch.Generator().manual_seed(state.call.seed)  # of the CPU: its noise is the same everywhere
+        self.generator = torch.Generator().manual_seed(state.call.seed)  # on the CPU, so that its noise is the same on every machine
         self._replayed = state.carried  # until the last finished iteration has been repeated
         self._guidance = state.guidance_at(state.taken)
         self._numbers = itertools.count()  # of the passes that the pipeline asks for
@@ -261,7 +263,7 @@ class _Step:
 
 
 def _at_first_level(prepared: Any, call: Sample) -> Any:
-    """Scale a pipeline's first noise to the level at which the call begins. Pipelines that take a picture return that after the noise."""
+    """Scale a pipeline's first noise to the level at which the call begins. Pipelines that take an image return that after the noise."""
     if call.schedule.sigmas is None or (level := call.schedule.sigmas[0]) == 1:
         return prepared
     return level * prepared if isinstance(prepared, Tensor) else (level * prepared[0], *prepared[1:])
@@ -275,7 +277,7 @@ def _heading(scheduler: Any, given: Mapping[str, Any], stepped: Sequence[Tensor]
 
 
 def _copied(args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
-    """Copy the tensors among a pass's arguments, since Kandinsky writes into them. Expanded ones become dense, so that they can be kept."""
+    """Copy the tensors among a pass's arguments, since Kandinsky writes into them. Expanded ones become dense, so they can be saved."""
 
     def copy(value: Any) -> Any:
         if not isinstance(value, Tensor):

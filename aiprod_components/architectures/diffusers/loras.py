@@ -1,6 +1,6 @@
-"""Read LoRAs of diffusers' models layer by layer: in diffusers' names, and in Wan's and FLUX.1's own.
+"""Read LoRAs for diffusers models, whose layers may be named as in diffusers or as in the original Wan and FLUX.1 code.
 
-Files in other names are translated by diffusers' loader for the model. Importing that takes seconds.
+Files with any other naming are converted by diffusers' own LoRA loader, which takes seconds to import.
 """
 
 import re
@@ -14,9 +14,9 @@ from aiprod_components.lora.headers import Layout, read_layout
 from aiprod_components.lora.layers import LayerNames, Shapes, rename
 
 WAN_LOADERS = ("WanLoraLoaderMixin", "SkyReelsV2LoraLoaderMixin")
-# The layers in which the versions of Wan differ. People use the LoRAs of one with another.
+# Layers that only some versions of Wan have. People use the LoRAs of one version with another.
 OF_SOME_WANS = re.compile(r"[kv]_img|img_emb|add_[kv]_proj|norm_added|image_embedder|vace|patch_embedding|gate_compress|proj_l$")
-# Parts of diffusers' names -> those of Wan's own, in the order in which they are replaced.
+# Regex replacements, applied in order, that turn a layer's name in diffusers into its original Wan name.
 WAN_NAMES = {
     r"^condition_embedder\.(time|text)_embedder\.linear_1": r"\1_embedding.0",
     r"^condition_embedder\.(time|text)_embedder\.linear_2": r"\1_embedding.2",
@@ -41,7 +41,7 @@ WAN_NAMES = {
     r"proj_out": "after_proj",
 }
 FLUX_LOADER = "FluxLoraLoaderMixin"
-# The same for FLUX.1.
+# The same replacements for FLUX.1.
 FLUX_NAMES = {
     r"^(single_.*)\.(attn\.to_[qkv]|proj_mlp)$": r"\1.linear1",
     r"^(single_.*)\.proj_out$": r"\1.linear2",

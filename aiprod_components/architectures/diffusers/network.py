@@ -1,4 +1,4 @@
-"""the passes that pipelines ask for -> a denoiser's transformers, with LoRAs, the cache, batches and ranks -> predictions"""
+"""Compute the forward passes that a diffusers pipeline requests, adding LoRAs, the block cache, batching and multi-GPU execution."""
 
 import math
 from collections.abc import Hashable, Mapping, Sequence
@@ -36,10 +36,10 @@ from aiprod_components.stages.stage_loras import StageLoras
 
 @dataclass(frozen=True)
 class Asked:
-    """A pipeline's call of a transformer: the `number`th of its step.
+    """One forward pass that a pipeline requests from a transformer. `number` is its index within the sampler step.
 
-    With the option `cache`, `computed` is what that remembers of the pass. Without it, a pass that has `computed` is skipped,
-    and one that `remembers` returns what its blocks have added.
+    `computed` is the cached result of an earlier pass. With the option `cache`, the block cache decides whether to reuse it. Without the
+    option, a pass that has `computed` is skipped, and one with `remembers` also returns what its blocks added.
     """
 
     transformer: str
@@ -59,7 +59,7 @@ class Asked:
 
 
 class Predicted(NamedTuple):
-    sample: Any  # a tensor; of Z-Image a list
+    sample: Any  # a tensor, or a list for Z-Image
     computed: Computed | None = None
 
 
@@ -68,7 +68,7 @@ class Transformers:
 
     def __init__(self, family: DiffusersFamily, stage: str, device: torch.device) -> None:
         self._family, options = family, family.options
-        self._shares: dict[str, Shares] = {}  # of each transformer whose tokens ranks divide
+        self._shares: dict[str, Shares] = {}  # for each transformer with sequence parallelism, how its tokens are sharded
         self._is_fused = family.build.shares_tokens and not options.reference
         self.modules: dict[str, Any] = {}
         self._loras: dict[str, StageLoras] = {}
@@ -94,7 +94,7 @@ class Transformers:
         return fuser
 
     def share(self, group: dist.ProcessGroup) -> None:
-        """Do only this rank's share from now on. Raises ConfigError when this many ranks cannot share the work."""
+        """Compute only this rank's shard from now on. Raises ConfigError if the work cannot be divided among this many ranks."""
         family, division, count = self._family, self.division, group.size()
         if division.parallel == GUIDANCE:
             if not division.takes(count):

@@ -1,4 +1,4 @@
-"""The options of diffusers' models."""
+"""Define and validate the config options of diffusers models."""
 
 from dataclasses import dataclass, field, replace
 from typing import Annotated, ClassVar

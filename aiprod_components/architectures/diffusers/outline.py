@@ -1,4 +1,4 @@
-"""A model of diffusers on the meta device, with the configs of its folder."""
+"""Build a diffusers model on the meta device from its configs alone, so that its work and memory can be counted without weights."""
 
 from collections.abc import Collection
 from pathlib import Path
@@ -16,10 +16,12 @@ from aiprod_components.lora.files import Lora
 
 
 class OutlinedDiffusers(OutlinedLoras, DiffusersFamily):
+    """A family whose networks and LoRAs are outlines: they have the real shapes, but no data."""
+
     def load(self, name: str, *, used: str | None = None, conversion: Conversion | None = None) -> nn.Module:
         network = as_quantized(self.outline(name), self.quantized_bytes(name))
         if type(network).__name__ == "MochiTransformer3DModel":
-            _run_on_the_host(network.get_submodule("rope"))  # it asks for autocast, which the meta device does not have
+            _run_on_the_host(network.get_submodule("rope"))  # it uses autocast, which the meta device does not support
         return network
 
     def load_lora(self, file: Path) -> Lora:
@@ -35,7 +37,7 @@ def outline(family: DiffusersFamily) -> Family:
 
 
 def _run_on_the_host(layer: nn.Module) -> None:
-    """Give a layer its arguments on the CPU, and move its results back."""
+    """Run a layer on the CPU, and move its results back to the meta device."""
 
     def leave(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
         return tuple(each.cpu() if isinstance(each, Tensor) else each for each in args), kwargs | {"device": torch.device("cpu")}

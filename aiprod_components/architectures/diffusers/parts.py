@@ -1,4 +1,4 @@
-"""Load the parts of a model that one stage computes with, and outlines of the others."""
+"""Load the parts of a diffusers pipeline that one stage needs, and fill in the others with outlines, which have no weights."""
 
 from collections.abc import Callable, Mapping
 from importlib import import_module
@@ -16,16 +16,16 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.stages.shared_networks import load_once
 
-NARROWED = ("transformer", "text_encoder")  # how the names of the parts begin that float8 applies to
+NARROWED = ("transformer", "text_encoder")  # name prefixes of the parts that FP8 quantization applies to
 
 
 def load_parts(
     family: DiffusersFamily, stage: str, *, device: torch.device, place: Callable[[Any], Any] = lambda network: network
 ) -> dict[str, Any]:
-    """Load all parts of a model for one stage. Raises CheckpointError.
+    """Return all parts of a pipeline, of which only this stage's have weights. Raises CheckpointError.
 
-    `place` puts a network on the device, unless another stage has it there already.
-    DiffusionPipeline.from_pretrained would read the weights of all.
+    `place` moves a network to the device, unless another stage has loaded it there already. `DiffusionPipeline.from_pretrained` is not
+    used, because it would read the weights of all parts.
     """
 
     def load(name: str) -> Any:
@@ -42,7 +42,7 @@ def outline_parts(family: DiffusersFamily, own: Mapping[str, Any], *, device: to
 
 
 def load_part(family: DiffusersFamily, name: str) -> Any:
-    """Load a network, a tokenizer or what else a pipeline consists of. Raises CheckpointError."""
+    """Load one part of a pipeline, such as a network, a tokenizer or a scheduler. Raises CheckpointError."""
     path = family.part(name)
     if name.startswith("tokenizer"):
         return load_tokenizer(path)
@@ -53,10 +53,10 @@ def load_part(family: DiffusersFamily, name: str) -> Any:
 
 
 def _outline(family: DiffusersFamily, name: str, device: torch.device) -> Any:
-    """Return what pipelines ask the parts of other stages for. That is nothing for transformers' networks.
+    """Return a placeholder for another stage's part. Networks from transformers need none, since pipelines do not look at them.
 
-    Of diffusers' own they ask the config, the type and the device, and sometimes a small buffer. So each weight is one number here, which
-    looks as if it had the weight's shape.
+    Of diffusers' own networks, pipelines read the config, dtype and device, and sometimes a small buffer. So each weight is a single number
+    here, expanded to the weight's shape.
     """
     if not family.has_weights(name):
         return None if name.startswith("tokenizer") else load_part(family, name)

@@ -1,11 +1,11 @@
-"""Run a part of diffusers' own pipeline.
+"""Run only one stage's part of a diffusers pipeline.
 
-A pipeline is one function from prompt to pictures. Each stage calls it, and takes over at these places:
+A pipeline is a single function from prompt to frames. Each stage calls it, and intercepts these methods:
 
-    encode_prompt                the text encoder records what it returns; the other stages play that back
-    encode_image, vae.encode     the VAE encoder does the same for given pictures; for VACE with `VACE_METHODS`
-    transformer, scheduler.step  the denoiser takes one step in each call (`loop.py`)
-    vae.decode                   the denoiser's result is what this would be called with
+- `encode_prompt`: the text encoder stage records what it returns, and the other stages replay that.
+- `encode_image` and `vae.encode` (for VACE, `VACE_METHODS`): the VAE encoder stage does the same for input images.
+- the transformer and `scheduler.step`: the denoiser takes one step in each call (see `loop.py`).
+- `vae.decode`: the denoiser stops here, and returns the arguments as its result.
 """
 
 import copy
@@ -29,15 +29,15 @@ from aiprod_components.calls.partial_guidance import StepGuidance
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape
 
-Arguments = Mapping[str, Any]  # of a pipeline's call
-UNGUIDED, GUIDED = 1.0, 2.0  # scales that tell a pipeline whether to encode a negative prompt
+Arguments = Mapping[str, Any]  # keyword arguments of a pipeline call
+UNGUIDED, GUIDED = 1.0, 2.0  # guidance scales that tell a pipeline whether to encode a negative prompt
 VACE_METHODS = ("prepare_video_latents", "prepare_masks")
-OWN = Schedule()
-NEVER = 1.001  # a boundary that no noise level reaches
+OWN = Schedule()  # no overrides: the model's own schedule
+NEVER = 1.001  # a boundary between two transformers that no noise level reaches
 
 
 class Reached(BaseException):
-    """Ends a pipeline's call where a stage has what it wants: `value`."""
+    """Raised to end a pipeline call early, once a stage has its result: `value`."""
 
     def __init__(self, value: Any = None) -> None:
         super().__init__()
@@ -45,14 +45,14 @@ class Reached(BaseException):
 
 
 class EncodedImage(NamedTuple):
-    """What methods of a pipeline returned, by their names, and the distributions of `vae.encode`, in the order of their calls."""
+    """What was recorded while images were encoded: results by method name, and the distributions from `vae.encode`, in call order."""
 
     results: dict[str, list[Any]]
     latents: list[Tensor]
 
 
 class PartialPipeline:
-    """diffusers' pipeline for a family, or its two for text and for pictures, made of these parts."""
+    """Builds a family's text-to-video or image-to-video pipeline from the given parts, and runs one stage's part of it."""
 
     def __init__(self, family: DiffusersFamily, parts: Mapping[str, Any], *, device: torch.device) -> None:
         self._family, self._parts, self._device = family, parts, device
@@ -60,12 +60,12 @@ class PartialPipeline:
 
     @property
     def vae(self) -> Any:
-        """The VAE, or its outline."""
+        """The VAE, or its weightless outline if this stage does not use it."""
         return self._parts["vae"]
 
     @property
     def is_wan(self) -> bool:
-        """Whether the pipeline has Wan's loop, as SkyReels' has too."""
+        """Whether the pipeline has Wan's denoising loop, which SkyReels uses too."""
         return self._family.build.shares_tokens
 
     @property
@@ -86,7 +86,7 @@ class PartialPipeline:
     def encode_image(
         self, video: VideoShape, prompt: list[Any], given: Arguments, processed: Mapping[str, Iterable[Tensor]]
     ) -> EncodedImage:
-        """Return what the pipeline reads in the pictures that are `given` as its arguments, before its first step.
+        """Return what the pipeline reads in the images that are `given` as its arguments, before its first step.
 
         `processed` has the results of methods of its video processor, which then do not run.
         """
@@ -96,7 +96,7 @@ class PartialPipeline:
         for method, results in processed.items():
             _play(pipeline.video_processor, method, results)
         if "last_image" in given and "last_frame" not in self._family.required_fields:
-            # Only FLF2V has room for what CLIP sees in two pictures. The others know the last one by its latents.
+            # Only FLF2V takes CLIP embeddings of two images. The other models get the last frame only as latents.
             see = pipeline.encode_image
             take_over(pipeline, "encode_image", lambda images, device: see(images[0], device))
         for name in ("encode_image", *VACE_METHODS):
@@ -180,7 +180,7 @@ class PartialPipeline:
     def _arguments(self, video: VideoShape, /, *, scale: float, **more: Any) -> Arguments:
         """Return a pipeline's arguments. What is encoded already, or does not matter to a stage, is a placeholder."""
         kind = self._family.kind
-        # FLUX.2 would take a picture as a reference.
+        # FLUX.2 would take an image as a reference.
         placeholders = {"prompt": "-", "image": kind.with_picture and Image.new("RGB", (video.width, video.height))}
         return placeholders | {**kind.defaults} | asdict(video) | {kind.scale: scale - (UNGUIDED - kind.unguided)} | more
 
@@ -227,7 +227,7 @@ def stop(value: Any = None, *_: Any, **__: Any) -> Any:
 
 def run(pipeline: Any, arguments: Arguments) -> Any:
     takes = signature(pipeline.__call__).parameters
-    if "height" not in takes:  # it would choose a size for the picture
+    if "height" not in takes:  # it would choose a size for the image
         pipeline.video_processor.calculate_default_height_width = lambda *_, **__: (arguments["height"], arguments["width"])
     try:
         pipeline(**{name: value for name, value in arguments.items() if name in takes})

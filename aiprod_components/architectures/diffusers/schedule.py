@@ -1,4 +1,4 @@
-"""a folder's scheduler and what a request says of the schedule -> the scheduler of one call"""
+"""Build the scheduler for one request, from the model's own scheduler and the request's sampler, flow shift or sigmas."""
 
 import copy
 import functools
@@ -11,9 +11,9 @@ from aiprod_components.calls import Schedule
 
 
 def noise_levels(schedule: Schedule, *, steps: int, own_shift: float | None) -> NDArray[np.float64]:
-    """Return the level at which each step begins: the request's, or shifted ones.
+    """Return the noise level at the start of each step: the request's sigmas, or else evenly spaced levels with the flow shift applied.
 
-    Those go evenly down to 1 / steps, as few-step models are trained. Euler's own levels would end with a step from almost no noise.
+    The even levels end at 1 / steps, as few-step models are trained. Euler's own levels would end with a step from almost no noise.
     """
     if schedule.sigmas is not None:
         return np.array(schedule.sigmas[:-1])
@@ -22,7 +22,7 @@ def noise_levels(schedule: Schedule, *, steps: int, own_shift: float | None) -> 
 
 
 def make_scheduler(own: Any, schedule: Schedule, *, steps: int) -> Any:
-    """Return a new scheduler. With a shift alone it is the folder's, as diffusers' examples change it."""
+    """Return a new scheduler. If the request sets at most a shift, it is a copy of the model's `own`, as in diffusers' examples."""
     from diffusers.schedulers.scheduling_flow_match_euler_discrete import FlowMatchEulerDiscreteScheduler as Euler
     from diffusers.schedulers.scheduling_unipc_multistep import UniPCMultistepScheduler as UniPC
 
@@ -39,7 +39,7 @@ def make_scheduler(own: Any, schedule: Schedule, *, steps: int) -> Any:
         if is_unipc
         else Euler(invert_sigmas=own.config.get("invert_sigmas", False), stochastic_sampling=schedule.sampler == "lcm")
     )
-    # Wan's pipelines pass no levels on, and others pass their own.
+    # Force our levels: Wan's pipelines pass none to `set_timesteps`, and other pipelines pass their own.
     set_levels = scheduler.set_timesteps
     scheduler.set_timesteps = functools.wraps(set_levels)(lambda *_, device=None, **__: set_levels(sigmas=levels.copy(), device=device))
     return scheduler

@@ -1,6 +1,7 @@
-"""Divide the tokens of a transformer with Wan's layers among ranks, which exchange them for self-attention (`hf/token_shards.py`).
+"""Add sequence parallelism to Wan-like transformers: each rank holds a shard of the tokens, and they exchange them for self-attention.
 
-diffusers' own `enable_parallelism` does not start without a GPU, so nothing could test it, and it has no plan for VACE or SkyReels.
+The exchange is in `hf/token_shards.py`. Diffusers' own `enable_parallelism` does not start without a GPU, so nothing could test it, and it
+supports neither VACE nor SkyReels.
 """
 
 from collections.abc import Callable
@@ -28,9 +29,10 @@ class SharedAttention(WanAttention):
 
 
 def share_tokens(transformer: Any, group: dist.ProcessGroup) -> Shares:
-    """From now on the computing ranks must call the transformer with the same keyword arguments, and each gets the whole result.
+    """Install the hooks that shard a transformer's tokens among the ranks of `group`.
 
-    Their number must divide the attention heads.
+    From then on, all computing ranks must call it with the same keyword arguments, and each gets the whole result. The number of ranks must
+    divide the number of attention heads.
     """
     if (known := getattr(transformer, "token_shares", None)) is not None:  # a stage that failed to load has left its hooks
         known.group = group

@@ -1,6 +1,7 @@
-"""Trained sparse self-attention: exact over the blocks of keys whose means fit best, plus a learned estimate of the rest.
+"""Compute the sparse self-attention that some Wan models are trained for: VSA or SLA.
 
-VSA: https://arxiv.org/abs/2505.13389. SLA: https://arxiv.org/abs/2509.24006. Both compute each head by itself, so ranks can divide heads.
+Both attend exactly to the key blocks whose means match the queries best, and add a learned estimate of the rest. Both compute each head
+independently, so ranks can divide the heads. VSA: https://arxiv.org/abs/2505.13389. SLA: https://arxiv.org/abs/2509.24006.
 """
 
 from typing import Any
@@ -14,15 +15,15 @@ from aiprod_components.architectures.diffusers.wan_blocks import WanAttention
 from aiprod_components.architectures.hf.tiled_attention import Means, TiledAttention, choose_blocks
 from aiprod_components.kernels.block_attention import KEYS, Heads, attend_blocks
 
-SLA_QUERIES = 128  # in a block
-MIN_WEIGHT = 1e-5  # that SLA adds to the divisor of its linear attention
+SLA_QUERIES = 128  # queries in a block
+MIN_WEIGHT = 1e-5  # the epsilon that SLA adds to the divisor of its linear attention
 
 
 class SparseLinearAttention:
-    """SLA. Its blocks are runs of tokens, and its estimate is a linear attention over all tokens, which a layer projects."""
+    """SLA: its blocks are consecutive tokens, and its estimate is linear attention over all tokens, followed by a projection."""
 
     def __init__(self, sparsity: float) -> None:
-        self._kept = round(1 - sparsity, 9)  # 1 - 0.9 is less than 0.1, which would cost a block
+        self._kept = round(1 - sparsity, 9)  # rounded, since 1 - 0.9 is below 0.1 in floating point, which would lose a block
 
     def begin(self, grid: tuple[int, ...], device: torch.device) -> None:
         pass
@@ -43,7 +44,7 @@ ATTENTIONS = {VSA: TiledAttention, SLA: SparseLinearAttention}
 
 
 def attend_sparsely(transformer: Any, sparse: Sparse) -> None:
-    """Give each self-attention our processor, and the attribute `sparse` that it computes with. Without the layers they stay dense."""
+    """Switch each self-attention layer to sparse attention. A transformer without the method's extra layers stays dense."""
     layers = [block.attn1 for block in transformer.blocks]
     if not hasattr(layers[0], sparse.method.layer):
         return

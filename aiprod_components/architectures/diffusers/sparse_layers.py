@@ -1,4 +1,4 @@
-"""Give diffusers' Wan the layers that sparse attention is trained with. Its own class has no place for them."""
+"""Add to diffusers' Wan transformer the extra layers that sparse-attention checkpoints have and its own class lacks."""
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
@@ -14,14 +14,14 @@ T = TypeVar("T", bound=Tensor)
 
 
 class WideLinear(nn.Linear):
-    """A layer that float8 leaves as it is, since only plain `nn.Linear` is narrowed."""
+    """A linear layer that is exempt from FP8 quantization, which applies only to plain `nn.Linear`."""
 
 
 @dataclass(frozen=True)
 class SparseLayers:
-    """Extends a transformer by the layers that its checkpoint has. `source` names that in errors.
+    """Adds to a transformer the sparse-attention layers that its checkpoint has. `source` names the checkpoint in errors.
 
-    Unless they are `required`, a checkpoint without them is one that was trained with dense attention.
+    Unless the layers are `required`, a checkpoint without them is taken to be trained with dense attention.
     """
 
     sparse: Sparse
@@ -29,12 +29,12 @@ class SparseLayers:
     required: bool
 
     def outline(self, network: nn.Module, keys: Collection[str] | None) -> None:
-        """Add the layers that a checkpoint with these tensors has; if they are unknown, as it is published. Raises CheckpointError."""
+        """Add the layers if the checkpoint's tensor names (`keys`) include them, or are unknown. Raises CheckpointError."""
         if self.sparse.sparsity and (keys is None or self._are_among(keys)):
             self._add_to(network)
 
     def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
-        """Add the layers that are among the tensors, and return those to load under the network's names. Raises CheckpointError."""
+        """Add the layers that the checkpoint has, and return its tensors under the network's names. Raises CheckpointError."""
         tensors = self.sparse.select(stored)
         added = self._add_to(network) if self._are_among(tensors) else {}
         for key, shape in added.items():

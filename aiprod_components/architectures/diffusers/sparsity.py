@@ -1,4 +1,4 @@
-"""The kinds of sparse attention that Wans are trained for, and the names of the layer that each adds to a self-attention."""
+"""Describe the sparse attention methods that Wan models are trained for (VSA, SLA), and how checkpoints name their extra layer."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -10,7 +10,10 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Method:
-    """`layer` is the name of the added layer in `attn1`. `stored` are its names in files, after that of the block."""
+    """A sparse attention method, which adds one layer to each self-attention.
+
+    `layer` is that layer's name within `attn1`. `stored` lists the names that checkpoints use for it, relative to its block.
+    """
 
     title: str
     layer: str
@@ -18,7 +21,7 @@ class Method:
 
     @property
     def pattern(self) -> str:
-        """Matches each of the `stored` names."""
+        """A regex that matches any of the `stored` names."""
         return f"(?:{'|'.join(map(re.escape, self.stored))})"
 
     def is_own(self, key: str) -> bool:
@@ -26,25 +29,25 @@ class Method:
         return re.search(rf"blocks\.\d+\.{self.pattern}\.", key) is not None
 
     def aliases(self, layers: Iterable[str]) -> dict[str, str]:
-        """Map the names that files have for the added ones among a network's layers to the network's."""
+        """Map each name that a checkpoint may use for an added layer to its name among the network's `layers`."""
         own = f"attn1.{self.layer}"
         return {layer.removesuffix(own) + name: layer for layer in layers if layer.endswith(own) for name in self.stored}
 
 
-SELF_ATTENTION = ("attn1.", "self_attn.")  # in diffusers' names and in Wan's own
+SELF_ATTENTION = ("attn1.", "self_attn.")  # the self-attention module's name in diffusers, and in the original Wan
 VSA = Method("VSA", "to_gate_compress", tuple(f"{place}{to}gate_compress" for place in ("", *SELF_ATTENTION) for to in ("", "to_")))
 SLA = Method("SLA", "proj_l", tuple(f"{place}{inner}proj_l" for place in SELF_ATTENTION for inner in ("", "attn_op.local_attn.")))
 
 
 @dataclass(frozen=True)
 class Sparse:
-    """A method, and the share of the blocks of keys that it skips. With 0 attention is dense, and the added layers are not loaded."""
+    """A method, and the fraction of key blocks that it skips. At 0, attention is dense and the added layers are not loaded."""
 
     method: Method
     sparsity: float
 
     def select(self, stored: Mapping[str, T]) -> dict[str, T]:
-        """Return the entries of a checkpoint that are loaded, with the added layers under the network's names."""
+        """Return the checkpoint's tensors to load, with the added layers renamed to the network's names."""
         method = self.method
         if not self.sparsity:
             return {key: each for key, each in stored.items() if not method.is_own(key)}

@@ -1,4 +1,4 @@
-"""Encode prompts with the text encoders of a model's own pipeline."""
+"""Encode prompts with the text encoders of a model's own diffusers pipeline."""
 
 from functools import lru_cache, partial
 from typing import cast
@@ -14,9 +14,9 @@ from aiprod_components.calls import EncodePrompt
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
 
-# The pipelines that encode a negative prompt just as they encode a prompt, and return the pair.
+# Pipelines that encode the negative prompt exactly like the prompt, and return the pair. Their negative prompts can be cached.
 IN_PAIRS = ("WanPipeline", "WanImageToVideoPipeline", "SkyReelsV2Pipeline", "SkyReelsV2ImageToVideoPipeline")
-KEPT_NEGATIVES = 4  # most requests have the model's default
+KEPT_NEGATIVES = 4  # encoded negative prompts to cache; most requests use the model's default
 
 
 class DiffusersPromptEncoder:
@@ -28,7 +28,7 @@ class DiffusersPromptEncoder:
         self._negative = lru_cache(KEPT_NEGATIVES)(self._encode_alone)
 
     def run(self, call: EncodePrompt, progress: Progress) -> TensorTree:
-        """Encode a prompt; without a negative one, as for a call without guidance."""
+        """Encode the prompt, and the negative prompt if there is one. A call without guidance has none."""
         prompt, negative = cast(str, call.prompt), call.negative_prompt
         if self._in_pairs and negative is not None:
             encoded = [(self._encode_alone(prompt), self._negative(negative))]

@@ -1,7 +1,7 @@
-"""Wan's transformers in training. The other models of diffusers are only served.
+"""Adapt Wan's transformers to the shared fine-tuning loop. The other diffusers models can only be served.
 
-A given picture reaches the transformer as in diffusers' pipelines: Wan 2.2 5B has a noise level for each token, which is 0 in the first
-frame; the models for pictures alone get it in further channels (`wan_codec.py`).
+An input image reaches the transformer as in diffusers' pipelines. Wan 2.2 5B has a noise level for each token, which is 0 in the first
+frame. The image-to-video models get it in extra channels (see `wan_codec.py`).
 """
 
 import math
@@ -29,12 +29,13 @@ from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
 
 TIMESTEPS = 1000
-# DiffSynth-Studio trains every Wan at this shift. At the 12 or 16 with which some are sampled, low noise would hardly ever be drawn.
+# The highest flow shift in training; DiffSynth-Studio trains every Wan at this one. At the 12 or 16 with which some are sampled, low noise
+# levels would hardly ever be drawn.
 MAX_SHIFT = 5.0
-SAMPLE_STEPS = 20  # of the samples, in place of 40 or 50: they are made several times
-KEPT, KEPT_WITH_TOKEN_LEVELS = 40, 70  # what autograd saves of a block, and half as much again for gradients
+SAMPLE_STEPS = 20  # steps of the sample videos made during training; fewer than the usual 40 or 50, since they are made repeatedly
+KEPT, KEPT_WITH_TOKEN_LEVELS = 40, 70  # activations that autograd saves for a block, plus half as much for gradients
 PROJECTIONS = r"to_(q|k|v|out\.0)"
-# Group -> its layers in each block. The first three are what other trainers change.
+# The layers of each block that a LoRA can target, by group. Other trainers target the first three groups.
 GROUPS = {
     "attention": rf"attn1\.{PROJECTIONS}",
     "text": rf"attn2\.{PROJECTIONS}",
@@ -44,7 +45,7 @@ GROUPS = {
 
 
 class WanNetwork:
-    """The family's only transformer; each `Expert` of Wan 2.2 A14B has a family with one."""
+    """A Wan transformer as the training loop sees it. Wan 2.2 A14B has two, and trains each `Expert` as a family with one."""
 
     def __init__(self, family: DiffusersFamily, placement: Placement) -> None:
         (name,) = family.networks_of("denoiser")
@@ -73,8 +74,8 @@ class WanNetwork:
             "encoder_hidden_states": torch.cat([F.pad(each.embeds, (0, 0, 0, length - each.embeds.shape[1])) for each in prompts]),
             **({"encoder_hidden_states_image": given[SEEN]} if SEEN in given else {}),
         }
-        # Weights in bfloat16 compute as when they are served. Autocast would round the embedding of the timestep, and on a card keep
-        # queries and keys in float32, for which `KEPT` has no room.
+        # Weights in bfloat16 compute as when they are served. Autocast would round the embedding of the timestep, and on a GPU keep
+        # queries and keys in float32, which `KEPT` does not allow for.
         with nullcontext() if dtype == torch.float32 else torch.autocast(self._device.type, enabled=False):
             (velocity,) = self.module(
                 **{name: tensor.to(self._device, dtype) for name, tensor in inputs.items()},

@@ -1,12 +1,13 @@
-"""Decode latents with a model's own VAE, and encode the frames piece by piece.
+"""Decode latents with a diffusers model's own VAE, in tiles and on several ranks if needed, and yield the frames piece by piece.
 
-The tiles of `vae_tiles` are decoded in rounds, one by each rank. Frames come as soon as the last round has made them.
+Normally `vae_tiles.py` chooses the tiles. They are decoded in rounds of one tile per rank, and frames are yielded as soon as the last round
+has made them.
 
-Fixed tiles (`reference: true`) are those that the VAE itself cuts. For ranks to share these, its `decode` runs twice, each time with a
-stand-in for its decoder network:
+With `reference: true`, the VAE cuts its own "fixed" tiles. To divide these among ranks, its `decode` runs twice, each time with a stand-in
+for its decoder network:
 
-    on every rank    the stand-in decodes this rank's tiles and keeps them; all that the VAE gets to blend is a pixel for each tile
-    on rank 0        the stand-in plays back the tiles of all ranks, so the VAE blends what it would have blended alone
+1. On every rank, the stand-in decodes and stores this rank's tiles, and gives the VAE only one pixel per tile to blend.
+2. On rank 0, the stand-in replays the tiles of all ranks, so the VAE blends exactly what it would have blended alone.
 """
 
 import copy
@@ -43,14 +44,14 @@ from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape
 
-ROOMS = {"always": NO_ROOM, "never": Room(math.inf, math.inf)}  # by the option `tiling`
-# The VAEs whose tiles are known to be independent of each other, and whose decoders are called as `_OwnTiles` expects.
+ROOMS = {"always": NO_ROOM, "never": Room(math.inf, math.inf)}  # the memory budgets that force these values of the option `tiling`
+# The VAEs that ranks can decode together: their tiles are independent, and their decoders are called as `_OwnTiles` expects.
 SHARED = {name for name, _ in VAES}
 
 
 class DiffusersVAEDecoder(SharedDecoder):
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
-        """With `ranks`, other processes decode a share of the tiles. Raises ConfigError when the family's VAE cannot."""
+        """Load the VAE. With `ranks`, other processes decode some of the tiles. Raises ConfigError if this VAE cannot do that."""
         if ranks is not None and (kind := family.parts["vae"][1]) not in SHARED:
             raise ConfigError(f"ranks cannot share the tiles of {kind}, the VAE of {family.name}; leave placement_group_bundles out")
         super().__init__(family, partial(TiledVAE, family), device=device, ranks=ranks)
@@ -65,7 +66,7 @@ class DiffusersVAEDecoder(SharedDecoder):
         (clip,) = call.clips
         decode = self._decode_fixed if self._has_fixed_tiles else self._decode_chosen
         for decoded in decode(cast(TensorTree, clip), call.video, progress):
-            # From an even number of latent frames, CogVideoX makes four frames of the first, which stands for one.
+            # With an even number of latent frames, CogVideoX decodes the first one to four frames instead of one. Drop the extra ones.
             yield from in_bytes(decoded[:, :, -call.video.num_frames :])
 
     def normalized(self, clip: object) -> Float[Tensor, "1 C T h w"]:

@@ -1,4 +1,4 @@
-"""Encode the pictures and the video that a request gives, as a model's own pipeline does."""
+"""Encode a request's input images and video to latents, exactly as the model's own diffusers pipeline does."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass, replace
@@ -28,17 +28,17 @@ from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Footage, InputImage, VideoShape
 
-GREY = 128  # what VACE reads as unknown
+GREY = 128  # the pixel value that VACE reads as unknown
 WHITE = 255
-SMALLEST = 16  # pixels of a side of a reference picture, which VACE rounds down to whole latents
+SMALLEST = 16  # min side of a reference image in pixels, since VACE rounds it down to whole latents
 
 
 @dataclass(frozen=True)
 class PreparedMedia:
-    """A call with its media read. Only VACE has more than two pictures.
+    """A call whose input files have been read. Only VACE uses more than the first and the last image.
 
-    frames, masks  bytes for each frame of the video, or for none; those of a still are one tensor
-    references     as the pipeline's video processor makes them
+    `frames` and `masks` are empty, or have one uint8 tensor per video frame; a still image repeats the same tensor. `references` are
+    preprocessed by the pipeline's video processor.
     """
 
     call: EncodeFirstFrame
@@ -114,7 +114,7 @@ class DiffusersVAEEncoder:
 
 
 def _certain_repeats(call: EncodeFirstFrame) -> list[bool]:
-    """Return for each frame but the first whether it equals the one before, whatever the given pictures show."""
+    """Return for each frame but the first whether it equals the one before, whatever the given images show."""
     is_still = not any(isinstance(each, Footage) for each in (call.footage, call.mask))
     changes = {frame for frame, given in ((1, call.picture), (call.video.num_frames - 1, call.last)) if given is not None}
     return [is_still and frame not in changes for frame in range(1, call.video.num_frames)]
@@ -174,7 +174,7 @@ def _frames(footage: Footage, video: VideoShape, progress: Progress) -> UInt8[np
 
 
 def _reference(image: InputImage, video: VideoShape) -> Image.Image:
-    """Return the whole picture, which VACE fits into a white frame. One that would vanish there is put into it here."""
+    """Return the whole image, which VACE fits into a white frame. An image that would shrink to nothing there is padded here."""
     whole = Image.fromarray(read_whole_picture(image, field="reference_images"))
     scale = min(video.width / whole.width, video.height / whole.height)
     if min(whole.size) * min(scale, 1) >= SMALLEST:

@@ -1,4 +1,4 @@
-"""Choose the tiles in which diffusers' VAEs decode a video, and blend them."""
+"""Choose the spatial tiles in which a diffusers VAE decodes a video within its memory budget, and blend the decoded tiles."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -14,24 +14,24 @@ from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Cut, Fo
 from aiprod_components.models.tiling import blend_weights, tiles_along
 from aiprod_components.values import VideoShape
 
-MODEST_FRAME = 480 * 832  # pixels
-MODEST = 81 * MODEST_FRAME
-ENCODER_SHARE = 0.6  # of a decoder's footprint: an encoder is narrower, and enlarges nothing
+MODEST_FRAME = 480 * 832  # with fixed tiles, Wan's VAE tiles any video whose frames have more pixels than this
+MODEST = 81 * MODEST_FRAME  # with fixed tiles, any VAE tiles a video that has more pixels than this in all
+ENCODER_SHARE = 0.6  # an encoder's memory as a fraction of the decoder's: it is narrower, and does not upsample
 
-Window = tuple[slice, slice]  # rows and columns of latents
+Window = tuple[slice, slice]  # a tile's rows and columns, in latents
 
 
 @dataclass(frozen=True)
 class VAEKind:
-    """What a decoder needs, and in pixels the side and the overlap of its smallest tiles, which are about diffusers' own."""
+    """A VAE decoder's memory footprint, and the side and overlap in pixels of its smallest tiles, which are about diffusers' own."""
 
     footprint: Footprint
     small: int = 256
     overlap: int = 64
 
 
-IMAGES = VAEKind(Footprint(770), small=1024, overlap=256)
-# By class and by the pixels along a latent's side.
+IMAGES = VAEKind(Footprint(770), small=1024, overlap=256)  # the VAEs of image models
+# The known VAEs, by class name and spatial compression ratio.
 VAES = {
     (WAN_VAE, 8): VAEKind(Footprint(2900, 1250, at_once=2)),
     (WAN_VAE, 16): VAEKind(Footprint(2150, 1250, at_once=2)),
@@ -47,7 +47,7 @@ VAES = {
 
 
 def space_of(vae: Any) -> int:
-    """Return the pixels along a latent's side."""
+    """Return a VAE's spatial compression ratio: the pixels along one side of a latent."""
     return getattr(vae, "spatial_compression_ratio", 8)
 
 

@@ -1,4 +1,4 @@
-"""Compute the blocks of Wan, VACE and SkyReels with fused kernels, on diffusers' own layers."""
+"""Run the transformer blocks of Wan, VACE and SkyReels with fused kernels, reusing the layers of diffusers' blocks."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -16,11 +16,11 @@ from aiprod_components.architectures.hf.processors import Rotation
 from aiprod_components.kernels.graphs import eagerly
 from aiprod_components.kernels.tokens import Angles, Norm
 
-TEXT_TOKENS = 512  # a picture's tokens stand before them
+TEXT_TOKENS = 512  # length of the padded prompt; image tokens, if any, come before it
 
 
 def fuse_blocks(transformer: Any) -> None:
-    """Replace the blocks of a transformer that has not been placed yet."""
+    """Replace a transformer's blocks with fused ones. Call this before it is placed on a device."""
     transformer.blocks = nn.ModuleList(map(WanBlock, transformer.blocks))
     if hasattr(transformer, "vace_blocks"):
         transformer.vace_blocks = nn.ModuleList(map(ControlBlock, transformer.vace_blocks))
@@ -31,7 +31,7 @@ def fuse_blocks(transformer: Any) -> None:
 
 
 def project_padding_once(transformer: Any) -> None:
-    """Hand fused blocks only the first of the zeros that pad a prompt. Their attention repeats its key and value for the others."""
+    """Cut a prompt's zero padding down to one token, to save projecting it. Cross-attention repeats that token's key and value."""
     processors = [layer.processor for name, layer in transformer.named_modules() if name.endswith(".attn2")]
 
     def cut(_: nn.Module, args: tuple[Any, ...], given: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
@@ -45,7 +45,7 @@ def project_padding_once(transformer: Any) -> None:
 
 
 def _count_padding(prompt: Float[Tensor, "B N W"]) -> int:
-    """Count the tokens at the end that are zero in all rows. Waits for the device. A rehearsal counts with the longest prompt."""
+    """Count the trailing tokens that are zero in all rows, which waits for the device. On the meta device, assume no padding."""
     if prompt.is_meta:
         return 0
     is_zero = (prompt == 0).all(dim=(0, 2))

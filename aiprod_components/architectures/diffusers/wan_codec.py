@@ -1,4 +1,4 @@
-"""clips and captions -> what Wan's transformer is given in training, computed as diffusers' pipelines compute it"""
+"""Encode training clips and captions into the inputs of Wan's transformer, exactly as diffusers' pipelines compute them."""
 
 from functools import cached_property
 from typing import Any
@@ -18,13 +18,13 @@ from aiprod_components.local import NoProgress
 from aiprod_components.tensors import PromptEmbeds, TensorTree
 from aiprod_components.values import VideoShape
 
-# Beside the latents, for models that begin with a picture: more channels of the input, and for Wan 2.1 what CLIP sees.
+# Names of the extra inputs of image-to-video models: the conditioning channels, and for Wan 2.1 the CLIP image embeddings.
 CONDITION, SEEN = "condition", "image_embeds"
 PATCH = 2  # latents along each side of a token
 
 
 def as_tokens(latents: Float[Tensor, "B c T h w"]) -> Float[Tensor, "B C T H W"]:
-    """Convert the VAE's latents to the family's grid, which has one place for each token."""
+    """Fold each 2 x 2 patch of latents into channels, so that there is one position for each transformer token."""
     return rearrange(latents, "b c t (h y) (w x) -> b (c y x) t h w", y=PATCH, x=PATCH)
 
 
@@ -33,7 +33,7 @@ def as_latents(tokens: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B c T h w"]
 
 
 class WanCodec:
-    """Loads each encoder at its first use."""
+    """Encodes clips and captions for training. Each encoder is loaded at its first use."""
 
     def __init__(self, family: DiffusersFamily, device: torch.device) -> None:
         self._family, self._device = family, device
@@ -53,7 +53,7 @@ class WanCodec:
         return (self._vae.encode(frames).latent_dist.mode() - mean) / deviation
 
     def _condition(self, frames: Float[Tensor, "1 3 T H W"], given: list[int]) -> Float[Tensor, "1 c t h w"]:
-        """Return a mask of the given frames, and the latents of a video that is grey elsewhere. Those of grey are not zero."""
+        """Return a mask of the given frames, and the latents of a video that is grey elsewhere. Grey is not zero in latents."""
         known, time = torch.zeros(frames.shape[2], device=self._device), self._family.grid.time
         known[given] = 1
         latents = self._encode(frames * known[:, None, None])

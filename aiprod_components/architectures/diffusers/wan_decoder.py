@@ -20,7 +20,7 @@ logger = logging.getLogger(__name__)
 
 
 class WanDecoder(nn.Module):
-    """Takes over the layers of diffusers' decoder. It computes in `dtype`, and returns float32."""
+    """A faster decoder that reuses the layers of diffusers' decoder. It computes in `dtype`, and returns float32."""
 
     def __init__(self, layers: Any, dtype: torch.dtype) -> None:
         super().__init__()
@@ -35,7 +35,7 @@ class WanDecoder(nn.Module):
         return self.layers.conv_in.weight.dtype
 
     def forward(self, x: Tensor, kept: list[Tensor | None]) -> Chunk:
-        """Decode the next latent frame. `kept` has a place for the last frames of each of the `causal` convolutions."""
+        """Decode the next latent frame. `kept` caches the last frames of each `causal` convolution, and is updated in place."""
         past: Past = {layer: frames for layer, frames in zip(self.causal, kept, strict=True) if frames is not None}
         is_first = not past
         kept.clear()  # so that each layer frees its old frames
@@ -58,10 +58,10 @@ class WanDecoder(nn.Module):
 
 
 class FoldedUpsampling(nn.Module):
-    """Doubles height and width and convolves with 3 x 3 weights, with 4/9 of the products.
+    """Computes 2x upsampling followed by a 3 x 3 convolution, with 4/9 of the multiplications.
 
-    Each of the four pixels that one becomes sees only 2 x 2 different pixels, so the weights that meet the same one are added up.
-    A transposed convolution computes the same, but cuDNN's is not deterministic.
+    Each output pixel sees only 2 x 2 different input pixels, so the weights that meet the same pixel are summed in advance. A transposed
+    convolution computes the same, but cuDNN's is not deterministic.
     """
 
     def __init__(self, convolution: Any) -> None:

@@ -1,7 +1,8 @@
-"""Encode with the VAE of Wan 2.1 or 2.2, and compute equal frames once.
+"""Encode video with the VAE of Wan 2.1 or 2.2, computing repeated frames only once.
 
-Image-to-video encodes a picture and then empty frames. The encoder looks back too far to cut them off. But a layer that has seen only
-equal frames for as far as it looks back repeats its last result, and the early layers, which cost most, soon do.
+Image-to-video encodes one image followed by identical empty frames. The encoder's receptive field is too long to drop them. But once a
+layer's whole receptive field holds identical frames, its output repeats too, and need not be computed. The early layers, which cost most,
+reach that point soon.
 """
 
 import math
@@ -21,20 +22,20 @@ from aiprod_components.architectures.diffusers.pipeline import as_encoded
 from aiprod_components.architectures.diffusers.wan_layers import Chunk, Past
 from aiprod_components.kernels.frame_convolution import convolve_frames
 
-CHUNK = 4  # frames of each latent frame but the first
+CHUNK = 4  # video frames in each latent frame but the first
 
 
 @dataclass
 class _Layer:
-    """A part of the encoder during one video. It looks `reach` frames back, and makes one frame of `stride`."""
+    """One encoder layer, with its state during one video. It looks `reach` frames back, and outputs one frame for every `stride`."""
 
     run: Callable[[Chunk, Past], Chunk]
     reach: int
     stride: int = 1
-    last: Tensor | None = None  # its newest frame
+    last: Tensor | None = None  # its latest output frame
 
     def advance(self, x: Chunk, equal: int, past: Past) -> tuple[Chunk, int]:
-        """Take the next chunk of a video whose last `equal` frames so far are the same. Return both for the layer's result."""
+        """Encode the next chunk. `equal` counts the identical frames at the input's end; return the output and its own such count."""
         equal = max(math.ceil((equal - self.reach) / self.stride), 0)
         count = len(x) // self.stride
         if self.last is not None and equal > count:
@@ -45,9 +46,9 @@ class _Layer:
 
 
 class WanEncoder(nn.Module):
-    """Takes over the encoding layers of a VAE, and is called like its `encode`.
+    """A replacement for a VAE's `encode` that reuses its layers.
 
-    The meta device has no numbers to compare. There `presumed` stands for what `find_repeats` would return.
+    On the meta device, frames cannot be compared. There, `presumed` stands for what `find_repeats` would return.
     """
 
     def __init__(self, vae: Any) -> None:

@@ -1,6 +1,6 @@
-"""Run the layers that Wan's encoder and decoder have in common: diffusers' modules, on frames with their channels last.
+"""Run the layers that Wan's VAE encoder and decoder have in common, using diffusers' modules on channels-last frames.
 
-A video passes in chunks of a few frames. Each causal convolution keeps the last two frames that it was given for the next chunk.
+A video is processed in chunks of a few frames. Each causal convolution caches its last two input frames for the next chunk.
 """
 
 from typing import Any
@@ -16,7 +16,7 @@ from aiprod_components.kernels.vae import activate_frames, add_shortcut
 WAN_VAE = "AutoencoderKLWan"
 REACH = 2  # frames that a causal convolution looks back
 Chunk = Float[Tensor, "_ _ _ _"]  # time, height, width, channels
-Past = dict[nn.Module, Tensor]  # convolution -> its last frames
+Past = dict[nn.Module, Tensor]  # the cached last frames of each convolution
 
 
 def as_chunk(video: Float[Tensor, "1 C T H W"]) -> Chunk:
@@ -50,7 +50,7 @@ def run_residual(block: Any, x: Chunk, past: Past) -> Chunk:
 
 
 def run_pointwise(layer: Any, x: Chunk) -> Chunk:
-    # In float32 a card computes convolutions with TF32, and linear layers without.
+    # In FP32, a GPU uses TF32 for convolutions but not for linear layers, so the convolution is used there.
     if x.dtype == torch.float32:
         return convolve_frames(x, layer.weight).add_(layer.bias)
     return F.linear(x, layer.weight.flatten(1), layer.bias)

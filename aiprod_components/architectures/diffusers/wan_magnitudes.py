@@ -1,6 +1,7 @@
-"""Find the table of magnitudes that the authors of MagCache have published for a Wan. Each file in `magnitudes/` names its source.
+"""Find the calibration table that the authors of MagCache have published for a Wan model.
 
-Their rule for Wan 2.2 A14B from text retains a pass more of the second transformer than its share of 0.4, so that file says 0.43.
+MagCache skips passes by this table of residual magnitudes. Each file in `magnitudes/` names its source. For Wan 2.2 A14B text-to-video, the
+authors' code retains one more pass of the second transformer than their fraction of 0.4, so that file says 0.43.
 """
 
 from pathlib import Path
@@ -14,7 +15,7 @@ BLOCKS_OF_14B = 40
 
 
 def published_tables(title: str, call: Sample, *, blocks: int) -> tuple[Magnitudes, ...]:
-    """Return the tables for a call to a model with this `Kind.title`, whose transformer has so many blocks."""
+    """Return the tables that fit a call, for the model with this `Kind.title` and this number of transformer blocks."""
     size = "14b" if blocks >= BLOCKS_OF_14B else "1.3b"
     is_720p = call.video.height * call.video.width > LARGE
     names = {

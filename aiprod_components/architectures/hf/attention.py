@@ -1,4 +1,4 @@
-"""Choose one of diffusers' attention backends, and give it to the layers of one transformer.
+"""Choose one of diffusers' attention backends, and set it on the layers of one transformer.
 
 A transformer's own `set_attention_backend` is not used: it also sets the backend of the process, and so of every other model in it.
 """
@@ -17,11 +17,12 @@ from aiprod_components.families.options import AUTO
 from aiprod_components.kernels.attention import attends, fastest, unusable_backend
 from aiprod_components.kernels.attention_backends import ATTENTIONS, FLASH4, NATIVE
 
-MASKS = ("attention_mask", "encoder_hidden_states_mask")  # the arguments of layers; without a name, a mask is the third
+# Keyword arguments in which layers get a mask; a positional mask is the third argument.
+MASKS = ("attention_mask", "encoder_hidden_states_mask")
 
 
 def choose_attention(option: str, device: torch.device, *, dtype: torch.dtype) -> str:
-    """Return a key of `ATTENTIONS`: the option, or for auto the fastest backend that is not lossy. Raises ConfigError."""
+    """Resolve the option to a key of `ATTENTIONS`; `auto` picks the fastest backend that is not lossy. Raises ConfigError."""
     if option == AUTO:
         return _fastest(device, dtype)
     if option != NATIVE and not attends(partial(attend, option), device, dtype=dtype):
@@ -42,7 +43,7 @@ def attend(name: str, q: Tensor, k: Tensor, v: Tensor) -> Tensor:
 
 
 def use_attention(transformer: nn.Module, name: str, *, device: torch.device, has_graphs: bool = False) -> None:
-    """Use a backend of `ATTENTIONS`, and PyTorch's own in calls with a mask or with gradients."""
+    """Make a transformer use a backend of `ATTENTIONS`. Calls with a mask or with gradients still use PyTorch's own."""
     layers: list[Any] = [layer for layer in transformer.modules() if hasattr(layer, "processor")]
     for layer in layers:
         if name == FLASH4:

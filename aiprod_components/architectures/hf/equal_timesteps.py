@@ -1,7 +1,7 @@
-"""Embed a timestep once for each run of tokens that share it.
+"""Embed a timestep once for each run of tokens that share it, instead of once for each token.
 
-Wan 2.2 5B, and LTX-2 with given frames, have a timestep for each token, though all tokens of a frame have the same. Fused blocks take
-their modulation by such groups. Only the transformer's last norm needs it for each token.
+Wan 2.2 5B, and LTX-2 with conditioning frames, have a timestep for each token, though all tokens of a frame have the same one. Fused blocks
+take one modulation for each such group. Only the transformer's last norm needs one for each token.
 """
 
 import math
@@ -12,7 +12,7 @@ from torch import Tensor, nn
 
 
 def group_timesteps(transformer: nn.Module, embedder: nn.Module, *, for_last_norm: int) -> None:
-    """Group the timesteps of every pass. `for_last_norm` is the place of that embedding among the embedder's results."""
+    """Install hooks that group the timesteps of every pass. `for_last_norm` indexes the embedder's output for the last norm."""
     repeats = 1
 
     def group(_: nn.Module, args: tuple[Any, ...], given: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:

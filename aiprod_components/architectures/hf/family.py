@@ -1,4 +1,7 @@
-"""A family whose weights are a folder in the layout of diffusers. The libraries are imported only when a stage loads a part."""
+"""Define the base class of families whose weights are a folder in diffusers' layout, with one subfolder per part (`vae`, `transformer`).
+
+The diffusers and transformers libraries are imported only when a stage loads a part.
+"""
 
 import logging
 from collections.abc import Collection, Mapping
@@ -42,14 +45,15 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-PACKAGES = ("diffusers", "transformers", "accelerate")  # of the extra, without which no model loads
+PACKAGES = ("diffusers", "transformers", "accelerate")  # the optional dependencies that every such model needs
 
 
 @dataclass(frozen=True, kw_only=True)
 class FolderFamily(Family):
-    """`hub`: where the folder comes from; then it has a part's weights only once that is loaded or pulled.
+    """A model in a diffusers folder, whose parts are loaded on demand.
 
-    `components` are networks of our own, in files beside the folders of the parts.
+    `hub` is the repository that the folder comes from, if any. A part's weights are then downloaded only when it is loaded or pulled.
+    `components` are AIPROD's own networks, stored as files beside the parts' folders.
     """
 
     options: ComputeOptions

@@ -1,7 +1,7 @@
-"""Compute the attention of some layers with FlashAttention 4, from the package `flash-attn-4`.
+"""Compute the attention of selected layers with FlashAttention 4, from the package `flash-attn-4`.
 
-diffusers has it only as code from the hub, and PyTorch only for a whole process. So these layers keep PyTorch's backend, and its calls
-are answered here while they run.
+Diffusers offers it only as code downloaded from the hub, and PyTorch only for a whole process. So these layers keep PyTorch's backend, and
+their calls of `scaled_dot_product_attention` are intercepted while they run.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -26,7 +26,7 @@ def use_flash4(layer: nn.Module) -> None:
     layer.forward = with_flash4
 
 
-# It has a compiler of its own.
+# FlashAttention 4 has its own compiler.
 @torch.compiler.disable()  # pyright: ignore[reportUntypedFunctionDecorator]
 def attend_flash4(q: Tensor, k: Tensor, v: Tensor, *, scale: float | None = None) -> Tensor:
     """Compute attention over B x tokens x heads x width. Raises ImportError where the package is missing."""
@@ -44,7 +44,7 @@ class _Flash4(TorchFunctionMode):
 def _attend(
     query: Tensor, key: Tensor, value: Tensor, attn_mask: Tensor | None = None, dropout_p: float = 0.0, is_causal: bool = False, **more: Any
 ) -> Tensor:
-    """Answer a call of PyTorch's attention. Those with a mask or with gradients stay PyTorch's."""
+    """Replace one call of PyTorch's attention. Calls with a mask, dropout, causality or gradients are left to PyTorch."""
     if attn_mask is not None or dropout_p or is_causal or torch.is_grad_enabled():
         return F.scaled_dot_product_attention(query, key, value, attn_mask, dropout_p, is_causal, **more)
     q, k, v = (each.transpose(1, 2).contiguous() for each in (query, key, value))

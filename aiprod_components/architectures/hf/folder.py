@@ -1,7 +1,7 @@
-"""Read folders in the layout of diffusers: configs, the headers of weights, the licence.
+"""Read and check the metadata of a diffusers model folder: its configs, the headers of its weight files, and its licence.
 
-Weights themselves are never read: this runs whenever a config is checked or a replica starts. Files that diffusers would not load are
-ignored: a folder may hold weights in other formats.
+The weights themselves are never read, because this runs whenever a config is checked or a replica starts. Files that diffusers would not
+load are ignored: a folder may also hold weights in other formats.
 """
 
 import json
@@ -22,11 +22,11 @@ T = TypeVar("T")
 LICENCES = ("LICENSE", "LICENSE.txt", "LICENSE.md")
 UNKNOWN_LICENCE = "not said in the checkpoint's folder; see the terms under which it was published"
 
-# How the names of weight files begin: those of transformers' networks, and diffusers' own.
+# The prefixes of weight file names, in transformers and in diffusers.
 TRANSFORMERS_STEM, DIFFUSERS_STEM = "model", "diffusion_pytorch_model"
 TRANSFORMERS_PARTS = ("text_encoder", "image_encoder")
 
-# The configs of parts without weights, by the beginning of the part's name.
+# The config file of each part that has no weights, by the prefix of the part's name.
 CONFIGS = {
     "tokenizer": "tokenizer_config.json",
     "scheduler": "scheduler_config.json",
@@ -35,10 +35,10 @@ CONFIGS = {
     "feature_extractor": "preprocessor_config.json",
 }
 
-# Formats that diffusers does not load -> how the names of their scales end. The first match names the format.
+# Quantized formats that diffusers cannot load, each with the suffixes of its scale tensors. The first match names the format.
 SCALED = {"NVFP4": (".weight_scale_2",), "scaled fp8": (".weight_scale", ".scale_weight", "scaled_fp8")}
-PRECISIONS = ("F64", "F32", "F16", "BF16")  # casting any other would change what its numbers mean
-INTEGERS = ("position_ids", "num_batches_tracked")  # nothing is computed with these, so their precision does not matter
+PRECISIONS = ("F64", "F32", "F16", "BF16")  # accepted dtypes; casting any other would change what its values mean
+INTEGERS = ("position_ids", "num_batches_tracked")  # integer tensors that no computation uses, so their dtype does not matter
 
 # Files that transformers would load instead of the weights beside them, or on top of them.
 OVERRIDES = ("adapter_config.json", "shard-?????-model-*.safetensors")
@@ -55,8 +55,8 @@ HASHED_ENDINGS = (
     ".tiktoken",
     "merges.txt",
     "vocab.txt",
-)  # of the files that results depend on
-# Fields of a config that results do not depend on.
+)  # files that affect results
+# Config fields that do not affect results.
 IGNORED_FIELDS = ("_diffusers_version", "_name_or_path", "transformers_version", "torch_dtype", "dtype")
 
 KINDS: dict[type, str] = {int: "a whole number", list: "a list", dict: "an object"}

@@ -1,7 +1,7 @@
-"""What the fused blocks of Wan, LTX-2 and H3 are made of.
+"""Provide the building blocks from which the fused transformer blocks of Wan, LTX-2 and H3 are made.
 
-A fused block takes the place of one of diffusers', with its layers under their names. It calls each linear layer as a module, so LoRAs,
-float8, int8, GGUF and offloading work as they do without it.
+A fused block replaces one of diffusers' blocks, and keeps its layers under the same names. It still calls each linear layer as a module, so
+LoRAs, FP8, INT8, GGUF and offloading work unchanged.
 """
 
 from typing import Any
@@ -13,7 +13,7 @@ from aiprod_components.kernels.tokens import Angles, Norm, add_and_normalize, ad
 
 
 class FusedBlock(nn.Module):
-    """Holds the layers and the parameters of another block."""
+    """The base of fused blocks: takes over the layers and parameters of the block that it replaces."""
 
     def __init__(self, block: nn.Module) -> None:
         super().__init__()
@@ -25,9 +25,9 @@ class FusedBlock(nn.Module):
 
 
 class Residual:
-    """The tokens on their way through a block. An update waits for the next norm, whose kernel adds it.
+    """The residual stream within a block. Adding an update is deferred to the next norm, so that one kernel does both.
 
-    `groups` numbers each token's group, where these are no equally long runs.
+    `groups` gives each token's modulation group, if the groups are not runs of equal length.
     """
 
     def __init__(self, tokens: Tensor, groups: Tensor | None = None) -> None:

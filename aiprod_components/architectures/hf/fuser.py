@@ -1,4 +1,4 @@
-"""Let a prepared transformer take LoRAs."""
+"""Wrap a loaded transformer in a `LoraFuser`, which applies the LoRAs of each request."""
 
 import torch
 from torch import nn

@@ -1,7 +1,8 @@
-"""Fuse a LoRA for good; with stochastic rounding into the layers where storage in float8 would erase it.
+"""Fuse a LoRA permanently into a network's weights, with stochastic rounding where FP8 would otherwise erase it.
 
-A weight that comes from a file in float8 returns to its number when a change below half the spacing is added and the sum is rounded to the
-nearest. Other weights lie anywhere between two float8 numbers: nearest rounding keeps their change in the mean, and adds less noise.
+A weight from an FP8 file lies exactly on the FP8 grid. If a LoRA changes it by less than half the grid's spacing, rounding to nearest
+undoes the change. Other weights lie anywhere between two FP8 values, so rounding to nearest preserves their change on average, and adds
+less noise.
 """
 
 import zlib
@@ -16,13 +17,13 @@ from aiprod_components.devices.matmul_precision import FULL, matmul_precision
 from aiprod_components.kernels.float8 import LARGEST, NARROW, find_scales, narrow_weight, round_stochastically, split_rows, widen_weight
 from aiprod_components.lora.weight_changes import LowRank
 
-ENOUGH_KEPT = 0.9  # of a change; where nearest rounding keeps this share, its lower noise counts for more
-PART = 2**18  # numbers at a time, which stay in the processor's cache; so many also decide how a layer is rounded
+ENOUGH_KEPT = 0.9  # round to nearest if that preserves at least this fraction of the LoRA's change
+PART = 2**18  # values processed at a time, to fit the CPU's cache; also the sample that decides how a layer is rounded
 
 
 @dataclass(frozen=True)
 class Fusion:
-    """A LoRA to fuse on a device. `read` gives the factors of one of its `layers`, and `lora` names its content."""
+    """A LoRA to fuse on a device. `read` returns the factors of one of its `layers`, and `lora` identifies its content."""
 
     layers: Collection[str]
     read: Callable[[str], LowRank]
@@ -31,20 +32,20 @@ class Fusion:
 
     @property
     def origin(self) -> str:
-        """What fused weights depend on. Each kind of device sums in its own order."""
+        """The cache key of the fused weights. It includes the kind of device, since each sums in its own order."""
         kind = torch.cuda.get_device_name(self.device) if self.device.type == "cuda" else self.device.type
         return f"{self.lora} {kind}"
 
     def fuse(self, layer: str, weight: Tensor) -> Tensor:
-        """Return a layer's weight with its change, in main memory."""
+        """Return a layer's weight with the LoRA added, in RAM."""
         fused = weight.to(self.device, copy=True)
         with matmul_precision(FULL):  # also where a Python caller has chosen TF32
             fused += self._factors(layer, weight.dtype).delta().to(weight.dtype)
         return fused.cpu()
 
     def fuse_in_float8(self, layer: str, weight: Float[Tensor, "M K"]) -> tuple[Tensor, Float[Tensor, "M 1"]]:
-        """Return a layer's weight with its change in float8, and the scales of its rows, in main memory."""
-        if is_on_grid(weight[:1]):  # one row tells most weights apart
+        """Return a layer's weight with the LoRA added, in FP8 with its row scales, in RAM."""
+        if is_on_grid(weight[:1]):  # testing one row rules out most weights
             pair = self._factors(layer, weight.dtype)
             rounded = _fuse_if_erased(weight.to(self.device), pair.up, pair.down.double(), name=layer)
             if rounded is not None:

@@ -1,6 +1,6 @@
-"""Fetch a diffusers folder from the hub piece by piece: its configs at once, and the weights of a part when a stage loads it.
+"""Download a diffusers model from the hub piece by piece: its configs at once, and a part's weights when a stage loads it.
 
-So each node gets what its stages need, and the API's nodes no weights at all.
+So each node gets only what its stages need, and the API's nodes get no weights at all.
 """
 
 import os
@@ -14,12 +14,13 @@ from aiprod_components.hub.repositories import COMMIT, HubName, find_name, repos
 
 INDEX = "model_index.json"
 UNLISTED = ("latent_upsampler", "temporal_latent_upsampler", "transformer_full")  # parts of LTX-2 that its index does not name
-SMALL = (".json", ".model", ".txt", ".jinja")  # configs and tokenizers
-VARIANTS = ("bf16", None, "fp16")  # the first that is published is fetched: a folder may have the same weights in float32 too
+SMALL = (".json", ".model", ".txt", ".jinja")  # extensions of the files that are downloaded at once: configs and tokenizers
+# Weight variants by preference; BF16 comes first, since a repository may have the same weights in FP32 too.
+VARIANTS = ("bf16", None, "fp16")
 
 
 def fetch_index(weights: str) -> Path | None:
-    """Return a model's standard index, else its modular one, else None. Raises CheckpointError.
+    """Return the path of a model's standard index file, else of its modular one, else None. Raises CheckpointError.
 
     Some modular models also have a standard index without parts, which only tells other engines their name.
     """
@@ -31,14 +32,14 @@ def fetch_index(weights: str) -> Path | None:
 
 
 def fetch_beside(weights: str, file: str) -> Path | None:
-    """Return a file beside a model's parts, or None if it has none of this name. Raises CheckpointError."""
+    """Return a file in a model's top folder, downloading it if needed, or None if there is none. Raises CheckpointError."""
     if (name := find_name(weights)) is None:
         return Path(weights, file) if os.path.lexists(Path(weights, file)) else None
     return name.fetch([file]) / file if file in name.sizes else None
 
 
 def is_modular(weights: str) -> bool:
-    """Return whether a model is a modular pipeline. One whose index cannot be read is not: opening it says why."""
+    """Return whether a model is a modular pipeline. An unreadable index gives False; opening the model reports the error."""
     try:
         index = fetch_index(weights)
         return index is not None and index.is_file() and names_modular(index, read_json(index))
@@ -47,7 +48,7 @@ def is_modular(weights: str) -> bool:
 
 
 def pipeline_class(weights: str) -> str:
-    """Return the class in a model's standard index; nothing if that cannot be read, since opening it says why."""
+    """Return the pipeline class in a model's standard index. An unreadable index gives an empty string; opening it reports the error."""
     try:
         index = fetch_index(weights)
         is_standard = index is not None and index.name == INDEX and index.is_file()

@@ -1,6 +1,6 @@
-"""Read LoRAs in diffusers' and the model's original names layer by layer.
+"""Read LoRA files whose layers are named as in diffusers, or as in the model's original code.
 
-diffusers' loader for the model translates others; importing it takes seconds.
+Files with any other naming are converted by diffusers' own LoRA loader, which takes seconds to import.
 """
 
 import re
@@ -37,7 +37,10 @@ FACTOR = re.compile(r"\.((?P<down>lora_A|lora_down|down)|lora_B|lora_up|up)(\.de
 
 @dataclass(frozen=True)
 class LibraryLoraReader:
-    """Reads LoRAs for a transformer with the `known` weights. `loader` is diffusers' class for its LoRAs. Methods raise CheckpointError."""
+    """Reads LoRAs for one transformer. Its methods raise CheckpointError.
+
+    `known` has the shapes of the transformer's weights by name, and `loader` names diffusers' LoRA loader class for it.
+    """
 
     known: Shapes
     loader: str | None
@@ -49,7 +52,8 @@ class LibraryLoraReader:
         outline = _outline(file)
         layout = self._converted(file, outline)[0]
         kept = {*NUMBERS, *(role for layer in layout.layers.values() for role in layer.keys)}
-        dropped = [key for key in outline if (found := KEY.fullmatch(key)) and ROLES[found["role"]] not in kept]  # such as DoRA's lengths
+        # Such as DoRA's magnitudes.
+        dropped = [key for key in outline if (found := KEY.fullmatch(key)) and ROLES[found["role"]] not in kept]
         return replace(layout, skipped=(*layout.skipped, *dropped))
 
     def load(self, file: Path) -> "Lora":
@@ -60,11 +64,11 @@ class LibraryLoraReader:
         if (direct := self._direct(file)) is not None:
             return lora_of(direct, stored.read, alphas, file)
         layout, tensors = self._converted(file, stored.read_all())
-        # The loaders fold in the alphas that are tensors, and know of no others.
+        # Diffusers' loaders have already applied the alphas that are stored as tensors, but know of no others.
         return lora_of(layout, tensors.__getitem__, replace(alphas, own={}, patterns={}, common=None) if alphas.own else alphas, file)
 
     def outline(self, file: Path) -> "Lora":
-        """Make a LoRA of the same shapes from the file's header."""
+        """Return a LoRA with the file's shapes but no data, reading only its header."""
         from aiprod_components.lora.files import outline_lora, outline_tensors
 
         tensors = outline_tensors(file)

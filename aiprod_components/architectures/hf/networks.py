@@ -18,10 +18,10 @@ from aiprod_components.architectures.hf.folder import open_weights, weight_files
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
-# PyTorch's own: a config can name an implementation that transformers would download and run.
+# Always PyTorch's own attention: a config could name an implementation that transformers would download and run.
 ATTENTION = "sdpa"
-UNUSED = re.compile(r"\.to_gate_compress\.")  # the gates of VSA, in a model that is served with dense attention
-# What a library only reports after loading -> the error that we make of it.
+UNUSED = re.compile(r"\.to_gate_compress\.")  # VSA's gate layers, which are not needed when a model is served with dense attention
+# Our error message for each kind of problem that the libraries only list in their loading report.
 FAULTS = {
     "missing_keys": "lacks {name}, which would be random numbers",
     "unexpected_keys": "holds {name}, for which its config.json has no place",
@@ -30,7 +30,7 @@ FAULTS = {
 
 
 def network_class(library: str, name: str) -> Any:
-    """Import a class as `model_index.json` names it. One that diffusers does not export belongs to the pipeline named `library`."""
+    """Import a class as `model_index.json` names it. Any `library` but diffusers and transformers is a module of `diffusers.pipelines`."""
     return getattr(import_module(library if library in ("diffusers", "transformers") else f"diffusers.pipelines.{library}"), name)
 
 
@@ -42,10 +42,10 @@ def load_network(
     used: str | None = None,
     given: tuple[Path, Mapping[str, Tensor]] | None = None,
 ) -> nn.Module:
-    """Load a network for inference; `kind` is its library and class. `used` is the only one of its modules that must be complete.
+    """Load a network for inference. Raises CheckpointError when weights are missing or do not fit.
 
-    `given`: for one of transformers, the folder of its config and the tensors of the file `path`. Raises CheckpointError when weights are
-    missing or do not fit.
+    `kind` is its library and class. If `used` names a submodule, only that one's weights must be complete. `given` is for a transformers
+    network in the single file `path`: the folder of its config, and the file's tensors.
     """
     library, name = kind
     options: dict[str, Any] = {"attn_implementation": ATTENTION, "trust_remote_code": False} if library == "transformers" else {}

@@ -1,4 +1,4 @@
-"""The options of models on diffusers and transformers."""
+"""Define and validate the config options that all models built on diffusers and transformers have."""
 
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Annotated, ClassVar
@@ -26,7 +26,7 @@ from aiprod_components.kernels.attention_backends import Backend as Backend
 if TYPE_CHECKING:
     import torch
 
-PRECISIONS = {"bfloat16": "bfloat16", "float32": "float32", FLOAT8: "bfloat16", PRODUCTS: "bfloat16"}  # option -> the dtype of computation
+PRECISIONS = {"bfloat16": "bfloat16", "float32": "float32", FLOAT8: "bfloat16", PRODUCTS: "bfloat16"}  # the compute dtype of each precision
 
 PRECISION = (
     "bfloat16, float32; float8 stores the transformer's and the text encoder's weights in FP8, which halves their memory; "
@@ -40,7 +40,7 @@ REFERENCE = "Compute with diffusers' plain networks, to get its frames bit for b
 
 @dataclass(frozen=True)
 class ComputeOptions(Options):
-    """How the networks are computed. Raises ConfigError also for options that exclude each other on every device."""
+    """How the networks are computed. Raises ConfigError for invalid values, and for combinations that work on no device."""
 
     on_the_hub: ClassVar[tuple[str, ...]] = REPLACEABLE
     choices: ClassVar[dict[str, tuple[str, ...]]] = {
@@ -76,7 +76,7 @@ class ComputeOptions(Options):
         if self.compile and self.offload == GROUP:
             raise ConfigError("compile and offload: group do not go together (blocks come and go between two steps); leave out one of them")
         if self.compile and self.precision == FLOAT8:
-            # Compiled code reads float8 only on the cards that also multiply it, where float8_products is faster.
+            # Compiled code reads float8 only on the GPUs that also multiply it, where float8_products is faster.
             raise ConfigError("compile and precision: float8 do not go together; leave out one of them")
         if self.cuda_graphs and self.offload == GROUP:
             raise ConfigError("cuda_graphs and offload: group do not go together (weights must stay in place); leave out one of them")
@@ -113,7 +113,7 @@ class ComputeOptions(Options):
 
     def savings(self) -> list[Saving]:
         found: list[Saving] = []
-        # Not in the place of float32, which may be all that the card has: float8 computes in bfloat16.
+        # Not in the place of float32, which may be all that the GPU has: float8 computes in bfloat16.
         if self.precision == "bfloat16":
             found.append(Saving("precision", self.float8, ("text_encoder", "denoiser", "denoiser_2", "refiner")))
         if self.tiling != "always":

@@ -1,4 +1,7 @@
-"""a LoRA in the names of a model's original code -> diffusers' layers, each with its rows of the file's layer"""
+"""Translate a LoRA from the layer names of a model's original code to diffusers' names.
+
+Where the original joins several layers into one, such as q, k and v, each of diffusers' layers gets its own rows of the joined one.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -8,16 +11,18 @@ from itertools import accumulate, pairwise
 from aiprod_components.lora.headers import Layer, Layout, Rows
 from aiprod_components.lora.layers import Shapes, rename
 
-JOINED = (r"_q(_proj)?$", r"_k(_proj)?$", r"_v(_proj)?$", "")  # the order of diffusers' layers within a joined one
+# Name patterns, in the order in which diffusers' layers are stacked in a joined layer.
+JOINED = (r"_q(_proj)?$", r"_k(_proj)?$", r"_v(_proj)?$", "")
 
 
 @dataclass(frozen=True)
 class OriginalNames:
-    """How a model's original code differs from diffusers'.
+    """How a model's original layers differ from diffusers'.
 
-    replacements  parts of diffusers' names -> the original ones, in order. Layers that get one name are one there, joined by rows
-    swapped       matches the original layers whose two halves of rows are in the other order
-    by_head       matches the keys of trainers in whose files q, k and v alternate head by head
+    - `replacements`: regex replacements, in order, that turn diffusers' names into the original ones. Layers that end up with the same name
+      are one layer in the original, stacked by rows.
+    - `swapped`: matches the original layers whose two halves of rows are in the opposite order.
+    - `by_head`: matches the keys of those trainers whose files interleave q, k and v head by head.
     """
 
     replacements: Mapping[str, str]
@@ -25,7 +30,7 @@ class OriginalNames:
     by_head: str | None = None
 
     def layers(self, known: Shapes) -> dict[str, list[str]]:
-        """Return for each original name the layers of a network that it stands for."""
+        """Map each original layer name to the diffusers layers that it stands for."""
         found = dict[str, list[str]]()
         for name in dict.fromkeys(name for end in JOINED for name in known if re.search(end, name)):
             if (own := rename(name, self.replacements)) != name:
@@ -33,7 +38,7 @@ class OriginalNames:
         return found
 
     def translate(self, layout: Layout, *, known: Shapes, stored: Shapes) -> Layout:
-        """Return a layout by diffusers' names. `stored` are the shapes of the file's tensors."""
+        """Return a LoRA's layout under diffusers' names. `stored` has the shapes of the file's tensors."""
         originals = self.layers(known)
         layers, skipped = dict[str, Layer](), [*layout.skipped]
         for name, layer in layout.layers.items():
@@ -42,7 +47,7 @@ class OriginalNames:
                 layers[parts[0]] = layer
                 continue
             keys = dict(layer.keys)
-            if "magnitude" in keys and stored[keys["magnitude"]][0] == 1:  # lengths of columns, which span all the parts
+            if "magnitude" in keys and stored[keys["magnitude"]][0] == 1:  # DoRA magnitudes per column span all the joined layers
                 skipped.append(keys.pop("magnitude"))
             for part, own in zip(parts, rows, strict=True):
                 layers[part] = replace(layer, shape=(known[part][0], *layer.shape[1:]), keys=keys, rows=own)

@@ -1,4 +1,4 @@
-"""Build networks of diffusers and transformers without their weights."""
+"""Build "outlines" of diffusers and transformers networks: modules with the real shapes, but without loading any weights."""
 
 import warnings
 from collections.abc import Mapping
@@ -13,15 +13,15 @@ from aiprod_components.architectures.hf.placement import is_encoder
 
 Sizes = Mapping[str, Any]
 NOTHING: Sizes = {}
-OF_SLA = {"attention_type", "sla_topk"}
-WIDENING = 2  # copies of a weight that exist while GGUF is unpacked, or int8 is rotated back
+OF_SLA = {"attention_type", "sla_topk"}  # config keys that TurboWan adds for its sparse attention
+WIDENING = 2  # temporary copies of a weight while it is dequantized from GGUF or rotated INT8
 
-# diffusers builds H3's VAE for sound with it, which no user can change.
+# Diffusers builds H3's audio VAE with `weight_norm`, which no user can change.
 warnings.filterwarnings("ignore", r"`torch\.nn\.utils\.weight_norm` is deprecated", FutureWarning)
 
 
 def build_network(library: str, kind: str, *, folder: Path | None = None, sizes: Sizes = NOTHING, dtype: torch.dtype) -> nn.Module:
-    """Build a network of a library from the config in its folder, or else from these sizes."""
+    """Build a network from the config in `folder`, or without a folder from the constructor arguments `sizes`."""
     network = network_class(library, kind)
     before = torch.get_default_dtype()
     torch.set_default_dtype(dtype)
@@ -36,18 +36,18 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
             made = network(**sizes) if folder is None else build_from_config(network, folder)
     finally:
         torch.set_default_dtype(before)
-    if library != "transformers":  # which keeps the layers that it declares in float32 only beside float16
+    if library != "transformers":  # transformers keeps its declared FP32 layers in FP32 only with FP16
         for name, weight in made.named_parameters():
             if not set(name.split(".")).isdisjoint(made._keep_in_fp32_modules or ()):
                 weight.data = weight.data.float()  # as diffusers loads them
         for stored in made.state_dict(keep_vars=True).values():
-            if stored.dtype == torch.float64:  # CogVideoX computes its positions so, and loads them like weights
+            if stored.dtype == torch.float64:  # CogVideoX computes its positions in FP64, but loads them like weights
                 stored.data = stored.data.to(dtype)
     return made.eval().requires_grad_(False)
 
 
 def build_from_config(kind: Any, folder: Path) -> Any:
-    """Build a class of diffusers. It is not shown TurboWan's keys, which the family reads: it would warn that they are ignored."""
+    """Build a diffusers network from its config, without TurboWan's extra keys: the family reads those, and diffusers would warn."""
     config = kind.load_config(folder, local_files_only=True)
     own = OF_SLA if config.keys() >= OF_SLA else ()
     return kind.from_config({key: value for key, value in config.items() if key not in own})

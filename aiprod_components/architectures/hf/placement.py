@@ -1,4 +1,4 @@
-"""Put a loaded network on its device, in the precision and the way that the options say."""
+"""Move a loaded network to its device, applying the options `precision` (FP8) and `offload`."""
 
 import re
 from typing import Any
@@ -17,7 +17,8 @@ from aiprod_components.kernels.quantized import QuantizedLinear
 def check_device(options: ComputeOptions, device: torch.device) -> None:
     """Raise UnsupportedOptionError for options that the device does not support.
 
-    `float8` needs no card that computes with it: weights are only kept so, and widened before use. A CPU widens for `float8_products` too.
+    `float8` needs no GPU with FP8 support: weights are only stored in FP8, and dequantized before use. A CPU treats `float8_products` the
+    same way.
     """
     if options.offload in (GROUP, CONDITIONING) and device.type != "cuda":
         raise UnsupportedOptionError(
@@ -32,11 +33,11 @@ def check_device(options: ComputeOptions, device: torch.device) -> None:
 
 
 def place_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device) -> Any:
-    """Move any transformer of diffusers to the device, in the precision and the way that the options say. Raises ConfigError."""
+    """Quantize a diffusers transformer and move it to the device, or offload it, as the options say. Raises ConfigError."""
     check_device(options, device)
     if device.type == "mps":
         _narrow_buffers(transformer)
-    # Before the transformer moves to the GPU, which may have no room for the original precision.
+    # Quantize first: the transformer may not fit into GPU memory in its original precision.
     narrow_layers(transformer, options.precision)
     if options.offload == GROUP:
         offload_blocks(transformer, device, in_stream=True)
@@ -46,7 +47,7 @@ def place_transformer(transformer: Any, options: ComputeOptions, *, device: torc
 
 
 def _narrow_buffers(transformer: nn.Module) -> None:
-    """Turn buffers of float64, which Apple's GPU lacks, into float32. CogVideoX 2B keeps its positions so, and narrows them before use."""
+    """Cast FP64 buffers to FP32, since Apple's GPU has no FP64. CogVideoX 2B stores its positions so, and casts them before use."""
     for path, buffer in list(transformer.named_buffers()):
         if buffer.dtype == torch.float64:
             owner, _, name = path.rpartition(".")
@@ -84,7 +85,7 @@ def _is_quantized(network: nn.Module) -> bool:
 
 
 def _multiplied_layers(transformer: nn.Module) -> list[str]:
-    """Return the linear layers of a transformer's blocks that a card can multiply in float8."""
+    """Return the linear layers of a transformer's blocks that a GPU can multiply in float8."""
     found: list[str] = []
     for name, block in blocks_of(transformer).items():
         for path, layer in block.named_modules(prefix=name):
@@ -150,7 +151,7 @@ def prepare_encoder(encoder: Any, options: ComputeOptions, *, device: torch.devi
 
 
 def offload_blocks(transformer: Any, device: torch.device, *, in_stream: bool) -> None:
-    """Keep blocks in main memory and move each to the device when it is needed; with `in_stream` while the block before still works.
+    """Keep blocks in RAM and move each to the device when it is needed; with `in_stream` while the block before still works.
 
     A block is pinned only on its way. PyTorch rounds pinned tensors up to powers of two, so Wan 14B's 28 GB would take 43 GB for good.
     """

@@ -1,4 +1,4 @@
-"""Apply the options to any transformer of diffusers: placement, attention, compilation and CUDA graphs."""
+"""Apply a model's options to a diffusers transformer: placement, attention backend, `torch.compile` and CUDA graphs."""
 
 from typing import Any
 
@@ -18,7 +18,7 @@ VARIANTS = 64
 def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device, moved: bool = True) -> Any:
     """Apply the options, except `cache`, in place and return the transformer. Raises ConfigError.
 
-    Unless `moved`, it stays in main memory, and the caller moves it to the device. Compiled blocks need `LoraFuser.watch_all`.
+    Unless `moved`, it stays in RAM, and the caller moves it to the device. Compiled blocks need `LoraFuser.watch_all`.
     """
     backend = choose_attention(options.attention, device, dtype=options.dtype)
     place_transformer(transformer, options, device=device if moved else torch.device("cpu"))

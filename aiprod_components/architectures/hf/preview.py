@@ -1,7 +1,7 @@
-"""Show what a step predicts: a linear map from latents to colours, fitted to the model's own VAE.
+"""Make cheap previews of a sampler step, with a linear map from latents to RGB that is fitted to the model's own VAE.
 
-The VAE encodes a few pictures of coloured noise with the spectrum of photographs. Least squares then give the colour of a latent. Where
-that explains too little of the colours, there are no previews.
+To fit it, the VAE encodes a few images of coloured noise with the spectrum of photographs, and least squares give the colour of a latent.
+If the fit explains too little of the colours, the model has no previews.
 """
 
 import json
@@ -25,16 +25,16 @@ from aiprod_components.kernels.freed_memory import return_freed_memory
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.start_cache import start_cache
 
-IMAGES, SIDE = 8, 128
-FOR_CHECK = 2  # of the pictures, to which the map is not fitted
-MIN_EXPLAINED = 0.5  # share of their colours' variance
-MAX_FRAMES = 9
-MOST_BYTES = 1 << 15  # of a map as JSON
+IMAGES, SIDE = 8, 128  # the number of noise images, and their side in pixels
+FOR_CHECK = 2  # images held out to validate the fit
+MIN_EXPLAINED = 0.5  # the fraction of their colour variance that the fit must explain
+MAX_FRAMES = 9  # in one preview
+MOST_BYTES = 1 << 15  # size limit of a map, stored as JSON
 
 
 @dataclass(frozen=True)
 class ColourMap:
-    """`weights` of each latent channel and, last, of a constant 1, for red, green and blue from 0 to 1."""
+    """A linear map from latents to RGB between 0 and 1. `weights` has a row for each latent channel, and a last one for the bias."""
 
     weights: Float[Tensor, "K 3"]
 
@@ -43,7 +43,7 @@ class ColourMap:
         return len(self.weights) - 1
 
     def frames(self, latents: Float[Tensor, "B C T h w"]) -> UInt8[Tensor, "T h w 3"]:
-        """Return small frames, evenly spaced from the first to the last."""
+        """Return preview frames with one pixel per latent, evenly spaced from the first frame to the last."""
         count = latents.shape[2]
         chosen = torch.linspace(0, count - 1, min(count, MAX_FRAMES)).round().long().to(latents.device)
         colours = _with_one(rearrange(latents[0, :, chosen].float().cpu(), "c t h w -> t h w c")) @ self.weights
@@ -51,9 +51,9 @@ class ColourMap:
 
 
 def load_colours(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -> ColourMap | None:
-    """Return what `fit` makes of the family's VAE, which is loaded only if the start cache lacks that.
+    """Return the colour map from the start cache, or else load the family's VAE and `fit` one.
 
-    Where the VAE's weights are not there, there are no previews.
+    Returns None, and so gives no previews, if the VAE's weights are not on this node.
     """
     if isinstance(family, OutlinedLoras):
         return None
@@ -78,7 +78,7 @@ def load_colours(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -
 
 @torch.no_grad()
 def fit_colours(vae: Any, *, side: int = SIDE, scale: Callable[[Tensor], Tensor] = lambda pixels: pixels * 2 - 1) -> ColourMap | None:
-    """Fit the map for a VAE in float32 (None: its latents are no colours). The pictures need more latents than these have channels."""
+    """Fit the map for a VAE in float32 (None: its latents are no colours). The images need more latents than these have channels."""
     images = photographic_noise(IMAGES, side)
     kernel = next(weight for weight in vae.parameters() if weight.ndim > 3)
     is_of_videos, given = kernel.ndim == 5, scale(images.to(kernel.device))
@@ -95,7 +95,7 @@ def fit_colours(vae: Any, *, side: int = SIDE, scale: Callable[[Tensor], Tensor]
 
 
 def photographic_noise(count: int, side: int) -> Float[Tensor, "B 3 1 H W"]:
-    """Draw pictures whose amplitudes fall with the frequency, as those of photographs do, from 0 to 1."""
+    """Draw images whose amplitudes fall with the frequency, as those of photographs do, from 0 to 1."""
     generator = torch.Generator().manual_seed(0)
     frequency = (torch.fft.fftfreq(side)[:, None] ** 2 + torch.fft.rfftfreq(side)[None] ** 2).sqrt().clamp(min=1 / side)
     noise = torch.fft.irfft2(torch.fft.rfft2(torch.randn(count, 3, side, side, generator=generator)) / frequency, s=(side, side))

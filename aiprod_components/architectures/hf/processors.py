@@ -1,4 +1,4 @@
-"""Attention processors for the models whose own cannot use diffusers' backends.
+"""Replace the attention processors of Mochi, CogVideoX and HunyuanVideo 1.5, which cannot use diffusers' attention backends.
 
 Those of Mochi and CogVideoX always call PyTorch. That of HunyuanVideo 1.5 builds masks of tokens x tokens: 52 GB at 720p (computed).
 """
@@ -25,12 +25,12 @@ Triple = tuple[Tensor, Tensor, Tensor]  # queries, keys and values, as B x token
 
 
 def own_processor(processor: object, name: str, *, device: torch.device, has_graphs: bool = False) -> Callable[..., Any] | None:
-    """Return what replaces one of diffusers' processors for a backend of `ATTENTIONS` (None: it stays)."""
+    """Return our replacement for one of diffusers' processors, using the backend `name`, or None if it needs none."""
     backend = AttentionBackendName(ATTENTIONS[name].name)
     if isinstance(processor, HunyuanVideo15AttnProcessor2_0):
-        # On a card, a mask also keeps PyTorch from its FlashAttention. Elsewhere it costs nothing, and gives diffusers' very bits.
+        # On a GPU, a mask also keeps PyTorch from using FlashAttention. Elsewhere it costs nothing, and matches diffusers bit for bit.
         return JointAttention(backend, _rotate, drops_padding=name != NATIVE or device.type == "cuda")
-    # Mochi's own reads the mask on the host, which no CUDA graph can capture.
+    # Mochi's own processor reads the mask on the host, which no CUDA graph can capture.
     if (name != NATIVE or has_graphs) and isinstance(processor, MochiAttnProcessor2_0):
         return JointAttention(backend, rotate_pairs, drops_padding=True)
     if name != NATIVE and isinstance(processor, CogVideoXAttnProcessor2_0):
@@ -40,7 +40,7 @@ def own_processor(processor: object, name: str, *, device: torch.device, has_gra
 
 @dataclass(frozen=True)
 class JointAttention:
-    """Attends over video tokens and a padded prompt, which have weights of their own. The padding is dropped, or masked as keys."""
+    """Attends jointly over video tokens and a padded prompt, each with its own projections. The padding is dropped or masked."""
 
     backend: AttentionBackendName
     rotate: Callable[[Tensor, Rotation], Tensor]

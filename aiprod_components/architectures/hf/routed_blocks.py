@@ -1,4 +1,4 @@
-"""Let a pass decide what a transformer of diffusers calls as its blocks, so that it can skip some or keep their results."""
+"""Intercept a diffusers transformer's loop over its blocks, so that a forward pass can skip blocks or cache their results."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
@@ -10,13 +10,13 @@ from torch import Tensor, nn
 
 from aiprod_components.stages.block_cache import BlockRunner, Streams
 
-Route = Callable[[Iterator[Any]], Iterator[Any]]  # the blocks -> what is called in their place
-# The arguments of a block that hold tokens. Given by place, the video's are the first and the prompt's the second.
+Route = Callable[[Iterator[Any]], Iterator[Any]]  # given the blocks, yields what the transformer calls in their place
+# The block arguments that hold tokens. As positional arguments, the video's come first and the prompt's second.
 VIDEO, AUDIO, PROMPT = "hidden_states", "audio_hidden_states", "encoder_hidden_states"
 
 
 class RoutedBlocks(nn.ModuleList):
-    """A transformer's blocks. They get no hooks, so they compile as they do without a route."""
+    """A list of blocks whose iteration can be redirected by a `Route`. It needs no hooks, so the blocks compile as usual."""
 
     _route: Route | None = None
 
@@ -26,7 +26,7 @@ class RoutedBlocks(nn.ModuleList):
 
     @contextmanager
     def routed(self, route: Route) -> Iterator[None]:
-        """Take this route in the pass that is made inside."""
+        """Apply a route to the forward pass that runs inside this context."""
         self._route = route
         try:
             yield
@@ -36,7 +36,7 @@ class RoutedBlocks(nn.ModuleList):
 
 @contextmanager
 def intercepted(lists: Sequence[RoutedBlocks], call: Callable[..., Any]) -> Iterator[None]:
-    """Replace each call of these blocks by `call(block, *args, **kwargs)` in the pass that is made inside."""
+    """Inside this context, replace each call of these blocks by `call(block, *args, **kwargs)`."""
     with ExitStack() as routes:
         for each in lists:
             routes.enter_context(each.routed(lambda blocks: (partial(call, block) for block in blocks)))
@@ -46,7 +46,7 @@ def intercepted(lists: Sequence[RoutedBlocks], call: Callable[..., Any]) -> Iter
 def running(
     runner: BlockRunner, lists: Sequence[RoutedBlocks], *, returns: Sequence[str], entering: Callable[[Streams], Streams] = tuple
 ) -> AbstractContextManager[None]:
-    """Let a runner skip or remember these blocks in the pass that is made inside.
+    """Inside this context, let `runner` skip these blocks or cache their result.
 
     `returns` names the arguments whose new values a block returns. `entering` may change what counts as the first block's input.
     """

@@ -1,7 +1,7 @@
-"""Video sparse attention (VSA, https://arxiv.org/abs/2505.13389): exact over the tiles of keys whose means fit best.
+"""Compute Video Sparse Attention (VSA, https://arxiv.org/abs/2505.13389), which groups video tokens into 4 x 4 x 4 tiles.
 
-Its estimate of the rest is an attention between the means of all tiles, which a layer gates for each token.
-Each head is computed by itself, so ranks can divide heads.
+Each tile of queries attends exactly to the key tiles whose means match best. The rest is estimated by attention between the means of all
+tiles, which a learned layer gates for each token. Heads are independent, so ranks can divide them.
 """
 
 import math
@@ -19,11 +19,14 @@ from aiprod_components.kernels.tiles import add_coarse, gather_tiles
 
 Means = Float[Tensor, "B H _ D"]
 
-SIDE = 4  # tokens along a tile, in time, height and width; a tile is one block
+SIDE = 4  # a tile's side in tokens, in time, height and width; a tile is one attention block
 
 
 class Tiles(NamedTuple):
-    """The place of each token when tiles follow each other as blocks, the token of each place (0 if empty), and the size of each tile."""
+    """The tile layout, in which each tile has a fixed number of slots.
+
+    `places` has each token's slot, `members` each slot's token (0 if empty), and `sizes` each tile's number of tokens.
+    """
 
     places: Int[Tensor, " N"]
     members: Int[Tensor, " P"]
@@ -31,7 +34,7 @@ class Tiles(NamedTuple):
 
 
 class TiledAttention:
-    """Tokens before the video's, such as text and audio, stay dense: they see all tokens, and all see them."""
+    """VSA for one transformer. Tokens before the video's, such as text and audio, stay dense: they see all tokens, and all see them."""
 
     def __init__(self, sparsity: float) -> None:
         self._sparsity = sparsity
@@ -39,12 +42,12 @@ class TiledAttention:
         self._before: tuple[int, ...] = ()
 
     def begin(self, grid: tuple[int, ...], device: torch.device, *, before: tuple[int, ...] = ()) -> None:
-        """Prepare for a pass over frames x height x width tokens. `before` are the lengths of the runs of other tokens."""
+        """Prepare a pass over a grid of frames x height x width tokens. `before` has the lengths of the token runs that precede it."""
         self._tiles = Tiles(*(each.to(device) for each in _lay_tiles(grid, before)))
         self._before = before
 
     def project(self, attn: Any, tokens: Float[Tensor, "B N W"]) -> tuple[Heads, ...]:
-        """Return what `attend` takes after the values."""
+        """Return the extra argument of `attend`: the gate."""
         return (attn.to_gate_compress(tokens).unflatten(2, (attn.heads, -1)),)
 
     @torch.compiler.disable  # compiled code would take the kernel's plain form

@@ -1,6 +1,6 @@
-"""Divide a pass's tokens among ranks: Ulysses, https://arxiv.org/abs/2309.14509.
+"""Implement Ulysses sequence parallelism (https://arxiv.org/abs/2309.14509), which shards a forward pass's tokens among ranks.
 
-For attention the ranks exchange them, so that each has all tokens for a share of the heads. Shares may differ by a token.
+For attention, the ranks exchange their shards, so that each has all tokens for some of the heads. Shards may differ by one token.
 """
 
 from collections.abc import Callable
@@ -22,7 +22,7 @@ Rotation = tuple[Tensor, Tensor]  # cosines and sines
 
 @dataclass
 class Shares:
-    """How the current pass's video tokens are divided among the ranks that compute it."""
+    """How the current pass's video tokens are sharded among the ranks. `sizes` has each rank's number of tokens."""
 
     group: dist.ProcessGroup
     sizes: list[int] = field(default_factory=list)
@@ -47,7 +47,7 @@ class Shares:
         depend_on((id(self.group), *self.sizes))
 
     def of(self, whole: Tensor, *, dim: int) -> Tensor:
-        """Return this rank's share of a tensor."""
+        """Return this rank's shard of a tensor."""
         return whole.split(self.sizes, dim=dim)[self.group.rank()]
 
     def heads_of(self, whole: Float[Tensor, "B T H D"]) -> Float[Tensor, "B T h D"]:
@@ -77,7 +77,7 @@ class Shares:
         return rearrange(self._to_all(rearrange(x, "b s c -> s b c"), sizes=self.sizes), "s b c -> b s c")
 
     def _to_all(self, own: Tensor, *, sizes: list[int]) -> Tensor:
-        """Concatenate every rank's share. Unlike `all_gather` it supports shares of different sizes."""
+        """Concatenate every rank's shard. Unlike `all_gather` it supports shards of different sizes."""
         parts = repeat(own, "r ... -> (n r) ...", n=self.ranks)
         return _exchange(self.group, parts, sent=[own.shape[0]] * self.ranks, received=sizes)
 

@@ -1,4 +1,4 @@
-"""Train any transformer of diffusers: place its weights, save them, and check that diffusers loads its LoRA."""
+"""Support the training of any diffusers transformer: place its weights, save them, and check that diffusers can load its LoRA."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -21,8 +21,8 @@ Options = TypeVar("Options", bound=ComputeOptions)
 
 
 def place_for_training(transformer: Any, options: Options, placement: Placement) -> Options:
-    """Offload and checkpoint the blocks as `placement` says. Return the options that are left for `prepare_transformer`."""
-    # Also for passes without gradients: on a card autocast makes queries and keys float32, which FlashAttention refuses.
+    """Apply offloading and gradient checkpointing as `placement` says. Return the options still to be applied by `prepare_transformer`."""
+    # Also for passes without gradients: on a GPU, autocast makes queries and keys FP32, which FlashAttention refuses.
     options = replace(options, attention=NATIVE)
     if placement.checkpointing:
         transformer.enable_gradient_checkpointing()
@@ -34,7 +34,7 @@ def place_for_training(transformer: Any, options: Options, placement: Placement)
 
 
 def _offload(block: nn.Module, options: ComputeOptions) -> None:
-    """Keep the frozen matrices of a block in main memory, and have a copy of each on the device only while it computes."""
+    """Keep a block's frozen weight matrices in RAM, and copy each to the device only while it computes."""
     for layer in (layer for layer in block.modules() if isinstance(layer, nn.Linear)):
         weight = layer.weight.detach().to("cpu", options.dtype)
         if options.precision == FLOAT8:
@@ -42,7 +42,7 @@ def _offload(block: nn.Module, options: ComputeOptions) -> None:
             layer.register_buffer("scale", scale)
         if torch.cuda.is_available():
             weight = weight.pin_memory()
-        del layer.weight  # no parameter, so that it stays where it is when the network moves
+        del layer.weight  # as a plain attribute, it stays in RAM when the network is moved
         layer.weight = weight  # type: ignore[assignment]
         layer.forward = partial(_multiply_offloaded, layer)  # type: ignore[method-assign]
 

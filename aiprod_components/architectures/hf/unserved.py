@@ -1,4 +1,4 @@
-"""Refuse a pipeline that is not served, with its name and the way to add it."""
+"""Build the errors for diffusers pipelines that AIPROD does not support. Each names the pipeline, and says how to add it."""
 
 from collections.abc import Iterable
 from pathlib import Path
@@ -9,12 +9,12 @@ from aiprod_components.errors import CheckpointError
 MODULAR_INDEX = "modular_model_index.json"
 BLOCKS = "_blocks_class_name"
 ELSEWHERE = "run it on another server behind AIPROD (docs/models/other-engines.md)"
-GUIDE = '(docs/internals/extending.md)'
-MAX_QUOTED = 80  # characters of a name
+GUIDE = "(docs/internals/extending.md)"
+MAX_QUOTED = 80  # characters of a class name that an error quotes
 
 
 def unserved_error(file: Path, index: Config, *, served: Iterable[str]) -> CheckpointError:
-    """Return the error for a model_index.json whose pipeline has no row."""
+    """Return the error for a model_index.json whose pipeline has no row in `diffusers/kinds.py`."""
     name = str(index.get("_class_name"))
     return CheckpointError(
         f"{file} is of a {name[:MAX_QUOTED]}, which is not served; {ELSEWHERE}, "
@@ -23,18 +23,18 @@ def unserved_error(file: Path, index: Config, *, served: Iterable[str]) -> Check
 
 
 def names_modular(file: Path, index: Config) -> bool:
-    """Return whether an index is of a modular pipeline, as a model_index.json can be too."""
+    """Return whether an index describes a modular pipeline, which even a model_index.json may do."""
     return file.name == MODULAR_INDEX or BLOCKS in index or str(index.get("_class_name")).endswith("ModularPipeline")
 
 
 def name_modular(index: Config) -> str:
-    """Name a modular pipeline: one without a class of its own by its blocks."""
+    """Return a modular pipeline's class name, or that of its blocks if it has no class of its own."""
     names = [index.get("_class_name"), index.get(BLOCKS)]
     return next((str(each)[:MAX_QUOTED] for each in names if each and each != "ModularPipeline"), "ModularPipeline")
 
 
 def modular_error(source: Path | str, index: Config, *, served: Iterable[str]) -> CheckpointError:
-    """Return the error for a modular pipeline that has no row."""
+    """Return the error for a modular pipeline that has no row in `modular/kinds.py`."""
     return CheckpointError(
         f"{source} is of a {name_modular(index)}, which is not served; name the model's standard folder if `aiprod models` lists one, "
         f"{ELSEWHERE}, or add its row to modular/kinds.py {GUIDE}; the served modular pipelines are: {', '.join(served)}"

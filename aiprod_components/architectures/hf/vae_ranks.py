@@ -1,4 +1,4 @@
-"""Decode the tiles of a video on several ranks. Each rank decodes some and sends them to rank 0, which blends them as one process would."""
+"""Decode a video's VAE tiles on several ranks. Each decodes some and sends them to rank 0, which blends them as one process would."""
 
 from collections.abc import Sequence
 
@@ -13,7 +13,7 @@ from aiprod_components.stages.vae_decoder import VideoDecoder
 
 
 class SharedDecoder(VideoDecoder, RankHolder):
-    """A decoder whose VAE, in the object that `factory` makes, is on every rank."""
+    """The base of decoder stages that can span several ranks. On each rank, `factory` builds the object that holds the VAE."""
 
     def __init__(self, family: Family, factory: Factory, *, device: torch.device, ranks: Ranks | None) -> None:
         super().__init__(family, device=device)
@@ -43,6 +43,6 @@ def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, 
 
 
 def _exchange(transfers: list[dist.P2POp]) -> None:
-    """As a batch they use the group's communicator. For single ones NCCL would make further ones, when the GPU is fullest."""
+    """Run the transfers as one batch, on the group's communicator. Single ones would make NCCL create more, when the GPU is fullest."""
     for work in dist.batch_isend_irecv(transfers) if transfers else ():
         work.wait()

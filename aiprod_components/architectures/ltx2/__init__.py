@@ -1,6 +1,7 @@
-"""LTX-2 2.0, 2.3 and 2.5, from a diffusers folder.
+"""Declare the `ltx2` architecture, which serves LTX-2 versions 2.0, 2.3 and 2.5 from a diffusers folder.
 
-Its stages answer the same calls as those of AIPROD v2. Its networks predict video and audio together, in diffusers' order of operations.
+Its stages answer the same calls as those of AIPROD v2. Its transformer predicts video and audio together, in diffusers' order of
+operations. Start at `family.py` and `denoiser.py`.
 """
 
 from typing import Any
@@ -13,6 +14,7 @@ from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER, REWARD
 
 
 def _fused_lora(family: Any) -> object:
+    """Identify the LoRA fused into the refiner's transformer, if any. With one, it is a different network from the denoiser's."""
     return ("fused", family.lora_files.get("distilled")) if family.refines_by_lora else None
 
 

@@ -1,4 +1,4 @@
-"""Encode and decode sound with LTX-2's networks.
+"""Encode and decode audio with LTX-2's networks.
 
 The audio VAE encodes log-mel spectrograms as in AudioLDM (Liu et al. 2023): windows of 1024 samples, Slaney's mel scale, and the sample
 rate, hop and number of bands from the VAE's config.
@@ -25,7 +25,7 @@ class LTX2AudioEncoder(BaseAudioEncoder):
         self._filters = mel_filters(rate=self._rate, window=WINDOW, bands=int(self._vae.config.mel_bins)).to(device)
 
     def _seconds_of(self, video: VideoShape) -> float:
-        shortest = WINDOW // 2 + 1  # shorter sounds cannot be mirrored at their ends
+        shortest = WINDOW // 2 + 1  # shorter audio cannot be padded by reflection
         return max(self._frames_of(video) * self._hop, shortest) / self._rate
 
     def _encode(self, samples: Float[Tensor, "2 N"], video: VideoShape) -> Float[Tensor, "1 A L F"]:

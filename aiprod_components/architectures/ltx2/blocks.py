@@ -1,4 +1,4 @@
-"""Compute the blocks of LTX-2 with fused kernels, on diffusers' own layers."""
+"""Run the transformer blocks of LTX-2 with fused kernels, reusing the layers of diffusers' blocks."""
 
 from typing import Any, NamedTuple
 
@@ -13,11 +13,11 @@ from aiprod_components.architectures.hf.processors import Rotation
 from aiprod_components.architectures.hf.routed_blocks import RoutedBlocks
 from aiprod_components.kernels.tokens import Angles, Norm, gate_heads, normalize
 
-Arguments = dict[str, Any]  # of a block, by diffusers' names
+Arguments = dict[str, Any]  # a block's keyword arguments, as diffusers names them
 
 
 class Modulation(NamedTuple):
-    """The rows of a block's table for video or audio. LTX-2.0 lacks those for attention to the prompt."""
+    """A block's AdaLN shifts, scales and gates for video or for audio. LTX-2.0 has none for attention to the prompt."""
 
     shift: Tensor
     scale: Tensor
@@ -31,7 +31,7 @@ class Modulation(NamedTuple):
 
 
 def fuse_blocks(transformer: Any) -> None:
-    """Replace the blocks of a transformer that has not been placed yet."""
+    """Replace a transformer's blocks with fused ones. Call this before it is placed on a device."""
     transformer.transformer_blocks = RoutedBlocks(map(JointBlock, transformer.transformer_blocks))
     for layer in transformer.modules():
         if hasattr(layer, "processor"):
@@ -40,7 +40,7 @@ def fuse_blocks(transformer: Any) -> None:
 
 
 class JointBlock(FusedBlock):
-    """Lets video and audio attend to themselves, to the prompt and to each other."""
+    """A fused block, in which video and audio attend to themselves, to the prompt and to each other."""
 
     def __init__(self, block: Any) -> None:
         super().__init__(block)

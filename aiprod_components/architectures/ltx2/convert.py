@@ -1,7 +1,7 @@
-"""Convert a single file of LTX-2 2.0 into a diffusers folder.
+"""Convert a single-file checkpoint of LTX-2 2.0 into a diffusers folder.
 
-The diffusers package translates the names of weights, but only those of 2.0, and not of every part. The other parts are copied from another
-diffusers folder; where the file holds them too, they must be the same.
+Diffusers can translate the weight names, but only for 2.0, and not for every part. The other parts are copied from an existing diffusers
+folder (`base`). If the file holds them too, they must be identical.
 """
 
 import hashlib
@@ -27,18 +27,18 @@ from aiprod_components.extras import install_command
 from aiprod_components.files.file_changes import SeenFiles
 from aiprod_components.files.user_files import replacing
 
-# Part -> diffusers' class of it, and how its names begin in a single file.
+# The parts that diffusers can translate, each with its class and its key prefix in a single file.
 TRANSLATED = {
     "transformer": ("LTX2VideoTransformer3DModel", "model.diffusion_model."),
     "vae": ("AutoencoderKLLTX2Video", "vae."),
     "audio_vae": ("AutoencoderKLLTX2Audio", "audio_vae."),
 }
-# Parts whose names diffusers does not translate -> a pattern of their names in a single file.
+# The parts that it cannot translate, each with a pattern for its keys in a single file. These are only compared with `base`.
 COMPARED = {"connectors": re.compile(r"(video|audio)_embeddings_connector\."), "vocoder": re.compile(r"^vocoder\.")}
 # Other files of a folder, copied where they exist.
 OTHER_FILES = ("model_index.json", "README.md", *LICENCES)
 
-# Written into the scheduler's config, which tells a folder's variant.
+# What to write into the scheduler's config for each variant. A folder's variant is detected from it.
 SCHEDULERS: dict[str, dict[str, Any]] = {
     "dev": {"use_dynamic_shifting": True, "shift_terminal": 0.1},
     "distilled": {"use_dynamic_shifting": False, "shift_terminal": None},
@@ -50,7 +50,7 @@ Watch = Callable[[str, int, int], None]
 
 
 def convert_file(source: Path, folder: Path, *, base: Path | None, variant: str | None, version: str | None, watch: Watch) -> list[str]:
-    """Convert a file, which must be of `version` if that is given, and return what to tell the user. Raises as `convert` does."""
+    """Convert a file, and return the lines to show the user. If `version` is given, the file must match it. Raises as `convert` does."""
     chosen, found = variant or _variant_in(source.stem), version_of_names(list(read_shapes(source)))
     if None not in (version, found) and version != found:
         raise InvalidRequestError(f"{source} is of LTX-2 {found}, not {version}; leave out --version", field="version")
@@ -185,7 +185,7 @@ def _digest(tensor: Tensor) -> bytes:
 
 
 def _read(file: Path, names: list[str] | None = None) -> Iterator[tuple[str, Tensor]]:
-    """Yield the tensors of these names (None: all). They are mapped, so that a part need not fit into main memory."""
+    """Yield the tensors of these names (None: all). They are mapped, so that a part need not fit into RAM."""
     with safe_open(file, "pt") as tensors:
         for name in tensors.keys() if names is None else names:
             yield name, tensors.get_tensor(name)
@@ -197,7 +197,7 @@ def _translate(source: Path, names: list[str], *, part: str, base: Path, made: P
     config = read_json(base / part / "config.json")
     with torch.device("meta"):
         network = getattr(import_module("diffusers"), kind).from_config(config)
-    # Not `from_single_file`: the VAE of sound has none, and the others pass over weights that are missing.
+    # Not `from_single_file`: the audio VAE has none, and the others ignore weights that are missing.
     tables = import_module("diffusers.loaders.single_file_model").SINGLE_FILE_LOADABLE_CLASSES
     weights = tables[kind]["checkpoint_mapping_fn"](checkpoint=dict(_read(source, names)), config=config)
     try:
@@ -211,7 +211,7 @@ def _translate(source: Path, names: list[str], *, part: str, base: Path, made: P
 
 
 def _sizes(source: Path, translated: dict[str, list[str]]) -> dict[str, int]:
-    """Estimate the bytes of each translated part by its share of the names, for the progress bar."""
+    """Estimate the bytes of each translated part by its fraction of the names, for the progress bar."""
     whole, names = source.stat().st_size, sum(map(len, translated.values()))
     return {part: whole * len(own) // names for part, own in translated.items()}
 

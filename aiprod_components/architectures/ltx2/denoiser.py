@@ -1,4 +1,4 @@
-"""The denoiser and the refiner of LTX-2: sampler steps with its transformer.
+"""Run the sampler steps of LTX-2's denoiser (stage 1) and refiner (stage 2).
 
 The transformer predicts video and audio together; each has its own guidance.
 """
@@ -40,11 +40,11 @@ from aiprod_components.stages.sampler_checkpoint import keep, resume
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 
-PREVIEW_SIDE = 256  # of the pictures to which colours are fitted: three times as many latents as these have channels
+PREVIEW_SIDE = 256  # side in pixels of the images that preview colours are fitted to; gives three times as many latents as channels
 
 
 class _SteppingNetwork(JointNetwork):
-    """The network of a rank, which also takes the steps of a subgroup."""
+    """One rank's transformer, able to take whole sampler steps, so that a subgroup of ranks can work on its own."""
 
     def step(self, states: Sequence[JointState]) -> list[JointState]:
         self.load_loras(tuple(use for state in states for use in state.loras))
@@ -52,6 +52,7 @@ class _SteppingNetwork(JointNetwork):
         return take_steps(steps, partial(self.predict, video=states[0].video))
 
     def lighten(self, state: JointState) -> JointState:
+        """Return the state without its block cache, which is large."""
         return replace(state, block_cache={}) if state.block_cache else state
 
 
@@ -63,17 +64,17 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     def __init__(
         self, family: LTX2Family, *, transformer: str, device: torch.device, fused: str | None = None, ranks: Ranks | None = None
     ) -> None:
-        """With `ranks`, other processes compute a share of every video's tokens. `fused` is a LoRA that is fused into the weights."""
+        """Load the transformer, with the LoRA `fused` in its weights. With `ranks`, other processes compute a shard of the tokens."""
         self._family, self._device = family, device
         self._tiny = load_tiny_decoder(family, device=device)
         self._colours = None
-        if self._tiny is None:  # before the transformer takes the memory
+        if self._tiny is None:  # do this before the transformer takes the GPU memory
             self._colours = load_colours(family, lambda vae: fit_colours(vae.to(device, torch.float32), side=PREVIEW_SIDE))
-        self._placeholders = 1 if ranks is None else ranks.count  # video tokens for a sound without video: each rank needs one
+        self._placeholders = 1 if ranks is None else ranks.count  # dummy video tokens for audio-only requests; each rank needs one
         self._network: JointNetwork = self._hold(partial(_SteppingNetwork, family, transformer, fused=fused), ranks, device=device)
         self._token_bytes = self._network.token_bytes
         self._arriving_bytes = arriving_bytes(family, self.stage)
-        self._normalization = Normalization.of_audio(family, device=torch.device("cpu"))  # states start and finish there
+        self._normalization = Normalization.of_audio(family, device=torch.device("cpu"))  # states start and finish on the CPU
 
     def run(
         self, call: Denoise | DenoiseAudio | Refine | Pause | ChooseDraft | PreparedSampling, progress: Progress
@@ -127,16 +128,16 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         return self.finish(replace(after, pictures=Stream(after.heading)))
 
     def keep(self, state: JointState) -> TensorTree:
-        """Keep what the cache's memory was computed from, and not the memory, which can have gigabytes."""
+        """Return a sampler checkpoint. It holds the block cache's inputs, not its results, which can take gigabytes."""
         return keep(state, noise=state.noise_state, asked=state.asked)
 
     @torch.inference_mode()
     def resume(self, state: JointState, kept: TensorTree) -> JointState:
-        """Return the kept state. With `cache` or before a skipped pass this computes each kind of pass once, as it was remembered."""
+        """Restore a state from a checkpoint. With `cache` or before a skipped pass, this recomputes each cached pass once."""
         resumed, more = resume(state, kept, device=self._device)
         asked: dict[Pass, Asked] = more.get("asked", {})
         passes: dict[Pass, Computed] = {}
-        for step in {each[0] for each in asked.values()}:  # in the batches of then, on which the last bits depend
+        for step in {each[0] for each in asked.values()}:  # in the original batches, since rounding depends on them
             rows = [row_of(state, kind, *given) for kind, (then, *given) in asked.items() if then == step]
             rows = [replace(row, remembers=state.sampling.skips is not None) for row in rows]
             self._call_ranks("load_loras", state.loras)
@@ -162,7 +163,7 @@ class LTX2Denoiser(LTX2FlowStage):
 
 
 class LTX2Refiner(LTX2FlowStage):
-    """Refines. A guided checkpoint needs the distilled LoRA for that, which is fused: 8 GB per request would take longer than the steps."""
+    """Stage 2. A guided checkpoint needs the distilled LoRA, which is fused: 8 GB per request would take longer than the steps."""
 
     stage = Refine.stage
 

@@ -1,4 +1,4 @@
-"""A family of LTX-2: what its folder holds, and the defaults of each version."""
+"""Build the family of an LTX-2 model from its folder, with the defaults of its version, and load its networks."""
 
 import re
 from collections.abc import Mapping
@@ -51,25 +51,25 @@ if TYPE_CHECKING:
 
 DISTILLED_SIGMAS = (1.0, 0.99375, 0.9875, 0.98125, 0.975, 0.909375, 0.725, 0.421875, 0.0)
 REFINEMENT_SIGMAS = (0.909375, 0.725, 0.421875, 0.0)
-DRAFT_SHIFT = 2.05  # of guided drafts, however many tokens they have
+DRAFT_SHIFT = 2.05  # the flow shift of a guided stage 1, whatever its number of tokens
 MAX_TOKENS = 1024  # every prompt is padded or cut to this length
 AUDIO_RATE = 25.0  # audio latents per second
-CONNECTORS = 0.21  # of the weights of the stage text_encoder
-CONNECTORS_20 = 0.11
-BLOCKS_ON_GPU = 0.065  # of an offloaded transformer: two blocks, and the layers around all blocks
+CONNECTORS = 0.21  # fraction of the text encoder stage's weights that is in the connectors
+CONNECTORS_20 = 0.11  # the same for version 2.0
+BLOCKS_ON_GPU = 0.065  # fraction of an offloaded transformer on the GPU: two blocks, and the layers outside the blocks
 
-USED_HALF = "language_model"  # of the text encoder, whose other parts read images and sound
+USED_HALF = "language_model"  # the only submodule of the text encoder that is used; the others read images and audio
 
 DISTILLED = "distilled"  # the name of the LoRA that makes a guided transformer refine in a few steps
 UPSAMPLER = "latent_upsampler"
-DEFAULT_VERSION = "2.3"  # of a folder that is not here, unless its name tells
-# The names that pipelines use for networks -> their folders.
+DEFAULT_VERSION = "2.3"  # assumed for a folder that is not on this machine, unless its name says otherwise
+# The folder of each network, by the name that pipelines use for it.
 COMPONENT_FOLDERS = {"denoiser": "transformer", "refiner": "transformer", "upsampler": UPSAMPLER, "temporal_upsampler": TEMPORAL}
 
 
 @dataclass(frozen=True, kw_only=True)
 class LTX2Family(FolderFamily):
-    """LTX-2 from a diffusers folder, which is `weights`."""
+    """An LTX-2 model, loaded from the diffusers folder `weights`."""
 
     architecture = ARCHITECTURE
     encodes_alone: ClassVar[bool] = True
@@ -185,7 +185,7 @@ class LTX2Family(FolderFamily):
     def dtype_of(self, name: str) -> "torch.dtype":
         import torch
 
-        return torch.float32 if name == "vocoder" else self.dtype  # it sums many small numbers: below float32 the sound is audibly wrong
+        return torch.float32 if name == "vocoder" else self.dtype  # it sums many small numbers: below float32 the audio is audibly wrong
 
     def single_file(self, name: str) -> str | None:
         """The arg `transformer` is stage 1's, which is the refiner's too unless the folder has two."""
@@ -199,7 +199,7 @@ class LTX2Family(FolderFamily):
 
     @property
     def offload_shares(self) -> Mapping[str, float]:
-        """Count the text encoder's connectors whole, since they stay on the card."""
+        """Count the text encoder's connectors whole, since they stay on the GPU."""
         connectors = CONNECTORS_20 if self.version.name == "2.0" else CONNECTORS
         return {"text_encoder": connectors, "denoiser": BLOCKS_ON_GPU, "refiner": BLOCKS_ON_GPU}
 
@@ -219,7 +219,7 @@ class LTX2Family(FolderFamily):
 
 
 def make(name: str, weights: str | None, options: LTX2Options) -> Family:
-    """Make the family of a folder. Raises CheckpointError when it cannot be served, naming the file at fault and the way out."""
+    """Make the family of a folder. Raises CheckpointError when it cannot be served, naming the file responsible and the way out."""
     if weights is None:
         raise CheckpointError("family ltx2 ships no weights: name a diffusers folder of LTX-2 2.0, 2.3 or 2.5 as weights, or ltx2.3")
     check_packages(f"family {name}")

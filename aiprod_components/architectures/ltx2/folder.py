@@ -14,13 +14,13 @@ from aiprod_components.architectures.hf.folder import GGUF, Config, check_tokeni
 from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.hub.catalogue import DISTILLED_20, DISTILLED_23, UPSAMPLER_23
 
-FULL = "transformer_full"  # the guided transformer in a folder whose `transformer` is the distilled one
+FULL = "transformer_full"  # the guided transformer, in a folder whose `transformer` is the distilled one
 TEMPORAL = "temporal_latent_upsampler"  # published with 2.5
 
-BLOCKS = 48  # of a transformer whose config does not say it
-BLOCK = re.compile(r"transformer_blocks\.(\d+)\.")  # how the name of a block's weight begins
+BLOCKS = 48  # the number of transformer blocks, if the config does not state it
+BLOCK = re.compile(r"transformer_blocks\.(\d+)\.")  # the prefix of a block's weight names
 
-# Part -> the classes that can read it, each with its library as in model_index.json.
+# The classes that can load each part, each with its library as in model_index.json.
 CLASSES: dict[str, tuple[tuple[str, str], ...]] = {
     "text_encoder": (("transformers", "Gemma3ForConditionalGeneration"), ("transformers", "Gemma4UnifiedForConditionalGeneration")),
     "connectors": (("ltx2", "LTX2TextConnectors"),),
@@ -32,7 +32,7 @@ CLASSES: dict[str, tuple[tuple[str, str], ...]] = {
 }
 PARTS = ("scheduler", "tokenizer", *CLASSES)
 OPTIONAL_PARTS = ("latent_upsampler",)  # LTX-2.3 is published without it
-# What pipelines that refine need besides -> when.
+# The extra files that two-stage pipelines need, each with a note on when it is needed.
 REFINING = {"latent_upsampler": "", "loras/distilled.safetensors": " (for a guided checkpoint)"}
 
 
@@ -40,9 +40,10 @@ REFINING = {"latent_upsampler": "", "loras/distilled.safetensors": " (for a guid
 class Version:
     """What differs between versions of LTX-2.
 
-    `skipped_block` is the one that skip guidance leaves out, `image_crf` how images were compressed in training, and `cross_timestep`
-    whether attention between video and audio gets the other's noise level. `upsampler` and `distilled_lora` say where parts are published
-    that a folder may lack.
+    - `skipped_block`: the block that skip guidance (STG) leaves out.
+    - `image_crf`: the CRF at which conditioning images were compressed in training.
+    - `cross_timestep`: whether attention between video and audio gets the other's noise level.
+    - `upsampler`, `distilled_lora`: where these parts are published, since a folder may lack them.
     """
 
     name: str
@@ -88,7 +89,7 @@ VERSIONS: dict[str, Version] = {
     ),
 }
 
-# Part -> the versions that its config can belong to.
+# For each part, a function that returns the versions that its config can belong to.
 PART_VERSIONS: dict[str, Callable[[Config], tuple[str, ...]]] = {
     "text_encoder": lambda config: ("2.5",) if str(config.get("model_type")).startswith("gemma4") else ("2.0", "2.3"),
     "connectors": lambda config: ("2.3", "2.5") if config.get("per_modality_projections") else ("2.0",),
@@ -126,7 +127,7 @@ def check_folder(folder: Path, *, is_deferred: Callable[[str], bool] = lambda pa
         except CheckpointError as error:
             errors.append(error.message)
     if errors:
-        raise CheckpointError("; ".join(dict.fromkeys(errors)))  # a damaged index is the fault of every part
+        raise CheckpointError("; ".join(dict.fromkeys(errors)))  # a damaged index gives the same error for every part
     _check_parts_match(folder)
 
 

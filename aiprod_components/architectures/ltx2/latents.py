@@ -1,6 +1,6 @@
 """Convert LTX-2's latents to tokens and back, and normalize them.
 
-The order of operations is that of diffusers, with whose results ours are compared bit by bit.
+The order of operations follows diffusers, because tests compare our results with its results bit for bit.
 """
 
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""Load LTX-2's transformer in its family's precision, with a LoRA fused into it."""
+"""Load LTX-2's transformer in the configured precision, optionally with a LoRA fused into its weights."""
 
 from dataclasses import replace
 
@@ -18,9 +18,9 @@ from aiprod_components.models.tensor_file import TensorFile
 
 
 def load_transformer(family: LTX2Family, name: str, *, lora: str | None, device: torch.device) -> tuple[nn.Module, bool]:
-    """Return a transformer in main memory, and whether `lora` is fused into it, which `device` computes.
+    """Return the transformer in RAM, and whether `lora` was fused into it. The fusion is computed on `device`.
 
-    It is not where the LoRA or the weights are of a form that cannot be added.
+    A LoRA is not fused if the weights stay quantized, or if it has more than plain up and down factors.
     """
     check_device(family.options, device)
     fusion = None if lora is None or family.is_quantized(name) else _open_fusion(family, lora, device)
@@ -44,5 +44,5 @@ def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion 
             return lora_of(alone, tensors.read, alphas, path).factors[layer]
 
     content = family.named.get(file.path) or digest_of_file(path)
-    configured = replace(alphas, own={})  # which may stand in a file beside the LoRA
+    configured = replace(alphas, own={})  # these alphas may come from a file beside the LoRA, which the digest does not cover
     return Fusion(layout.layers.keys(), read, device, lora=f"{content} {configured}")

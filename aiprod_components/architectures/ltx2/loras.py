@@ -1,9 +1,9 @@
-"""The names that LoRAs have for the layers of LTX-2: those of diffusers, and LTX-2's own."""
+"""Map the layer names in LoRAs for LTX-2 to the transformer's layers. Both diffusers' names and LTX-2's original ones are read."""
 
 from aiprod_components.lora.description import layers_in
 from aiprod_components.lora.layers import LayerNames, Shapes, rename
 
-# Parts of diffusers' names -> those of LTX-2's own.
+# Regex replacements that turn a layer's name in diffusers into its original name.
 LTX2_NAMES = {
     r"^(audio_)?proj_in": r"\1patchify_proj",
     r"^(audio_)?time_embed": r"\1adaln_single",
@@ -16,7 +16,7 @@ LTX2_NAMES = {
 
 
 def layer_names(weights: Shapes) -> LayerNames:
-    """Make the reader of names for a transformer with these weights. Its norms and tables are fixed: the rows of a batch share them."""
+    """Return the layer names of a transformer with these weights. LoRAs cannot change its norms and tables, which a batch shares."""
     known = layers_in(weights)
     every = {key.removesuffix(".weight"): shape for key, shape in weights.items() if not key.endswith(".bias")}
     fixed = {name: shape for name, shape in every.items() if name not in known}

@@ -1,6 +1,6 @@
 """Get LTX-2's default negative prompt from diffusers, without loading torch into a process that only plans.
 
-A child process imports it, once for each version of diffusers: the answer is kept in the user's cache folder.
+A child process imports it once for each version of diffusers, and the text is cached in the user's cache folder.
 """
 
 import json
@@ -20,13 +20,13 @@ ASK = "import json; from diffusers.pipelines.ltx2.utils import DEFAULT_NEGATIVE_
 
 @cache
 def negative_prompt() -> str:
-    """Return the prompt; without diffusers there is none. Raises CheckpointError when diffusers cannot be imported."""
+    """Return the prompt, or an empty string if diffusers is not installed. Raises CheckpointError if it cannot be imported."""
     try:
         name = f"ltx2-negative-prompt-{version('diffusers')}.json"
     except PackageNotFoundError:
         return ""
     file = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "aiprod" / name
-    with suppress(OSError, ValueError):  # a file that another process has half written is no JSON
+    with suppress(OSError, ValueError):  # the file may be missing, or half written by another process
         return json.loads(file.read_bytes())
     asked = subprocess.run([sys.executable, "-P", "-c", ASK], capture_output=True, text=True, check=False)
     if asked.returncode:

@@ -1,4 +1,4 @@
-"""Call LTX-2's transformer, in one process or shared by several."""
+"""Batch the guidance passes of LTX-2 requests and run its transformer on them, on one GPU or sharded over several ranks."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
@@ -35,14 +35,14 @@ from aiprod_components.stages.stage_loras import StageLoras
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
 
-TIMESTEPS = 1000  # of noise level 1
-# The direction that is skipped -> the argument of a block for the other one.
+TIMESTEPS = 1000  # the timestep at noise level 1
+# For each direction of audio-video attention that a pass can skip: the block argument that keeps the other direction on.
 KEPT = {"sound_to_pictures": "use_v2a_cross_attention", "pictures_to_sound": "use_a2v_cross_attention"}
 
 
 @dataclass(frozen=True)
 class Row:
-    """One pass of one state, as a row of the network's batch."""
+    """One guidance pass of one request, as a row of the transformer's batch."""
 
     kind: Pass
     pictures: Float[Tensor, "1 S C"]
@@ -58,11 +58,11 @@ class Row:
     is_audio_alone: bool
     loras: tuple[LoraUse, ...]
     isolated: str = "both"
-    request: int = 0  # the same for the rows of one state
-    remembers: bool = False  # whether the next step skips this kind of pass
+    request: int = 0  # identifies the request; the same for all its rows
+    remembers: bool = False  # whether to cache this pass, because the next step skips it
 
 
-# Passes that share a batch, in the order of diffusers' pipelines: another size or order of the batch changes the last bits of results.
+# The passes that share a batch, in the order of diffusers' pipelines. Another batch size or order would round differently.
 BATCHES: tuple[tuple[Pass, ...], ...] = (("unconditional", "conditional"), ("perturbed",), ("isolated",))
 
 

@@ -1,4 +1,4 @@
-"""The options of LTX-2."""
+"""Define the config options that LTX-2 has in addition to those of all diffusers models."""
 
 from dataclasses import dataclass
 from typing import Annotated, ClassVar

@@ -1,4 +1,4 @@
-"""LTX-2 on the meta device: networks that have the sizes of the real ones, and no weights."""
+"""Build LTX-2 on the meta device, with the real sizes but no weights, so that its work and memory can be counted."""
 
 from collections.abc import Mapping
 from typing import Any, ClassVar
@@ -14,7 +14,8 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.lora.description import LoraFile
 
-# LTX-2's parts: library, class, and where its config differs from the defaults of the class. 2.5 has the sizes of 2.3.
+# EARLY (2.0) and LATE (2.3 and 2.5) describe each part of the published models: its library, its class, and the config values that differ
+# from the class's defaults.
 GEMMA: Sizes = {
     "text_config": {
         "vocab_size": 262_208,

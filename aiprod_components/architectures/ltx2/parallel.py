@@ -1,10 +1,10 @@
-"""Share the work of LTX-2's transformer among several processes (ranks), by `hf/token_shards.py`.
+"""Add sequence parallelism to LTX-2's transformer, using `hf/token_shards.py`.
 
-Each rank computes a share of the video tokens, and all of the few audio tokens. Where tokens attend to video tokens (`attn1`,
-`video_to_audio_attn`), ranks exchange them, so that each rank has all tokens for a share of the attention heads.
+Each rank computes a shard of the video tokens, and all of the few audio tokens. Where tokens attend to video tokens (`attn1`,
+`video_to_audio_attn`), ranks exchange them, so that each rank has all tokens for some of the attention heads.
 
-diffusers' own plan (`_cp_plan`) splits rotary embeddings, and crashes for the form that LTX-2 uses. Here positions are split, so that each
-rank computes the embeddings of its own tokens.
+Diffusers' own plan (`_cp_plan`) splits rotary embeddings, and crashes for the form that LTX-2 uses. Here the positions are split instead,
+and each rank computes the embeddings of its own tokens.
 """
 
 from typing import Any
@@ -16,7 +16,7 @@ from torch import Tensor, nn
 from aiprod_components.architectures.hf.token_shards import Shares, check_heads
 from aiprod_components.architectures.ltx2.blocks import LTX2Attention
 
-# The transformer's arguments that hold video tokens, and their dimension.
+# The transformer's arguments that have an entry for each video token, with the dimension to shard.
 OF_TOKENS = {"hidden_states": 1, "video_coords": 2, "video_keyframes_mask": 1}
 
 
@@ -39,7 +39,7 @@ class SharedAttention(LTX2Attention):
 
 
 def share_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> Shares:
-    """Let the ranks of a group share the transformer's work.
+    """Install the hooks that shard a transformer's video tokens among the ranks of `group`.
 
     From now on every rank must call it with the same keyword arguments, `video_coords` among them, and gets the whole result. Raises
     ConfigError when the attention heads cannot be divided among the ranks.

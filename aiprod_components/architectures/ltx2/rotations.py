@@ -6,7 +6,7 @@ import torch
 
 
 def fit_rotations(network: Any, device: torch.device) -> Any:
-    """Have the transformer or the connectors compute their frequencies in float32 on Apple's GPU, and return the network."""
+    """On Apple's GPU, make a network compute its RoPE frequencies in FP32. Return the network."""
     if device.type == "mps":
         for layer in network.modules():
             if hasattr(layer, "double_precision"):  # `rope_double_precision` of the config

@@ -1,4 +1,7 @@
-"""Start a perturbed pass where it leaves the conditional one: the two are equal up to the first block that is perturbed."""
+"""Save work in skip guidance (STG): start the perturbed pass at its first perturbed block.
+
+Up to that block it equals the conditional pass, so it can reuse that pass's tokens.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
@@ -12,9 +15,9 @@ Block = Callable[..., Streams]
 
 
 class SharedBlocks:
-    """Hands tokens from the conditional passes of one step to its perturbed ones.
+    """Saves tokens during the conditional passes of one step, and hands them to its perturbed passes.
 
-    `starts` has the first perturbed block of each request. `keeping` and `resuming` are routes for `RoutedBlocks`.
+    `starts` maps each request to its first perturbed block. `keeping` and `resuming` are routes for `RoutedBlocks`.
     """
 
     def __init__(self, starts: Mapping[int, int]) -> None:
@@ -22,7 +25,7 @@ class SharedBlocks:
         self._kept: dict[int, Streams] = {}
 
     def keeping(self, rows: Mapping[int, int], blocks: Iterator[Block]) -> Iterator[Block]:
-        """Compute all blocks. `rows` has the row of each request's conditional pass in the batch."""
+        """Run all blocks, and save each request's tokens at its start block. `rows` maps requests to their conditional batch row."""
         for number, block in enumerate(blocks):
             starting = {request: row for request, row in rows.items() if self._starts.get(request) == number}
             yield partial(self._keep, starting, block)

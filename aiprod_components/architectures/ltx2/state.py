@@ -1,8 +1,8 @@
-"""The state of an LTX-2 request between two sampler steps, and how it starts.
+"""Define the state of an LTX-2 request between two sampler steps, and build its initial state.
 
-Video ("pictures") and audio ("sound") are sampled together. Noise is drawn exactly as in diffusers' pipelines, with whose results ours are
-compared bit by bit: on the latent grid for drafts from text or a first frame (`LTX2ImageToVideoPipeline`), otherwise token by token, guides
-included (`LTX2ConditionPipeline`, and stage 2). Stage 2 continues stage 1's random generator from `noise_state`.
+Video and audio are sampled together. Noise is drawn exactly as in diffusers' pipelines, because tests compare the results bit for bit.
+Stage 1 from text or a first frame draws it on the latent grid (as `LTX2ImageToVideoPipeline`). Everything else draws it token by token,
+guides included (as `LTX2ConditionPipeline`). Stage 2 continues stage 1's random generator from `noise_state`.
 """
 
 from collections.abc import Mapping
@@ -22,12 +22,12 @@ from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
 
 AUDIO_CHANNELS, AUDIO_BINS = 8, 16  # of audio latents
-Asked = tuple[int, Tensor, Tensor, Tensor]  # the step in which a pass was asked for, and its pictures, sound and noise level
+Asked = tuple[int, Tensor, Tensor, Tensor]  # the inputs of a cached pass: its step, video tokens, audio tokens and noise level
 
 
 @dataclass(frozen=True)
 class Pinned:
-    """How strongly each token is pinned (1: completely), and its clean value."""
+    """The conditioning of tokens: each one's clean value, and how strongly it is pinned to it (1: completely)."""
 
     strength: Float[Tensor, "1 S 1"]
     clean: Float[Tensor, "1 S C"]
@@ -72,10 +72,10 @@ class Stream:
 class JointState:
     """A request between two steps.
 
-    Guides are tokens after those of the video. `positions` are each token's start and end in seconds and pixels. With `is_audio_alone`
-    only the audio is wanted, and no pass lets it attend to the video. `heading` are the clean video tokens that the last step predicted.
-    `block_cache` has the last full pass of each kind, with the option `cache` or before a skipped pass. `asked` has what each was
-    computed from, which is small enough to be kept.
+    Guides are tokens after those of the video. `positions` are each token's start and end in seconds and pixels. With `is_audio_alone` only
+    the audio is wanted, and no pass lets it attend to the video. `heading` are the clean video tokens that the last step predicted.
+    `block_cache` has the last full pass of each kind, with the option `cache` or before a skipped pass. `asked` has what each was computed
+    from, which is small enough for a checkpoint.
     """
 
     pictures: Stream
@@ -122,7 +122,7 @@ class JointState:
 
 @dataclass(frozen=True)
 class Drawn:
-    """The noisy tokens that a video starts from, in main memory, and the generator's state after them."""
+    """The noisy tokens that a video starts from, in RAM, and the generator's state after them."""
 
     pictures: Float[Tensor, "1 S C"]
     sound: Float[Tensor, "1 L D"]
@@ -177,7 +177,7 @@ def start_joint(
 
 
 def placeholder_video(video: VideoShape, *, grid: LatentGrid, tokens: int) -> VideoShape:
-    """Return the size of a video with one row of `tokens` tokens, which the network needs beside a sound without video."""
+    """Return the size of a video with one row of `tokens` tokens, which the network needs beside audio without video."""
     return replace(video, height=grid.space, width=grid.space * tokens)
 
 
@@ -189,9 +189,9 @@ def start_audio(
     audio_positions: Float[Tensor, "1 1 L 2"],
     tokens: int,
 ) -> JointState:
-    """Start a sound without video. `positions` are those of `placeholder_video`, of which one frame with `tokens` tokens is used."""
+    """Start an audio-only request. `positions` are those of `placeholder_video`, of which one frame with `tokens` tokens is used."""
     generator = torch.Generator().manual_seed(call.sampling.seed)
-    # Drawn first, so that the sound depends only on the seed and not on the number of video tokens.
+    # Drawn first, so that the audio depends only on the seed and not on the number of video tokens.
     audio = torch.randn((1, AUDIO_CHANNELS, grid.audio_tokens_of(call.video), AUDIO_BINS), generator=generator)
     images = torch.randn((1, tokens, grid.channels), generator=generator)
     return JointState(

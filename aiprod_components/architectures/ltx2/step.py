@@ -1,4 +1,4 @@
-"""The rows and the guided velocities of LTX-2's sampler step (`stages/guided_step.py`)."""
+"""Build the batch rows of one LTX-2 sampler step, and apply guidance to their predictions (see `stages/guided_step.py`)."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -13,6 +13,8 @@ from aiprod_components.stages.guided_step import GuidedStep, Predicted, StreamSt
 
 
 class RunningStep(GuidedStep):
+    """One request's sampler step in progress, for its video and audio streams."""
+
     def __init__(self, state: JointState, *, is_cached: bool) -> None:
         def start(stream: Stream, pinned: Pinned | None, guidance: Guidance) -> StreamStep:
             sampler = stream.start_step(sampling, state.done, pinned=pinned, generator=self._generator)
@@ -28,13 +30,16 @@ class RunningStep(GuidedStep):
 
     @property
     def _question(self) -> tuple[Tensor, Tensor, Tensor]:
+        """The samplers' current query: video tokens, audio tokens and noise level."""
         return self._images.query.x, self._audio.query.x, self._images.query.sigma
 
     def rows(self) -> list[Row]:
+        """Return one batch row for each guidance pass."""
         rows = [row_of(self._state, kind, *self._question) for kind in self.passes]
         return [replace(row, computed=self.known(row.kind), remembers=self.remembers(row.kind)) for row in rows]
 
     def answer(self, predicted: Mapping[Pass, Predicted]) -> None:
+        """Give the predictions to the samplers, and record the inputs of each newly cached pass."""
         for kind, each in predicted.items():
             if each.computed and each.computed is not self.block_cache.get(kind):
                 self._asked[kind] = self._state.done, *self._question

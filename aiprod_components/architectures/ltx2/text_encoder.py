@@ -1,6 +1,6 @@
-"""Encode prompts for LTX-2.
+"""Encode prompts for LTX-2 with Gemma and the connectors, which turn its hidden states into embeddings for video and for audio.
 
-The connectors, which make one input for video and one for audio, run in this stage: their output has 6 MB per prompt, their input 385 MB.
+The connectors run in this stage because their output has 6 MB per prompt, and their input 385 MB.
 """
 
 from functools import partial
@@ -42,7 +42,7 @@ class LTX2PromptEncoder:
 
     @torch.inference_mode()
     def run(self, call: EncodePrompt, progress: Progress) -> PromptEmbeds:
-        """Encode a prompt. The negative one shares its batch in the connectors, as in diffusers: another size changes the last bits."""
+        """Encode a prompt and its negative. The connectors get both as one batch, as in diffusers: another size rounds differently."""
         texts = [text for text in (call.negative_prompt, cast(str, call.prompt)) if text is not None]
         states, masks = zip(*(self._read(text) for text in texts), strict=True)
         parts = self._connectors(torch.cat(states), torch.cat(masks), padding_side="left")  # for video, for audio, and the mask

@@ -21,7 +21,7 @@ from aiprod_components.media.frames import SENT_PIXELS, split_frames, widen
 from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Footprint, Size, choose_size, find_cuts
 
 Span = tuple[int, int]
-RunAll = Callable[[list[Tensor]], Iterable[Tensor]]  # runs the tiles of some frames through a network
+RunAll = Callable[[list[Tensor]], Iterable[Tensor]]  # runs all spatial tiles of one range of frames through a network
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class TileSize:
 
 @dataclass(frozen=True)
 class Unit:
-    """How many frames and pixels per side a tensor has for each latent."""
+    """The scale of a tensor: how many frames, and pixels per side, it has for each latent."""
 
     frames: int
     side: int
@@ -48,8 +48,8 @@ CHANNELS = {LATENTS: 128, PIXELS: 3}
 TILE = TileSize(frames=9, side=24, shared_frames=4, shared_side=4)  # 65 frames of 768 x 768
 WHOLE = TileSize(frames=10**6, side=10**6, shared_frames=0, shared_side=0)
 LARGE = 16 * 22 * 40  # latents above which fixed tiling begins: 121 frames of 1280 x 704
-MAX_PADDED = 2**31  # numbers: LTX-2.0 pads by reflection, for which CUDA has only indices of 32 bits
-FOOTPRINT = Footprint(100, 345)  # of the encoder and of the decoder
+MAX_PADDED = 2**31  # max elements of a padded tensor: LTX-2.0 pads by reflection, which CUDA indexes with 32 bits
+FOOTPRINT = Footprint(100, 345)  # memory needed by the encoder, and by the decoder
 
 
 def decode_tiled(
@@ -68,7 +68,7 @@ def decode_each(vae: Any, tiles: Sequence[Tensor]) -> Iterator[Tensor]:
 def encode_tiled(
     vae: Any, frames: Shaped[Tensor, "1 3 T H W"], *, tiling: str, room: Room | None = None, watch: Callable[[], None] = lambda: None
 ) -> Float[Tensor, "1 C t h w"]:
-    """Encode values from -1 to 1 on the VAE's device, or bytes in main memory.
+    """Encode values from -1 to 1 on the VAE's device, or bytes in RAM.
 
     Of bytes, the device holds only the frames of the current tiles. `watch` is called before they are sent.
     """
@@ -93,7 +93,7 @@ def encode_tiled(
 
 
 def fit_tile(x: Tensor, unit: Unit, *, tiling: str, room: Room | None, ranks: int = 1) -> TileSize:
-    """Choose the tiles for a video: with `auto` the largest that fit into the room, and without a room fixed ones."""
+    """Choose the tiles for a video: with `auto` the largest that fit the memory budget, and without a budget fixed ones."""
     frames, *sides = whole = count_latents(x, unit)
     if room is None or tiling != "auto":
         return choose_tile(tiling, math.prod(whole))

@@ -1,7 +1,7 @@
-"""LTX-2's transformer in training.
+"""Adapt LTX-2's transformer to the shared fine-tuning loop.
 
-Video and sound have one noise level and attend to each other, as they do when they are served. Without sound the video attends to itself
-alone, so that a muted clip does not teach silence.
+Video and audio have the same noise level and attend to each other, as they do when served. In a clip without audio, the video attends only
+to itself, so that a muted clip does not teach silence.
 """
 
 from collections.abc import Mapping, Sequence
@@ -29,7 +29,7 @@ PROJECTIONS, FEED_FORWARD = r"to_(q|k|v|out\.0)", r"ff\.net\.(0\.proj|2)"
 VIDEO = rf"(attn[12]\.{PROJECTIONS}|{FEED_FORWARD})"
 AUDIO = f"audio_{VIDEO}"
 BETWEEN = rf"(audio_to_video|video_to_audio)_attn\.{PROJECTIONS}"
-# Group -> its layers in each block.
+# The layers of each block that a LoRA can target, by group.
 GROUPS = {
     "attention": rf"attn1\.{PROJECTIONS}",
     "text": rf"attn2\.{PROJECTIONS}",
@@ -41,7 +41,7 @@ GROUPS = {
 
 
 class LTX2Network:
-    """The transformer of stage 1."""
+    """The stage 1 transformer as the training loop sees it: a module, its blocks, and `predict`."""
 
     def __init__(self, family: LTX2Family, placement: Placement) -> None:
         self._family, self._device = family, placement.device

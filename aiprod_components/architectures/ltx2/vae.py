@@ -1,6 +1,7 @@
-"""Load LTX-2's VAE. On a card it keeps its channels last, as cuDNN's kernels read them.
+"""Load LTX-2's VAE, and on a GPU convert it to channels-last layout, which cuDNN's kernels read directly.
 
-With channels first, cuDNN needs a workspace for transposed copies. Where that is lacking once, torch keeps a slow engine for good.
+With channels first, cuDNN needs a workspace for transposed copies. If memory for that is lacking once, PyTorch switches to a slow engine
+permanently.
 """
 
 from typing import Any
@@ -19,7 +20,7 @@ CAUSAL = "LTX2VideoCausalConv3d"
 
 
 class PaddedConvolution(nn.Module):
-    """Takes the place of diffusers' causal convolution, whose padding puts the channels first again."""
+    """Replaces diffusers' causal convolution, whose padding would return to channels-first layout."""
 
     def __init__(self, conv: nn.Conv3d) -> None:
         super().__init__()
@@ -36,7 +37,7 @@ class PaddedConvolution(nn.Module):
 
 
 def _pad(x: Float[Tensor, "B C T H W"], *, before: int, after: int, border: int) -> Float[Tensor, "B C t h w"]:
-    """Repeat the first and the last frame, and reflect a border of no or one pixel."""
+    """Pad in time by repeating the first and the last frame, and in space by reflecting `border` pixels (0 or 1)."""
     batch, channels, frames, height, width = x.shape
     shape = (batch, channels, before + frames + after, height + 2 * border, width + 2 * border)
     padded = torch.empty(shape, dtype=x.dtype, device=x.device, memory_format=CHANNELS_LAST)

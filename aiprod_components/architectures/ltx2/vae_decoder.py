@@ -1,4 +1,4 @@
-"""Decode LTX-2's latents into an encoded video."""
+"""Decode LTX-2's latents to frames, in tiles and on several ranks if needed. The base class encodes them as a video file."""
 
 from collections.abc import Iterable, Iterator
 from functools import partial
@@ -23,7 +23,7 @@ from aiprod_components.tensors import Latents
 
 class LTX2VAEDecoder(SharedDecoder):
     def __init__(self, family: LTX2Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
-        """With `ranks`, other processes decode a share of the tiles."""
+        """Load the VAE. With `ranks`, other processes decode some of the tiles."""
         super().__init__(family, partial(TileDecoder, family), device=device, ranks=ranks)
         self._normalization = Normalization.of_video(family, device=device)
         self._dtype, self._tiling = family.dtype, family.options.tiling
@@ -33,7 +33,7 @@ class LTX2VAEDecoder(SharedDecoder):
     def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         """Yield decoded frames, a few at a time. Progress counts clips."""
         for number, clip in enumerate(call.clips, start=1):
-            repeated = call.overlap if number > 1 else 0  # frames that the clip before has already shown
+            repeated = call.overlap if number > 1 else 0  # frames that overlap the previous clip, and are dropped
             latents = self._normalization.denormalize(cast(Latents, clip).video.to(self._device, self._dtype))
             latents = latents.to(self._local.vae.dtype)
             for part in decode_tiled(self._decode, latents, tiling=self._tiling, room=self._room, ranks=self._rank_count):

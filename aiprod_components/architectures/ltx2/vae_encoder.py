@@ -30,16 +30,16 @@ from aiprod_components.tensors import Latents
 
 @dataclass(frozen=True)
 class PreparedImage:
-    """A compressed picture in the size of its call."""
+    """An image that is already resized for its call, and compressed like LTX-2's training images."""
 
     pixels: UInt8[Tensor, "1 H W 3"]
 
 
 @dataclass(frozen=True)
 class WholeImage:
-    """A compressed picture, from 0 to 255, that is still to be resized without antialiasing.
+    """A compressed image, with values from 0 to 255, that still has to be resized without antialiasing.
 
-    That is quick, and left to the computing thread: how torch rounds it depends on the number of threads.
+    Resizing is quick, and is left to the compute thread because PyTorch's rounding depends on the number of threads.
     """
 
     levels: Float[Tensor, "h w 3"]

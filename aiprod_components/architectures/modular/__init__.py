@@ -1,6 +1,7 @@
-"""Models that diffusers has as modular pipelines, such as MiniMax-H3 and JoyAI-Echo. `kinds.py` has a row for each.
+"""Declare the `modular` architecture, which serves diffusers' modular pipelines, such as MiniMax-H3 and JoyAI-Echo.
 
-Each stage runs some of the pipeline's own blocks (`blocks.py`).
+A modular pipeline is a sequence of steps that diffusers calls blocks, and each stage runs some of them (see `blocks.py`). Start at
+`kinds.py`, which has a row for each model.
 """
 
 from aiprod_components.architectures.hf.hub_folder import is_modular
@@ -9,7 +10,7 @@ from aiprod_components.families.architecture import EXTRAS, Architecture, Lazy, 
 from aiprod_components.families.base import RANDOM, Family
 from aiprod_components.stages import PROMPT_ENHANCER
 
-UNUSED = ("depth_estimator", "pose_estimator")
+UNUSED = ("depth_estimator", "pose_estimator")  # common family args that these models do not take
 
 ARCHITECTURE = Architecture[Family](
     name="modular",
@@ -17,7 +18,7 @@ ARCHITECTURE = Architecture[Family](
     options=ModularOptions,
     extras=tuple(each for each in EXTRAS if each not in UNUSED),
     make=Lazy(f"{__name__}.folder:make"),
-    stages={  # a model's row names their networks
+    stages={  # each model's row in `kinds.py` names the networks of its stages
         "prompt_enhancer": PROMPT_ENHANCER,
         "text_encoder": StageCode(f"{__name__}.encoders:ModularPromptEncoder"),
         "vae_encoder": StageCode(f"{__name__}.encoders:ModularVAEEncoder"),

@@ -1,4 +1,4 @@
-"""a model's blocks -> those of one stage, with only its parts -> the values that they make"""
+"""Run the blocks (pipeline steps) of a diffusers modular pipeline that belong to one stage, with only that stage's networks."""
 
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -15,7 +15,7 @@ from aiprod_components.values import VideoShape
 
 
 class StageBlocks:
-    """A pipeline with these parts alone. Its blocks compute where its networks are, and without any on the host."""
+    """A modular pipeline that has only the given parts. Its blocks run on its networks' device, or on the CPU if it has none."""
 
     def __init__(self, family: ModularFamily, stage: str, parts: Mapping[str, Any]) -> None:
         kind = network_class("diffusers", family.kind.pipeline)
@@ -25,7 +25,7 @@ class StageBlocks:
         self.pipeline.update_components(**parts)
 
     def choose(self, given: Iterable[str]) -> list[Any]:
-        """Return the stage's blocks for a request that has inputs of these names."""
+        """Return the stage's blocks that apply to a request with these input names."""
         chosen = self._all.get_execution_blocks(**dict.fromkeys(given, True)).sub_blocks
         return [block for name, block in chosen.items() if f"{name}.".startswith(self._prefixes)]
 
@@ -44,7 +44,7 @@ class StageBlocks:
 
 
 def hollow_network(family: ModularFamily, name: str) -> nn.Module:
-    """Build a network on the host whose weights take no memory. Blocks there can ask it for its config, dtype and positions."""
+    """Build a network on the CPU whose weights take no memory, for blocks that need only its config, dtype and positions."""
     network = family.outline(name)
     for layer in network.modules():
         for key, weight in list(layer.named_parameters(recurse=False)):

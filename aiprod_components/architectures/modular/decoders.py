@@ -1,4 +1,4 @@
-"""latents -> the decoders' blocks -> frames and sound"""
+"""Run the decoder stages of a modular pipeline, which turn latents into frames and audio."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -46,7 +46,7 @@ class TileDecoder:
 
 class ModularVAEDecoder(SharedDecoder):
     def __init__(self, family: ModularFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
-        """With `ranks`, other processes decode a share of each clip's tiles."""
+        """Load the VAE. With `ranks`, other processes decode some of each clip's tiles."""
         super().__init__(family, partial(TileDecoder, family), device=device, ranks=ranks)
         self._decoding = family.kind.decoding.load()
         self._blocks = StageBlocks(family, "vae_decoder", self._local.networks)

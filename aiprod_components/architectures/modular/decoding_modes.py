@@ -1,4 +1,4 @@
-"""The ways in which a model's latents become frames. Its row names one."""
+"""Define the ways of decoding a modular model's latents to frames. Each model's row in `kinds.py` names one."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -18,22 +18,22 @@ Watch = Callable[[], None]
 
 class Decoding(Protocol):
     def working_bytes(self, vae: Any, video: VideoShape) -> float:
-        """Estimate the most bytes that `frames` takes on the device."""
+        """Estimate the peak device memory of `frames`, in bytes."""
         ...
 
     def frames(self, blocks: Blocks, latents: Tensor, watch: Watch, decode_tiles: DecodeTiles) -> Iterator[Float[Tensor, "1 3 t H W"]]:
-        """Yield the frames of the decoder's block in pieces, with values from 0 to 1. `watch` is called while a piece takes long.
+        """Yield the decoded frames in pieces, with values from 0 to 1.
 
-        `decode_tiles` serves a decoding that cuts its own tiles.
+        `watch` is called regularly during long work. `decode_tiles` is for a decoding that cuts its own tiles.
         """
         ...
 
 
 class ByBlock:
-    """The block decodes the whole video, in the VAE's own tiles of height and width."""
+    """Lets the pipeline's decoder block decode the whole video, in the VAE's own spatial tiles."""
 
-    TILE_NUMBERS = 32  # that LTX-2's decoder holds for each pixel of a tile, as the meta device counts them
-    COPIES = 3  # of the video, while the block scales its pixels
+    TILE_NUMBERS = 32  # values that LTX-2's decoder holds for each pixel of a tile, as counted on the meta device
+    COPIES = 3  # copies of the video that exist while the block scales its pixels
 
     def working_bytes(self, vae: Any, video: VideoShape) -> float:
         tile = video.num_frames * min(video.height, vae.tile_sample_min_height) * min(video.width, vae.tile_sample_min_width)
@@ -46,10 +46,10 @@ class ByBlock:
 
 
 class ByClips:
-    """MiniMax-H3's VAE decodes clips apart, and fades each into the next. Its block would keep them all in float32."""
+    """Decodes clip by clip and cross-fades them, as MiniMax-H3's VAE does. Its own block would hold all clips in FP32."""
 
-    COPIES = 4  # of a clip in float32, while its tiles are joined
-    TOKEN_NUMBERS = 24  # times the decoder's width, that a block holds for each latent of a batch
+    COPIES = 4  # FP32 copies of a clip that exist while its tiles are joined
+    TOKEN_NUMBERS = 24  # values that a decoder block holds for each latent, in multiples of the decoder's width
 
     def working_bytes(self, vae: Any, video: VideoShape) -> float:
         frames = vae.config.clip_length + vae.token_overlap * vae.temporal_compression_ratio + vae.frame_pre_padding

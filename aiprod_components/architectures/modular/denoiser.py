@@ -1,7 +1,7 @@
-"""the blocks before a pipeline's loop -> its `loop_step`, once for each turn -> the blocks after it
+"""Run the denoiser stage of a modular pipeline: the blocks before its loop, then one `loop_step` at a time, then the blocks after it.
 
-The blocks before the loop draw noise and arrange tokens. They run on the host while a call is prepared.
-The model's row has the form of its loop (`loops.py`), and each rank takes its steps (`step.py`).
+The blocks before the loop draw noise and arrange tokens. They run on the CPU while a call is prepared. `loops.py` describes each model's
+loop, and `step.py` takes its steps on each rank.
 """
 
 from collections.abc import Hashable, Sequence
@@ -31,16 +31,16 @@ from aiprod_components.stages.prepared_sampling import PreparedSampling, Prepare
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import TensorTree
 
-FITTED_LATENTS = 8  # along a side of the pictures to which the previews' colours are fitted
+FITTED_LATENTS = 8  # side, in latents, of the images that preview colours are fitted to
 
 
 @dataclass(frozen=True)
 class Begun:
-    """What the blocks before the loop have made of a call, in main memory. Nothing changes it.
+    """The immutable output of the blocks before the loop, in RAM.
 
-    values, groups  what the remaining blocks read, and diffusers' groups of its names
-    schedulers      as they are before the first step
-    generator       its state after the first noise
+    - `values`, `groups`: the values that the remaining blocks read, and diffusers' grouping of their names.
+    - `schedulers`: the schedulers before the first step.
+    - `generator`: the generator's state after the initial noise.
     """
 
     loop: Any
@@ -56,7 +56,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
     _family: ModularFamily
 
     def __init__(self, family: ModularFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
-        """With `ranks`, other processes compute a share of every pass."""
+        """Load the transformer. With `ranks`, other processes compute a shard of every pass."""
         self._family = family
         self._device = device
         self._inputs = family.kind.inputs.load()
@@ -123,12 +123,12 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         return self._to_decode(after, after.heading)
 
     def keep(self, state: LoopState) -> TensorTree:
-        """Keep the point of a pass that is remembered, and not what it has added, which is many times as large."""
+        """Return a sampler checkpoint. Of a cached pass it holds the input, not the result, which is many times as large."""
         kept = vars(state.point)
         return TensorTree.of(kept if state.added_at is None else kept | {"added_at": vars(state.added_at)})
 
     def resume(self, state: LoopState, kept: TensorTree) -> LoopState:
-        """Return the kept state. With `cache` or before a skipped pass this takes a step, to compute what was remembered."""
+        """Restore a state from a checkpoint. With `cache` or before a skipped pass, recomputing the cached pass takes one step."""
         values = kept.open(CPU)
         if "added_at" in values:
             (state,) = self.step([replace(state, point=self._open_point(values["added_at"]))])

@@ -1,4 +1,7 @@
-"""a few-step transformer's contract or name -> the steps, the shift and the sparsity that it was trained with"""
+"""Find the step count, flow shift and attention sparsity that a distilled few-step transformer was trained with.
+
+They come from its "contract", a JSON file that FastVideo publishes with its models, or else from the weight file's name.
+"""
 
 import re
 from pathlib import Path
@@ -9,15 +12,15 @@ from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.errors import CheckpointError, repair_hint, shown
 from aiprod_components.lora.names import steps_in_name
 
-CONTRACT = "fastvideo_inference.json"  # beside the parts of FastVideo's folders
+CONTRACT = "fastvideo_inference.json"  # at the top of FastVideo's model folders
 GATE = "to_gate_compress"  # the layer that sparse attention adds to each block
 USUAL_SPARSITY = 0.9
-# Fields of a contract that change how its weights are computed -> the one value that is implemented. None: the field must be absent.
+# Contract fields that change how the model must be computed, each with the only supported value. None means it must be absent.
 IMPLEMENTED = {"pdd_steps": None, "vsa_tile_size": 64, "transformer_component": "transformer", "guidance_scale": 1}
 
 
 class Distillation(BaseModel, frozen=True, populate_by_name=True):
-    """What is known of a transformer's training. The aliases are the names in a contract."""
+    """The settings that a transformer was distilled for. The aliases are their names in a contract."""
 
     num_inference_steps: int | None = Field(default=None, ge=1, validation_alias="transformer_forwards")
     flow_shift: float | None = Field(default=None, gt=0, allow_inf_nan=False, validation_alias="video_scheduler_shift")
@@ -25,18 +28,18 @@ class Distillation(BaseModel, frozen=True, populate_by_name=True):
 
     @property
     def settings(self) -> dict[str, float]:
-        """The defaults of requests."""
+        """The request defaults that follow from the distillation."""
         return self.model_dump(exclude={"sparsity"}, exclude_none=True)
 
 
 UNDISTILLED = Distillation()
 FAST_H3_V2 = Distillation(num_inference_steps=8, flow_shift=10.0, sparsity=0.8)
-FAST_H3_NAME = re.compile(r"^(?!.*dense).*fasth3", re.IGNORECASE)  # some previews are published as dense
+FAST_H3_NAME = re.compile(r"^(?!.*dense).*fasth3", re.IGNORECASE)  # except those preview releases that are named dense
 FAST_H3_V2_NAME = re.compile(r"fasth3.*8[ _-]?step[ _-]?v2", re.IGNORECASE)
 
 
 def read_contract(file: Path) -> Distillation:
-    """Read what FastVideo says of a folder's transformer. Raises CheckpointError."""
+    """Read a contract. Raises CheckpointError if it is invalid or unsupported."""
     contract = read_json(file)
     if others := [f"{name} {shown(contract[name])}" for name, value in IMPLEMENTED.items() if contract.get(name) not in (None, value)]:
         raise CheckpointError(f"{file} has {' and '.join(others)}, which AIPROD does not implement; use other weights, such as FastH3 V2")
@@ -48,7 +51,7 @@ def read_contract(file: Path) -> Distillation:
 
 
 def read_name(file: Path) -> Distillation:
-    """Return what the name of a single file says."""
+    """Infer the settings from the name of a single weights file."""
     if FAST_H3_V2_NAME.search(file.name):
         return FAST_H3_V2
     return Distillation(num_inference_steps=steps_in_name(file), sparsity=USUAL_SPARSITY if FAST_H3_NAME.search(file.name) else None)

@@ -1,4 +1,4 @@
-"""The inputs of JoyAI-Echo's blocks."""
+"""Translate AIPROD's calls into the inputs of JoyAI-Echo's pipeline blocks. `inputs.py` describes the methods."""
 
 from collections.abc import Callable
 from pathlib import Path

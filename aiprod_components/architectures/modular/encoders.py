@@ -1,6 +1,6 @@
-"""a prompt and its media -> the encoders' blocks -> the values that the denoiser's blocks read
+"""Run the text encoder and VAE encoder stages of a modular pipeline, which turn a prompt and its media into the denoiser's inputs.
 
-Uploads are decoded while a call is prepared. The blocks that a row has under `PREPARING` run then too, on the host.
+Uploads are decoded on the CPU while a call is prepared. The blocks that a model lists under `PREPARING` run at that time too.
 """
 
 from collections.abc import Callable
@@ -35,7 +35,7 @@ Watch = Callable[[], None]
 
 @dataclass(frozen=True)
 class PreparedImages:
-    """A call's inputs, what the preparing blocks have `made` of them, and the cells of its first frame."""
+    """A prepared call: its inputs, what the preparing blocks `made` of them, and a coarse colour grid of its `first` frame."""
 
     given: Values
     made: Values
@@ -43,7 +43,7 @@ class PreparedImages:
 
 
 class _Encoder:
-    """Its result is a pair: the names of the inputs, and the outputs that can travel."""
+    """The base of both encoder stages. A result is a pair: the names of the inputs, and the outputs that later stages get."""
 
     def __init__(self, family: ModularFamily, stage: str, parts: Values) -> None:
         self._family = family
@@ -98,7 +98,7 @@ class _Encoder:
         return ReadImages(first, last, tuple(stills), tuple(videos), tuple(audios))
 
     def _timed_bytes(self, references: References) -> int:
-        """Count the bytes that are read of videos and sounds."""
+        """Count the bytes that are read of videos and audio."""
         raise NotImplementedError
 
     def _read_frames(self, references: References, footage: Footage, watch: Watch) -> np.ndarray:
@@ -112,7 +112,7 @@ class _Encoder:
 
 
 class ModularPromptEncoder(_Encoder):
-    """It sees few of a video's frames, and learns of a sound only that it is there."""
+    """The text encoder stage. It sees a few frames of each reference video, and of audio only that it is there."""
 
     def __init__(self, family: ModularFamily, *, device: torch.device) -> None:
         networks = load_networks(family, "text_encoder", device=device)

@@ -1,4 +1,4 @@
-"""The family of a modular pipeline: one workflow of a model, as its row describes it."""
+"""Describe the family of a modular pipeline: one workflow of one model in `kinds.py`, with its limits and its networks."""
 
 import math
 import re
@@ -35,23 +35,23 @@ if TYPE_CHECKING:
     from aiprod_components.lora.files import Lora
 
 GUIDANCE = ("negative_prompt", "guidance_scale", "guidance_scale_2", "guidance_interval", "guidance_reuse_after")
-# Fields of requests -> what a model does without them, and the way out.
+# For each request field that these models do not support: the end of the error message, which follows the model's name.
 ABSENT = {
     **dict.fromkeys(GUIDANCE, "was trained to do without guidance; leave it out"),
     **dict.fromkeys(("sampler", "sigmas", "boundary_ratio"), "has its own sampler and schedule; leave it out"),
     **dict.fromkeys(("reference_video", "mask", "mask_video", "show_masked"), "does not edit a video; leave it out"),
     "image_strength": "keeps the picture as it is; leave it out",
 }
-TEXT_PARTS = ("text_encoder", "tokenizer")  # which the option `text_model` names together
+TEXT_PARTS = ("text_encoder", "tokenizer")  # the parts that the option `text_model` supplies
 IN_FLOAT32 = ("audio_vae", "vocoder")
 
 
 @dataclass(frozen=True, kw_only=True)
 class ModularFamily(FolderFamily):
-    """`settings` are the numbers in the folder's index, which blocks read as their config.
+    """A model that is served by a modular pipeline.
 
-    `text_folder` is that of the option `text_model`, and `text_hub` its name if it comes from the hub.
-    With a `sparsity` of 0 attention is dense.
+    `settings` are the numbers in the folder's index, which blocks read as their config. `text_folder` is the folder of the option
+    `text_model`, and `text_hub` its repository if it is on the hub. A `sparsity` of 0 means dense attention.
     """
 
     architecture = ARCHITECTURE

@@ -1,7 +1,7 @@
-"""the folder of a modular pipeline -> its row -> a checked family
+"""Check the folder of a modular pipeline, find its model in `kinds.py`, and build its family.
 
-The index may name other repositories and classes for the parts.
-Only the folder's own parts and `text_model` are read, with the row's classes.
+The folder's index may name other repositories and classes for the parts. These are ignored: only the folder's own parts and `text_model`
+are read, with the classes from `kinds.py`.
 """
 
 import logging

@@ -1,4 +1,4 @@
-"""Compute the blocks of MiniMax-H3 with fused kernels, on diffusers' own layers, and let ranks divide their tokens."""
+"""Run the transformer blocks of MiniMax-H3 with fused kernels, sparse attention and sequence parallelism, reusing diffusers' layers."""
 
 import math
 from collections.abc import Callable
@@ -18,6 +18,8 @@ from aiprod_components.kernels.tokens import Norm, normalize_heads_and_rotate, s
 
 
 class H3Tuning:
+    """Implements `Tuning` (see `passes.py`) for MiniMax-H3."""
+
     def fuse_blocks(self, transformer: Any) -> None:
         for block in transformer.transformer_blocks:
             block.attn.set_processor(H3Attention())
@@ -30,7 +32,7 @@ class H3Tuning:
             block.attn.set_processor(H3Attention())
 
     def begin_pass(self, transformer: Any, values: Values, *, grid: tuple[int, ...]) -> None:
-        """The tokens are the text, then given frames or references, then the new audio, and the new video last."""
+        """Tell sparse attention the token order: text, then given frames or references, then the new audio, then the new video."""
         if (sparse := getattr(transformer, "sparse", None)) is None:
             return
         text = len(values["text_indices"])
@@ -48,7 +50,7 @@ class H3Tuning:
 
 class H3Block(FusedBlock):
     def forward(self: Any, tokens: Tensor, time: Tensor, groups: Tensor, rotation: Rotation) -> Tensor:
-        """Modulate each token by its group: the tokens of one kind, such as sound, with one noise level."""
+        """Run the block. A token is modulated by its group: the tokens of one modality, such as audio, with one noise level."""
         shift, scale, gate, ffn_shift, ffn_scale, ffn_gate = (by_group[None] for by_group in self.adaln_proj(time))
         attention_norm = Norm("rms", self.norm1.eps, self.norm1.weight, shift, scale)
         ffn_norm = Norm("rms", self.norm2.eps, self.norm2.weight, ffn_shift, ffn_scale)
@@ -60,7 +62,7 @@ class H3Block(FusedBlock):
 
 
 class H3Attention:
-    """Replaces diffusers' attention processor. With `shares` it attends to the tokens of all ranks."""
+    """Replaces diffusers' attention processor. With token shards, it attends to the tokens of all ranks."""
 
     def __init__(self, shares: Shares | None = None, *, backend: Any = None) -> None:
         self._shares = shares

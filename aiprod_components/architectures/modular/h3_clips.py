@@ -1,6 +1,6 @@
-"""a reference video in bytes -> MiniMax-H3's latents of it, clip by clip
+"""Encode a reference video to MiniMax-H3's latents clip by clip, to save memory.
 
-diffusers' block for references holds a whole video in float32, 4.3 GB at the largest, and makes copies of it.
+Diffusers' own block for references holds the whole video in FP32, up to 4.3 GB, and makes copies of it.
 """
 
 import copy
@@ -17,25 +17,25 @@ from torch import Tensor
 
 @torch.inference_mode()
 def encode_reference(pipeline: Any, frames: UInt8[np.ndarray, "T H W 3"], *, watch: Callable[[], None]) -> Float[Tensor, "1 C t h w"]:
-    """Return what the block makes of the frames. `watch` is called after each clip; what it raises stops the work."""
+    """Return the same latents as diffusers' block. `watch` is called after each clip, and may raise to stop the work."""
     config = pipeline.vae.config
     length, rest = pipeline.vae_frames_per_chunk, pipeline.vae_latents_per_chunk
     used = torch.from_numpy(frames[: max((len(frames) - rest) // length, 1) * length + rest])
-    vae = copy.copy(pipeline.vae)  # the same weights; it drops no latents at the end of each clip
+    vae = copy.copy(pipeline.vae)  # shares the weights, but will not drop latents at the end of each clip
     vae.register_to_config(token_drop=0)
 
     moments: list[Tensor] = []
     for clip in used.split(length):
         pixels = rearrange(clip.to(vae.device), "t h w c -> 1 c t h w").float() / 255
         pixels = (pixels - _by_channel(pipeline.pixel_mean, pixels)) / _by_channel(pipeline.pixel_std, pixels)
-        if len(clip) == 1:  # the VAE would take it for a picture, and not fill the clip up
+        if len(clip) == 1:  # the VAE would take one frame for an image, and not pad the clip
             pixels = pixels.expand(-1, -1, 2, -1, -1)
         moments.append(vae.encode(pixels).latent_dist.parameters)
         watch()
 
     posterior = DiagonalGaussianDistribution(torch.cat(moments, dim=2)[:, :, : -config.token_drop])
     drawn = posterior.sample(torch.Generator().manual_seed(pipeline.keyframe_encode_seed))
-    latents = drawn.half().float().cpu()  # the model was trained on these roundings
+    latents = drawn.half().float().cpu()  # the model was trained on latents rounded to FP16
     return (latents - _by_channel(config.latents_mean, latents)) / _by_channel(config.latents_std, latents)
 
 

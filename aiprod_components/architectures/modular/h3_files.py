@@ -1,4 +1,4 @@
-"""ComfyUI's single files for MiniMax-H3 -> the networks of diffusers and transformers, and their names"""
+"""Adapt ComfyUI's single files for MiniMax-H3 to the networks of diffusers and transformers: rename tensors, and reshape networks."""
 
 from pathlib import Path
 from typing import Any
@@ -13,10 +13,10 @@ from aiprod_components.architectures.modular.h3_pruned import prune
 from aiprod_components.errors import CheckpointError
 from aiprod_components.lora.layers import rename
 
-Tensors = dict[str, Any]  # lazy ones
+Tensors = dict[str, Any]  # lazy tensors by name
 
-TABLE, OWN_TABLE = "adaln_t_table", "time_embedder.table"
-READ_LAYERS = 50  # of the language model; H3 reads their result before any norm
+TABLE, OWN_TABLE = "adaln_t_table", "time_embedder.table"  # the timestep table of a pruned file (see `h3_pruned.py`), and our name for it
+READ_LAYERS = 50  # H3 reads the language model's hidden state after this many layers, before any norm
 ENCODER_NAMES = {r"^model\.(?=embed_tokens\.|layers\.)": "model.language_model.", r"^visual\.": "model.visual."}
 VAE_NAMES = {
     r"^encoder\.down\.(\d+)\.block\.": r"encoder.down_blocks.\1.resnets.",
@@ -28,7 +28,7 @@ VAE_NAMES = {
     r"\.ff\.w2\.": ".ff.net.2.",
 }
 STATISTICS = ("latents_mean", "latents_std")
-ROUNDING = 2**-8  # of statistics in bfloat16
+ROUNDING = 2**-8  # tolerance for latent statistics that were stored in BF16
 
 
 def _prune_by_table(transformer: Any, shapes: Shapes) -> None:
@@ -38,12 +38,12 @@ def _prune_by_table(transformer: Any, shapes: Shapes) -> None:
 
 
 def _name_table(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
-    """Rename only the table, which diffusers' translation would refuse."""
+    """Rename only the timestep table, which diffusers' renaming would refuse."""
     return {OWN_TABLE if key == TABLE else key: tensor for key, tensor in tensors.items()}
 
 
 def _stack_heads(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
-    """Also bring the rows of queries, keys and values, which alternate head by head, into ComfyUI's order."""
+    """Rename the table, and reorder q, k and v rows that are interleaved by head into ComfyUI's stacked order."""
     heads = transformer.config.num_attention_heads
     named = _name_table(transformer, tensors, file)
     for key, tensor in named.items():

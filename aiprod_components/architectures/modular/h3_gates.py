@@ -1,4 +1,4 @@
-"""Give diffusers' H3 the gates that FastH3's sparse attention is trained with. Its own class has no place for them."""
+"""Add to diffusers' H3 transformer the gate layers of FastH3's sparse attention, which its own class lacks."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -14,9 +14,9 @@ T = TypeVar("T", bound=Tensor)
 
 @dataclass(frozen=True)
 class Gates:
-    """Extends a transformer by its gates if it `is_sparse`. It `may_drop` them where dense attention was asked for.
+    """Adds the gate layers to a transformer if `is_sparse`.
 
-    `source` names its weights in errors.
+    `may_drop` allows ignoring a checkpoint's gates, because dense attention was requested. `source` names the checkpoint in errors.
     """
 
     source: str

@@ -1,4 +1,4 @@
-"""The inputs of MiniMax-H3's blocks."""
+"""Translate AIPROD's calls into the inputs of MiniMax-H3's pipeline blocks. `inputs.py` describes the methods."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -17,7 +17,7 @@ from aiprod_components.architectures.modular.qwen_vision import IMAGE_TOKEN, VID
 from aiprod_components.calls import Sample
 from aiprod_components.errors import InvalidRequestError
 
-READ_STATE = 50  # of the text encoder's hidden states
+READ_STATE = 50  # the index of the text encoder's hidden state that H3 reads
 
 
 class H3Inputs(Inputs):
@@ -47,7 +47,7 @@ class H3Inputs(Inputs):
         return {name: frame for name, frame in frames.items() if frame is not None}
 
     def prepare_media(self, blocks: Blocks, given: Values) -> Values:
-        """Keep videos as they were read. The block would scale or refuse some, since rounding has changed their shape."""
+        """Prepare the media, but keep videos as they were read: the blocks would rescale or refuse some, as their size is rounded."""
         if (references := given.get("references")) is None:
             return blocks.run(given)
         brief = [replace(each, frames=each.frames[:1, :1, :1]) if each.kind == "video" else each for each in references]
@@ -58,7 +58,7 @@ class H3Inputs(Inputs):
         return made
 
     def encode_media(self, blocks: Blocks, values: Values, watch: Callable[[], None]) -> Values:
-        """Leave pictures and all sound to the block. Videos follow the pictures, and so do their latents."""
+        """Let the block encode images and all audio, and encode videos here. Their latents follow those of the images."""
         if (references := values.get("normalized_references")) is None:
             return blocks.run(values)
         others = [each for each in references if each.kind == "image"]
@@ -89,7 +89,7 @@ def _empty_reference(kind: str, has_audio: bool) -> object:
 
 
 def _keep_one_state(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
-    """Have transformers keep only the state that is read. All 52 take 0.5 MB a token, which is 35 GB for nine pictures."""
+    """Have transformers keep only the state that is read. All 52 take 0.5 MB a token, which is 35 GB for nine images."""
     return args, kwargs | {"output_hidden_states": [READ_STATE]}
 
 

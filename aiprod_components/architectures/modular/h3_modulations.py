@@ -1,7 +1,7 @@
-"""a request's noise levels -> the modulations of all its steps, once -> those of the next pass
+"""Precompute H3's AdaLN modulations for all steps of a schedule, so that the weights that produce them can stay off the GPU.
 
-Two fifths of H3's weights are each block's `adaln_proj`, whose input is the noise level alone. With
-`offload: conditioning` they stay in main memory, and visit the GPU once for each schedule and set of LoRAs.
+Two fifths of H3's weights are in the blocks' `adaln_proj`, whose only input is the noise level. With `offload: conditioning` they stay in
+RAM, and are copied to the GPU once for each schedule and set of LoRAs.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
@@ -17,19 +17,19 @@ from aiprod_components.architectures.modular.inputs import Values
 from aiprod_components.byte_cache import ByteCache
 from aiprod_components.kernels.graphs import outside_graphs
 
-KEPT_BYTES = 4e9  # of main memory; the default schedule takes 1 GB
+KEPT_BYTES = 4e9  # RAM for cached modulations; the default schedule takes 1 GB
 
 Modulation = Float[Tensor, "6 G D"]  # shift, scale and gate twice, for each group of tokens
-Table = Sequence[Sequence[Modulation]]  # by block and step
+Table = Sequence[Sequence[Modulation]]  # indexed by block, then by step
 
 
 class PrecomputedProjection(nn.Module):
-    """Replaces a block's `adaln_proj`, and answers with the `modulation` that it was given."""
+    """Replaces a block's `adaln_proj`, and returns the precomputed `modulation` that was set on it."""
 
     def __init__(self, projection: Any) -> None:
         super().__init__()
         self.linear: nn.Module = projection.linear  # under the name that LoRAs know
-        self._projection = (projection,)  # no submodule, which would list the weights twice
+        self._projection = (projection,)  # in a tuple: as a submodule, its weights would be listed twice
         self.modulation: Modulation | None = None
 
     @outside_graphs
@@ -38,7 +38,7 @@ class PrecomputedProjection(nn.Module):
         return self.modulation.unbind()
 
     def compute(self, embeddings: Sequence[Float[Tensor, "T E"]]) -> list[Modulation]:
-        """Return each step's modulation in main memory. One product for all steps would round differently."""
+        """Return each step's modulation, in RAM. One matmul for all steps would round differently."""
         (projection,) = self._projection
         own = (*projection.named_parameters(), *projection.named_buffers())
         weights = {name: each.to(embeddings[0].device) for name, each in own}
@@ -46,10 +46,10 @@ class PrecomputedProjection(nn.Module):
 
 
 class Modulations:
-    """The modulations of a transformer's blocks, for the schedules that were used last."""
+    """Caches the modulations of a transformer's blocks for the most recently used schedules."""
 
     def __init__(self, transformer: Any, device: torch.device) -> None:
-        """Move all other weights of the transformer from main memory to the device."""
+        """Move all other weights of the transformer from RAM to the device."""
         blocks = list(transformer.transformer_blocks)
         self._projections = [PrecomputedProjection(block.adaln_proj) for block in blocks]
         for block in blocks:

@@ -1,8 +1,8 @@
-"""H3's transformer with pruned modulations, which has 20 of its 33 billion weights.
+"""Support "pruned" H3 checkpoints, which have 20 instead of 33 billion weights because their modulation layers are low-rank.
 
-The embedding of the noise level is a curve that lies in very few dimensions. A pruned file has a
-table of the curve's coordinates after the activation, and projections from these. Both compute in float32.
-The modules here have the calls, the results and the weights' names of those that they replace.
+As a function of the noise level, the timestep embedding is a curve that spans very few dimensions. A pruned file has a table of points on
+that curve (after the activation), and small projections from them. Both compute in FP32. The modules here have the same calls, results and
+weight names as those that they replace.
 """
 
 from typing import Any
@@ -15,7 +15,7 @@ MODULATIONS = 6  # shift, scale and gate, for attention and for the feed-forward
 
 
 def prune(transformer: Any, *, points: int, rank: int) -> None:
-    """Give a transformer without weights the modules for a table of this shape."""
+    """Replace the timestep and modulation modules of a transformer without weights, to fit a table of `points` x `rank`."""
     transformer.time_proj = nn.Identity()
     transformer.time_embedder = CurveTable(points, rank)
     for block in transformer.transformer_blocks:
@@ -39,7 +39,7 @@ class CurveTable(nn.Module):
 
 
 class CurveProjection(nn.Linear):
-    """A linear layer in float32. As a class of its own, it is not narrowed to float8."""
+    """A linear layer in FP32. As a subclass, it is exempt from FP8 quantization."""
 
     def __init__(self, rank: int, outputs: int) -> None:
         super().__init__(rank, outputs, device="meta", dtype=torch.float32)

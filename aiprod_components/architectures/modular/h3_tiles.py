@@ -1,6 +1,6 @@
-"""a clip's latents -> the tiles in which MiniMax-H3 is published -> their pixels, in batches and on all ranks -> the clip
+"""Decode a clip of MiniMax-H3 in spatial tiles, in batches and on all ranks, and blend the tiles.
 
-diffusers decodes one tile at a time, and a fast GPU then waits for the host's launches. The tiles and their blending here are the same.
+Diffusers decodes one tile at a time, so a fast GPU waits for the CPU to launch kernels. The tiles and their blending are the same here.
 """
 
 import copy
@@ -13,7 +13,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-TILES_AT_ONCE = 7  # a row at 1344x768; they keep a B200 busy for longer than their launches take
+TILES_AT_ONCE = 7  # one row of tiles at 1344x768; enough to keep a B200 busy for longer than the launches take
 
 Clip = Float[Tensor, "1 C T H W"]
 DecodeTiles = Callable[[Float[Tensor, "N C T h w"]], Sequence[Clip]]
@@ -40,7 +40,7 @@ def lay_tiles(vae: Any, *, height: int, width: int) -> tuple[Axis, Axis]:
 
 
 def _lay_axis(length: int, *, size: int, min_overlap: int, unit: int) -> Axis:
-    """Take the fewest tiles. What they cover beyond the length widens their overlaps by whole latents, the first ones first."""
+    """Cover a length with the fewest tiles. Any excess widens the overlaps by whole latents, starting with the first."""
     if length <= size:
         return Axis(length, [])
     seams = math.ceil((length - size) / (size - min_overlap))

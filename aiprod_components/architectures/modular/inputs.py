@@ -1,4 +1,7 @@
-"""What a model adds to its row: the translation of our calls into the inputs of its blocks."""
+"""Define the interface by which each modular model translates AIPROD's calls into the inputs of its pipeline blocks.
+
+`h3_inputs.py` and `echo_inputs.py` implement it.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -13,7 +16,7 @@ from torch import Tensor
 
 from aiprod_components.calls import Sample
 
-Values = dict[str, Any]  # by the names that blocks declare
+Values = dict[str, Any]  # inputs and outputs of blocks, by the names that they declare
 
 
 @dataclass(frozen=True)
@@ -24,9 +27,10 @@ class ReadVideo:
 
 @dataclass(frozen=True)
 class ReadImages:
-    """A request's media. The frames have the video's size, pictures their own, and videos and sounds that of `References`.
+    """A request's decoded media.
 
-    For the text encoder, the frames that it does not see are black, and sounds are empty.
+    The first and last frame have the output video's size, and reference images their own. Reference videos and audio are sized as
+    `References` says. For the text encoder, the video frames that it does not see are black, and audio is empty.
     """
 
     first: Image | None = None

@@ -1,4 +1,4 @@
-"""The modular pipelines that are served, a row for each. Rows are read without torch."""
+"""List the supported modular pipelines in the table `KINDS`, one row for each model. Nothing here imports torch."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -19,14 +19,15 @@ if TYPE_CHECKING:
     from aiprod_components.architectures.modular.inputs import Inputs
     from aiprod_components.architectures.modular.passes import Tuning
 
-PREPARING = "preparing"  # in place of a stage: the blocks that scale a call's media on the host, before each encoder's own
+PREPARING = "preparing"  # a pseudo-stage: the blocks that resize a call's media on the CPU, before each encoder's own blocks
 
 
 @dataclass(frozen=True)
 class Workflow:
-    """The tasks of one transformer: each stage's networks, and the fields with pictures that requests may or must have.
+    """One way to serve a model, with its own transformer.
 
-    `named` is a pattern for the names of its published files. Other workflows' have the same shapes.
+    `networks` lists each stage's networks. `takes` and `needs` are the media fields that requests may and must have. `named` is a regex for
+    the names of its published files, since the shapes do not tell workflows apart.
     """
 
     networks: Mapping[str, tuple[str, ...]]
@@ -37,30 +38,31 @@ class Workflow:
 
 @dataclass(frozen=True, kw_only=True)
 class Kind:
-    """A model with one loop, each of whose steps is one pass through its transformer.
+    """A model with one denoising loop, in which each step is one pass through its transformer.
 
-    pipeline          its class in diffusers, as its index names it
-    networks          the library and the class of each
-    other_parts       the folders without weights beside the tokenizer's, each with a file that it must have
-    blocks            stage -> the names of its blocks, or of their groups
-    loop              how its loop is taken step by step
-    decoding          how its latents become frames
-    sample_rate       of the sound that it makes
-    tuning            its fused blocks, with which it also takes ranks and skips passes
-    tiny_latents      the latents as a tiny decoder reads them
-    workflows         the first is the default
-    configs           what the parts' configs must say, such as the geometry that blocks assume of other stages' networks
-    unused            network -> a pattern of its modules that no result depends on
-    references        how it takes reference pictures, videos and sounds, if it does
-    memory_images   how many reference pictures it takes otherwise: cropped like frames, and unseen by the text encoder
-    unsent            the outputs of encoders that no later stage reads
-    absent            the fields that it refuses beside those that all rows do, each with the reason
-    text_tokens       how many tokens of a prompt it reads, if not all
-    prompt_form       the name of the sections that its prompts should have
-    original_names    how its makers' code, and so most LoRAs, name the transformer's layers
-    file_forms        returns how a network's single files differ from its class
-    has_sparse_versions  whether its transformer may be trained for sparse attention
-    memory_factor     a pass's memory by `aiprod fit`, over that by `count_token_bytes`
+    - `pipeline`: its class in diffusers, as its index names it.
+    - `networks`: the library and class of each network.
+    - `other_parts`: its folders without weights, besides the tokenizer's, each with a file that it must have.
+    - `blocks`: for each stage, the names of its blocks or groups of blocks.
+    - `loop`: how to run its loop one step at a time.
+    - `decoding`: how to decode its latents to frames.
+    - `sample_rate`: that of the audio that it generates.
+    - `tuning`: its fused blocks, which also enable several ranks and step skipping.
+    - `tiny_latents`: its latent format, for a tiny preview decoder.
+    - `workflows`: the ways to serve it. The first is the default.
+    - `configs`: values that the parts' configs must have, such as the geometry that blocks assume of other stages' networks.
+    - `unused`: for a network, a regex for the modules that no result depends on.
+    - `references`: how it takes reference images, videos and audio, if it does.
+    - `memory_images`: otherwise, how many reference images it takes. These are cropped like frames, and the text encoder does not see
+      them.
+    - `unsent`: encoder outputs that no later stage reads.
+    - `absent`: request fields that it refuses in addition to those that all models refuse, each with the reason.
+    - `text_tokens`: how many tokens of a prompt it reads, if not all.
+    - `prompt_form`: the name of the format, in sections, that its prompts should have.
+    - `original_names`: how its original code, and so most LoRAs, name the transformer's layers.
+    - `file_forms`: a function that returns how a network's single files differ from its class.
+    - `has_sparse_versions`: whether its transformer may be trained for sparse attention.
+    - `memory_factor`: a pass's memory according to `aiprod fit`, divided by the estimate of `count_token_bytes`.
     """
 
     title: str
@@ -93,7 +95,7 @@ class Kind:
     memory_factor: float
     float8_shares: Mapping[str, float]
     offload_shares: Mapping[str, float] = field(default_factory=dict[str, float])
-    precomputed: str | None = None  # in the names of the weights that `offload: conditioning` leaves in main memory
+    precomputed: str | None = None  # a part of the names of the weights that `offload: conditioning` leaves in RAM
     tuning: "Lazy[Tuning] | None" = None
     tiny_latents: TinyLatents | None = None
 
@@ -271,6 +273,6 @@ ECHO = Kind(
     text_tokens=1024,
     memory_factor=2.4,
     float8_shares={"text_encoder": 0.64, "denoiser": 0.51},
-    offload_shares={"text_encoder": 0.22},  # the connectors stay on the card
+    offload_shares={"text_encoder": 0.22},  # the connectors stay on the GPU
 )
 KINDS = {kind.pipeline: kind for kind in (H3, ECHO)}

@@ -1,4 +1,4 @@
-"""The forms of a pipeline's loop, as far as a denoiser must know them to take one step at a time. They are read without torch."""
+"""Describe the denoising loops of modular pipelines, so that the denoiser can run them one step at a time. Nothing here imports torch."""
 
 import copy
 from collections.abc import Mapping, Sequence
@@ -15,7 +15,7 @@ Latents = Mapping[str, "Tensor"]
 
 
 class Loop(Protocol):
-    """`schedulers` are a request's own, and `values` those that the loop's blocks read or write."""
+    """One kind of denoising loop. In its methods, `schedulers` belong to one request, and `values` are what its blocks read or write."""
 
     @property
     def changes(self) -> Sequence[str]:
@@ -32,7 +32,7 @@ class Loop(Protocol):
         ...
 
     def arguments(self, values: Named, step: int) -> Named:
-        """Return the keywords of `loop_step`."""
+        """Return the keyword arguments of diffusers' `loop_step` for this step."""
         ...
 
     def for_call(self, schedulers: Named, call: "Sample") -> Named:

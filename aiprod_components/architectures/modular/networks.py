@@ -1,4 +1,4 @@
-"""Load the networks of one stage onto its device, once in a process."""
+"""Load the networks of one stage of a modular pipeline onto its device. Each is loaded only once in a process."""
 
 import re
 from functools import partial
@@ -24,7 +24,7 @@ def load_networks(family: ModularFamily, stage: str, *, device: torch.device) ->
 
     def load(name: str) -> nn.Module:
         if name != "text_encoder":
-            network: Any = family.load(name, conversion=Conversion())  # which keeps a file's int8
+            network: Any = family.load(name, conversion=Conversion())  # with a `Conversion`, INT8 weights stay quantized
             if name == "vae":
                 network.enable_tiling()  # as the models are published
             return network.to(device)

@@ -1,4 +1,4 @@
-"""The options of modular pipelines."""
+"""Define and validate the config options of modular pipelines."""
 
 from dataclasses import dataclass, field
 from typing import Annotated, ClassVar

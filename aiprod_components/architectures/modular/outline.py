@@ -1,4 +1,4 @@
-"""A modular pipeline on the meta device, with the configs of its folder."""
+"""Build a modular pipeline on the meta device from its configs alone, so that its work and memory can be counted without weights."""
 
 from pathlib import Path
 from typing import Any
@@ -31,5 +31,5 @@ def outline(family: ModularFamily) -> Family:
 
 
 def _read_images_as_words(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
-    """Leave out the small network for vision, which reads its sizes from numbers on the device. Its tokens still count."""
+    """Skip the small vision encoder, which reads sizes from tensor values that the meta device lacks. Its tokens still count."""
     return args, {name: value for name, value in kwargs.items() if name not in OF_IMAGES}

@@ -1,7 +1,7 @@
-"""the tokens before a transformer's first block -> this rank's share through all blocks, or through none -> the tokens after the last
+"""Run one forward pass through a modular model's transformer blocks, sharded among ranks or skipped by the block cache.
 
-All ranks compute the few layers around the blocks for all tokens. So what a request remembers (`stages/block_cache.py`) is
-whole on each, and it can go on with other ranks.
+All ranks compute the few layers outside the blocks for all tokens. So every rank has a request's whole block cache
+(`stages/block_cache.py`), and the request can continue on other ranks.
 """
 
 from collections.abc import Iterator
@@ -20,18 +20,21 @@ from aiprod_components.stages.block_cache import BlockRunner
 
 
 class Tuning(Protocol):
-    """What a model may add to its row, if its `transformer_blocks` take one stream of tokens and then other arguments, all by place."""
+    """A model's optional speed-ups: fused blocks, sparse attention and sequence parallelism.
+
+    Its `transformer_blocks` must take one token stream first, and all arguments by position.
+    """
 
     def fuse_blocks(self, transformer: Any) -> None:
-        """Replace the blocks of a transformer that has not been placed yet."""
+        """Replace a transformer's blocks with fused ones. Call this before it is placed on a device."""
         ...
 
     def attend_sparsely(self, transformer: Any, sparsity: float) -> None:
-        """Let the blocks, fused or not, compute with the gates that they have."""
+        """Switch the blocks, fused or not, to sparse attention, using their gate layers."""
         ...
 
     def begin_pass(self, transformer: Any, values: Values, *, grid: tuple[int, ...]) -> None:
-        """Tell the blocks of the next pass what its tokens are, from the loop's values and the video's frames x height x width."""
+        """Tell the blocks the token layout of the next pass, from the loop's values and the video's frames x height x width."""
         ...
 
     def share_attention(self, block: Any, shares: Shares) -> None:
@@ -44,7 +47,7 @@ class Tuning(Protocol):
 
 
 class Passes:
-    """The passes of a transformer that has been placed."""
+    """Runs the forward passes of a transformer that is already on its device."""
 
     def __init__(self, transformer: Any, tuning: Tuning) -> None:
         self._transformer = transformer
@@ -56,7 +59,7 @@ class Passes:
         self._blocks: RoutedBlocks = transformer.transformer_blocks
 
     def share(self, group: dist.ProcessGroup) -> None:
-        """Do only this rank's share from now on. Raises ConfigError unless their number divides the attention heads."""
+        """Compute only this rank's shard from now on. Raises ConfigError unless the number of ranks divides the attention heads."""
         check_heads(self._heads, ranks=group.size())
         self._shares = Shares(group)
         for block in self._blocks:

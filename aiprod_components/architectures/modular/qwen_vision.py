@@ -1,6 +1,6 @@
-"""pictures and videos in bytes -> the patches that Qwen3-VL's network for vision reads
+"""Preprocess images and videos into the patches that Qwen3-VL's vision encoder reads.
 
-transformers' own processors need torchvision, and compute on the host. These compute on the network's device.
+The processors in transformers need torchvision, and compute on the CPU. These compute on the network's device.
 """
 
 import math
@@ -37,7 +37,7 @@ Frames = UInt8[np.ndarray, "T H W 3"]
 
 @dataclass(frozen=True)
 class _Patcher:
-    """Its fields have the names of the configs. The "edges" of `size` are the fewest and the most pixels of all frames together."""
+    """Cuts frames into patches. Fields are named as in the configs; the "edges" in `size` are the min and max pixels of a whole clip."""
 
     size: Mapping[str, int]
     image_mean: Sequence[float]
@@ -49,7 +49,7 @@ class _Patcher:
     dtype: torch.dtype
 
     def _patch_all(self, clips: Sequence[Frames], *, counted: Sequence[int]) -> tuple[Tensor, Tensor]:
-        """Return the patches of all clips, and the grid of each. `counted` are the frames that share a clip's pixels."""
+        """Return the patches of all clips, and each clip's grid. `counted` has the number of frames that share each clip's pixel budget."""
         patches: list[Tensor] = []
         grids: list[tuple[int, int, int]] = []
         for clip, frames in zip(clips, counted, strict=True):

@@ -1,6 +1,6 @@
-"""a request's reference pictures, videos and sounds -> how a model reads them, their tokens, and its limits
+"""Work out how a model reads a request's reference images, videos and audio, count their tokens, and check its limits.
 
-This needs no torch, since requests are checked and priced with it.
+This needs no torch, since requests are validated and priced with it.
 """
 
 import math
@@ -15,19 +15,19 @@ from aiprod_components.values import Footage, InputAudio, LatentGrid, VideoShape
 
 IMAGES, VIDEOS, AUDIOS = "reference_images", "reference_videos", "reference_sounds"
 USUAL_ASPECT = 114 / 64  # 16:9 in whole tokens
-SEEN_TOGETHER = 2  # frames that the text encoder makes one set of tokens of
+SEEN_TOGETHER = 2  # consecutive frames that the text encoder merges into one set of tokens
 
 
 @dataclass(frozen=True, kw_only=True)
 class ReferenceRules:
-    """How a model takes references. The index of its folder may set the two numbers of the canvas.
+    """How a model takes references. Its folder's index may override the two `canvas` numbers.
 
-    most, max_in_all  how many a request may have, by field and together
-    widest             the most that one side of a picture or a video may be of the other
-    image_tokens     how many tokens each encoder makes of a picture of 16:9. Narrower ones count as many, and wider ones more
-    canvas_short_edge  a video is scaled to this short side, or to `canvas_max_pixels` if that is smaller
-    seen_every         the text encoder sees one of so many frames
-    trained_seconds    the shortest video or sound that its makers support, and the most of each kind together
+    - `most`, `max_in_all`: how many references a request may have, in each field and in total.
+    - `widest`: the max ratio between the sides of an image or a video.
+    - `image_tokens`: the tokens that each encoder makes of a 16:9 image. Narrower images count as many, and wider ones more.
+    - `canvas_short_edge`: a video is scaled to this short side, or to `canvas_max_pixels` if that is smaller.
+    - `seen_every`: the text encoder sees one in this many frames.
+    - `trained_seconds`: the shortest video or audio clip that the model's makers support, and the max total length of each kind.
     """
 
     most: Mapping[str, int]
@@ -46,7 +46,7 @@ class ReferenceRules:
 
 @dataclass(frozen=True)
 class References:
-    """The references of one request. Videos and sounds count only as far as its video lasts."""
+    """The references of one request. Reference videos and audio are cut to the length of the output video."""
 
     pictures: Images
     rules: ReferenceRules
@@ -78,7 +78,7 @@ class References:
         return replace(shape, num_frames=math.ceil(shape.num_frames / every), frame_rate=shape.frame_rate / every)
 
     def seconds_of(self, medium: Footage | InputAudio) -> float:
-        """Return the seconds of sound that are read; 0 for a silent video."""
+        """Return the seconds of audio that are read; 0 for a silent video."""
         return min(probe_audio(medium), self.pictures.video.seconds)
 
     @property
@@ -99,14 +99,14 @@ class References:
 
     @property
     def seen_tokens(self) -> int:
-        """Estimate the tokens that the text encoder makes. It hears no sound."""
+        """Estimate the tokens that the text encoder makes. It gets no audio."""
         shapes = map(self.seen_shape_of, self.videos)
         pixels = sum(math.ceil(each.num_frames / SEEN_TOGETHER) * each.height * each.width for each in shapes)
         return self.image_tokens + pixels // self.grid.space**2
 
     @property
     def image_tokens(self) -> int:
-        """Estimate the tokens that each encoder makes of the pictures. All get the same short side."""
+        """Estimate the tokens that each encoder makes of the images. All get the same short side."""
         aspects = (each.aspect or 1.0 for each in self.pictures.references)
         widths = (max(aspect, 1 / aspect, USUAL_ASPECT) / USUAL_ASPECT for aspect in aspects)
         return sum(round(width * self.rules.image_tokens) for width in widths)
@@ -133,7 +133,7 @@ class References:
             raise InvalidRequestError(message, field=field)
 
     def warnings(self) -> Iterator[str]:
-        """Say which videos and sounds are shorter, or together longer, than the model's makers support."""
+        """Say which videos and audio clips are shorter, or together longer, than the model's makers support."""
         shortest, maximum = self.rules.trained_seconds
         lengths = {VIDEOS: [probe_footage(each).seconds for each in self.videos], AUDIOS: [*map(probe_audio, self.sounds)]}
         for field, seconds in lengths.items():

@@ -1,4 +1,4 @@
-"""a request's state -> its pipeline's `loop_step`, with this rank's transformer -> the next state"""
+"""Take one sampler step of a modular pipeline, by calling its `loop_step` with this rank's transformer."""
 
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -23,12 +23,12 @@ from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.stages.block_cache import BlockRunner, Computed
 from aiprod_components.stages.stage_loras import StageLoras
 
-PASS: Pass = "conditional"  # the only one of a step
+PASS: Pass = "conditional"  # these models have no guidance, so a step has only this pass
 
 
 @dataclass(frozen=True)
 class Point:
-    """All that steps change of a request. The generator's state stays on the host: some loops draw noise."""
+    """The part of a request's state that steps change. It includes the generator's state, on the CPU, since some loops draw noise."""
 
     done: int
     latents: Latents
@@ -37,12 +37,12 @@ class Point:
 
 @dataclass(frozen=True)
 class LoopState:
-    """A request between two steps. All before `point` follows from its call.
+    """A request between two steps. The fields before `point` are derived from its call.
 
-    fixed     the values that no step changes
-    heading   the clean latents that the last step predicted
-    computed  the last full pass, with the option `cache` or before a skipped pass
-    added_at  the point from which a step computes that again
+    - `fixed`: the values that no step changes.
+    - `heading`: the clean latents that the last step predicted.
+    - `computed`: the cached last full pass, with the option `cache` or before a skipped pass.
+    - `added_at`: the point from which one step recomputes that pass.
     """
 
     call: Sample

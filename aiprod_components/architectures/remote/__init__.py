@@ -1,4 +1,7 @@
-"""Models that other servers have, such as vLLM-Omni: one stage asks their `/v1/videos`. `engines.py` has a row for each kind of server."""
+"""Declare the `remote` architecture, which serves a model by forwarding requests to another server, such as vLLM-Omni.
+
+Its one stage, `engine`, calls that server's `/v1/videos`. Start at `engine.py`; `engines.py` has a row for each kind of server.
+"""
 
 from aiprod_components.architectures.remote.options import RemoteOptions
 from aiprod_components.families.architecture import Architecture, Lazy, StageCode

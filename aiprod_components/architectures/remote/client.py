@@ -1,4 +1,4 @@
-"""Speak with the servers of a model about videos."""
+"""Call the HTTP API of a remote engine: create a video job, poll it, download its file and delete it."""
 
 import io
 import os
@@ -21,17 +21,20 @@ from aiprod_components.values import InputImage, VideoShape
 
 CONNECT_SECONDS, ANSWER_SECONDS = 5.0, 60.0
 TIMEOUT = httpx2.Timeout(ANSWER_SECONDS, connect=CONNECT_SECONDS)
-NOT_TAKEN = (429, 503)  # the server is full or still loading, and has begun nothing
+NOT_TAKEN = (429, 503)  # statuses that mean the server is full or still loading, and has not started a job
 NOT_DELETED_YET = 409
 KEY_REFUSED = (401, 403)
 ENDED_BADLY = ("failed", "cancelled", "canceled", "deleted", "expired")
-MAX_QUOTED = 500  # characters of another server's message
-MAX_LISTED = 100  # jobs; FastVideo refuses a higher limit
+MAX_QUOTED = 500  # characters of the server's error message that we quote
+MAX_LISTED = 100  # jobs to list at once; FastVideo refuses a higher limit
 
 
 @dataclass(frozen=True)
 class Job:
-    """A job on a server; without an id, one that it was asked for. `after` has the jobs before it, where jobs must not overlap."""
+    """A job on a remote server. `id` is empty while the request is sent but not answered.
+
+    `after` lists the ids of the earlier jobs, for servers on which jobs must not overlap.
+    """
 
     server: str
     id: str = ""
@@ -43,9 +46,9 @@ class Job:
 
 @dataclass(frozen=True)
 class Status:
-    """What a server says of a job: how far it is, in percent. 100: it has ended, with its file or with a `failure`.
+    """A job's progress as its server reports it. At 100 percent it has ended, with a file or with a `failure`.
 
-    `url` is that of the file, if the server has moved it into a bucket.
+    `url` is the file's address, if the server has uploaded it to a bucket.
     """
 
     percent: int
@@ -94,7 +97,7 @@ class EngineClient:
             headers["authorization"] = f"Bearer {key}"
         options: dict[str, Any] = {"headers": headers, "timeout": TIMEOUT}
         self._http = httpx2.Client(**options)
-        # Each on a connection of its own: one that was kept may be closed at this moment, and nobody would know whether a request arrived.
+        # Use a new connection for each: a pooled one may be closed at this moment, and nobody would know whether the request arrived.
         self._requests = httpx2.Client(**options, limits=httpx2.Limits(max_keepalive_connections=0))
 
     def is_ready(self, server: str) -> bool:
@@ -127,7 +130,7 @@ class EngineClient:
         return job
 
     def look(self, server: str, id: str) -> Status | None:
-        """Return how far a job is; None: there is no answer now. Raises EngineError."""
+        """Return how far a job is; None: there is no response now. Raises EngineError."""
         if (answer := self._get(server, f"videos/{id}")) is None:
             return None
         record = _record(answer)
@@ -143,7 +146,7 @@ class EngineClient:
         return Status(min(int(record.get("progress") or 0), 99))
 
     def list_newest(self, server: str) -> list[ListedJob] | None:
-        """Return the server's newest jobs in the order of their creation; None: there is no answer now. Raises EngineError."""
+        """Return the server's newest jobs in the order of their creation; None: there is no response now. Raises EngineError."""
         answer = self._get(server, f"videos?limit={MAX_LISTED}")
         if answer is None or is_transient_status(answer.status_code):
             return None
@@ -158,7 +161,7 @@ class EngineClient:
         return sorted(jobs, key=lambda job: job.created_at)  # jobs of one second are listed oldest first, and stay so
 
     def fetch(self, server: str, id: str) -> bytes | None:
-        """Return a finished job's file; None: there is no answer now. Raises EngineError."""
+        """Return a finished job's file; None: there is no response now. Raises EngineError."""
         answer = self._get(server, f"videos/{id}/content")
         if answer is None or is_transient_status(answer.status_code):
             return None
@@ -166,7 +169,7 @@ class EngineClient:
         return answer.content
 
     def fetch_uploaded(self, url: str) -> bytes | None:
-        """Return a file from the server's bucket, which gets no key; None: there is no answer now. Raises EngineError."""
+        """Return a file from the server's bucket, which gets no key; None: there is no response now. Raises EngineError."""
         answer = self._ask(httpx2.URL(url).host, "GET", lambda: httpx2.get(url, timeout=TIMEOUT))
         if answer is None or is_transient_status(answer.status_code):
             return None
@@ -190,7 +193,7 @@ class EngineClient:
         return self._ask(server, "GET", lambda: self._http.get(f"{server}/{path}"))
 
     def _ask(self, server: str, method: str, send: Callable[[], httpx2.Response]) -> httpx2.Response | None:
-        """Send a request that may be repeated. None: there is no answer, or the server has asked for a pause."""
+        """Send a request that may be repeated. None: there is no response, or the server has asked for a pause."""
         if self._pauses.is_paused(server, method):
             return None
         try:
@@ -219,7 +222,7 @@ class EngineClient:
 
 
 def answer_lost(name: str) -> EngineError:
-    """Return the error for a request whose answer never came."""
+    """Return the error for a request whose response never came."""
     return EngineError(
         f"{name}'s server was asked for this video, and its answer was lost. It may make it, so it is not asked again; "
         "send the request again if you want another"
@@ -227,7 +230,7 @@ def answer_lost(name: str) -> EngineError:
 
 
 def _as_png(image: InputImage, video: VideoShape) -> bytes:
-    """Crop and resize a picture to the video, as for models that are served here, and convert it to a format that all servers read."""
+    """Crop and resize an image to the video, as for models that are served here, and convert it to a format that all servers read."""
     file = io.BytesIO()
     Image.fromarray(read_image(image, height=video.height, width=video.width)[0, 0]).save(file, "PNG")
     return file.getvalue()

@@ -1,6 +1,6 @@
-"""Delete a job on its server once nobody wants it: AIPROD has stored its video, or its own job has failed or was cancelled.
+"""Delete a job on its remote server once it is not needed: AIPROD has stored its video, or AIPROD's job failed or was cancelled.
 
-Until then the server's copy is the only safe one: an attempt that follows a lost process downloads it again.
+Until then the server's copy is the only safe one: if a process is lost, the next attempt downloads it again.
 """
 
 import logging
@@ -14,11 +14,11 @@ from aiprod_components.errors import EngineError
 
 log = logging.getLogger(__name__)
 
-FIRST_PAUSE, LONGEST_PAUSE, MAX_TRIES = 0.25, 30.0, 240  # two hours in all
+FIRST_PAUSE, LONGEST_PAUSE, MAX_TRIES = 0.25, 30.0, 240  # retries with exponential backoff, in seconds; two hours in all
 
 
 class Deleter:
-    """Tries at once, and then in a thread for each job, which ends with this process at the latest."""
+    """Deletes a job as soon as `when()` is true. Retries run in a daemon thread for each job."""
 
     def __init__(self, client: EngineClient, overlaps: Overlaps | None) -> None:
         self._client, self._overlaps = client, overlaps
@@ -37,7 +37,7 @@ class Deleter:
             log.warning("job %s stays on %s, which has not let it be deleted", job.id, job.server)
 
     def _try(self, job: Job) -> bool:
-        """Return whether that is settled: the job is deleted, or must stay."""
+        """Try to delete a job. Return whether the matter is settled: the job is deleted, or must stay."""
         try:
             ran_alone = self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)
             return self._client.delete(job.server, job.id) if ran_alone else ran_alone is not None

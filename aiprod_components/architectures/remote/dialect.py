@@ -1,4 +1,4 @@
-"""a call, and the option `dialect` -> the fields that a server gets"""
+"""Build the fields of the request that a remote server gets. The option `dialect` can add, rename or omit fields."""
 
 import base64
 import json
@@ -18,10 +18,10 @@ Read = Callable[[RequestVideo], JsonValue]
 Form = dict[str, tuple[None, str] | tuple[str, bytes, str]]
 
 PICTURE = "input_reference"
-# Servers take ratios by name: 1344x768 is 7:4, and they know it as 16:9.
+# The aspect ratios that servers know by name. The nearest is sent: 1344x768 is 7:4, but they know it as 16:9.
 RATIOS = ((21, 9), (16, 9), (4, 3), (1, 1), (3, 4), (9, 16))
 
-FROM_CALL: Mapping[str, Read] = {
+FROM_CALL: Mapping[str, Read] = {  # how to get each standard field from a call
     "prompt": lambda call: cast(str, call.prompt),
     "size": lambda call: f"{call.video.width}x{call.video.height}",
     "num_frames": lambda call: call.video.num_frames,
@@ -31,14 +31,14 @@ FROM_CALL: Mapping[str, Read] = {
     "num_inference_steps": lambda call: call.num_inference_steps,
     "guidance_scale": lambda call: call.guidance_scale,
 }
-DERIVED: Mapping[str, Read] = {
+DERIVED: Mapping[str, Read] = {  # further values that a dialect can use as `$NAME`
     "width": lambda call: call.video.width,
     "height": lambda call: call.video.height,
     "short_edge": lambda call: min(call.video.width, call.video.height),
     "aspect_ratio": lambda call: _nearest_ratio(call.video),
     "seconds": lambda call: _rounded(call.video.num_frames / call.video.frame_rate),
 }
-FIELDS = (*FROM_CALL, "model", PICTURE)  # those that are sent without a dialect
+FIELDS = (*FROM_CALL, "model", PICTURE)  # the fields that are sent without a dialect
 VARIABLES = (*FIELDS, *DERIVED)
 
 
@@ -73,12 +73,12 @@ def is_sent(field: str, dialect: Dialect) -> bool:
 
 
 def write_json(call: RequestVideo, png: bytes | None, *, model: str | None, dialect: Dialect, engine: Engine) -> dict[str, JsonValue]:
-    """Return a request's fields, with its picture as a data URL. Fields without a value are left out."""
+    """Return a request's fields, with its image as a data URL. Fields without a value are left out."""
     return _fill_fields(_template(png, dialect, engine), call, png, model=model)
 
 
 def write_form(call: RequestVideo, png: bytes | None, *, model: str | None, dialect: Dialect, engine: Engine) -> Form:
-    """Return a request's fields, with its picture as a file. Values other than texts are written as JSON."""
+    """Return a request's fields, with its image as a file. Values other than texts are written as JSON."""
     template = _template(png, dialect, engine)
     files: Form = {}
     if png is not None and (name := _sent_names(dialect, engine).get(PICTURE)):
@@ -96,7 +96,7 @@ def _template(png: bytes | None, dialect: Dialect, engine: Engine) -> dict[str, 
 
 
 def _fill_fields(template: dict[str, JsonValue], call: RequestVideo, png: bytes | None, *, model: str | None) -> dict[str, JsonValue]:
-    """Fill in a request's values. The picture is encoded only if a field names it."""
+    """Fill in a request's values. The image is encoded only if a field names it."""
     values = {name: read(call) for name, read in {**FROM_CALL, **DERIVED}.items()}
     values["model"] = model
     values[PICTURE] = None

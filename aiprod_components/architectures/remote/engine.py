@@ -1,8 +1,8 @@
-"""a request -> a job on one of the model's servers, whose id is noted -> its progress -> its file -> its deletion there
+"""Run the `engine` stage: create a job on one of the model's remote servers, follow its progress, download its video, and delete it.
 
-A video is asked for once. A note is written before the request, and the job's id after it. Who finds the id waits for that job. Who finds
-only the first note cannot know whether there is a job, and says so. It is asked for again only where its job is known to be lost
-or to have overlapped with another (`overlaps.py`).
+Each video is requested only once, even across attempts. For that, a durable note is written before the request, and the job's id is added
+after it. A later attempt that finds the id waits for that job. One that finds a note without an id cannot know whether a job exists, and
+reports that. A video is requested again only if its job is known to be lost, or to have overlapped with another (see `overlaps.py`).
 """
 
 import logging
@@ -28,21 +28,21 @@ from aiprod_components.values import Video
 log = logging.getLogger(__name__)
 
 POLL_SECONDS = 1.0
-SILENT_SECONDS = 900.0  # that a server may be away while it has a job, or keep back a finished file
-ASKING_SECONDS = ANSWER_SECONDS + 10.0  # after which another process that asked has noted the id, or has ended
-MAX_BEGUN = 5  # times that one call begins its video
-MAX_ENDINGS = 2  # of a server that ends on errors, during one video: then that video is taken for the cause
+SILENT_SECONDS = 900.0  # how long a server may be unreachable during a job, or withhold a finished file
+ASKING_SECONDS = ANSWER_SECONDS + 10.0  # by then, another process that sent the request has noted the id or died
+MAX_BEGUN = 5  # how often one call may start its video
+MAX_ENDINGS = 2  # if a server that exits on errors dies this often during one video, that video is taken to be the cause
 
 
 class Spoilt(Enum):
-    """Why a video must be begun again."""
+    """Why a video must be started again."""
 
     LOST = auto()
     OVERLAPPED = auto()
 
 
 class NoNotes:
-    """Forgets: where no other process goes on with a call."""
+    """Notes that store nothing, for calls that no other process would resume."""
 
     def read(self) -> str:
         return ""
@@ -55,7 +55,7 @@ class NoNotes:
 
 
 class RemoteEngine:
-    """Waits for as many videos at once as its family's servers make."""
+    """The `engine` stage. It waits for as many videos at once as the model's servers can make."""
 
     def __init__(self, family: RemoteFamily, *, device: torch.device) -> None:
         self._name, self._engine, self._client = family.name, family.engine, EngineClient(family)
@@ -109,7 +109,7 @@ class RemoteEngine:
         return None
 
     def _begin(self, call: RequestVideo, progress: Progress, notes: Notes) -> Job:
-        """Ask a server that has a place. Waits for one as long as it takes."""
+        """Create the job on a server with a free slot, waiting for one as long as it takes."""
         while True:
             if (server := self._places.take()) is not None:
                 try:
@@ -171,7 +171,7 @@ class RemoteEngine:
             self._pause(progress, min(percent, 99))
 
     def _collect(self, job: Job, status: Status) -> bytes | None:
-        """Return an ended job's file; None: there is no answer now. Raises EngineError with the reason when it has failed."""
+        """Return an ended job's file; None: there is no response now. Raises EngineError with the reason when it has failed."""
         if status.failure is not None:
             log.warning("job %s failed on %s, whose log may say more", job.id, job.server)
             raise EngineError(f"{self._name}'s server: {status.failure}")

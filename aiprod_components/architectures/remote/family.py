@@ -1,4 +1,4 @@
-"""A family whose model is on other servers."""
+"""Build the family of a model that runs on remote servers, from its config options alone."""
 
 import re
 from collections.abc import Mapping
@@ -17,10 +17,11 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 ADDRESS = re.compile(r"https?://[^\s/?#@]+(/[^\s?#]*)?/v1")
 VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-USUAL = VideoShape(81, 480, 832, 16.0)  # of requests, where the config has no `defaults`
-# What no server is asked for, so that a slip costs no hours. What its model cannot make, each refuses by itself.
+USUAL = VideoShape(81, 480, 832, 16.0)  # the default video, if the config has no `defaults`
+# Generous limits, so that a typo in a request cannot cost hours. Each server refuses by itself what its model cannot make.
 LIMITS = Limits(max_frames=3600, min_side=64, max_side=4096, max_pixels=4096 * 2304, max_steps=200, max_prompt_bytes=20_000)
-# A request's field -> the field in which the server gets it. If a dialect omits that, the request is refused instead of half obeyed.
+# For each request field, the field in which the server gets it. If a dialect omits that one, the request is refused rather than half
+# obeyed.
 SENT_IN = {
     "negative_prompt": "negative_prompt",
     "num_inference_steps": "num_inference_steps",
@@ -32,7 +33,7 @@ SENT_IN = {
 
 @dataclass(frozen=True, kw_only=True)
 class RemoteFamily(Family):
-    """A model on `servers`, addresses that end in /v1."""
+    """A model on remote `servers`, whose addresses end in /v1."""
 
     architecture = ARCHITECTURE
 
@@ -43,7 +44,7 @@ class RemoteFamily(Family):
 
     @property
     def hub_name(self) -> str | None:
-        """What its own server calls it, unless that is a path there."""
+        """The model's name on its server, unless that is a file path."""
         model = self.options.model
         return model if model and not model.startswith("/") else None
 

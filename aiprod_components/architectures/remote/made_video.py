@@ -1,4 +1,4 @@
-"""Look at a video that another server made."""
+"""Decode and check a video file that a remote server returned."""
 
 import hashlib
 import io
@@ -18,9 +18,9 @@ from aiprod_components.values import InputImage, Video, VideoShape
 
 
 def read_made_video(data: bytes, *, name: str, picture: InputImage | None = None, mute: bool = False) -> Video:
-    """Return the file with its shape, the digest of its frames and what the technical check finds. Raises EngineError if it is no video.
+    """Return the video with its shape, its frames' digest and the technical check's findings. Raises EngineError if it is no video.
 
-    `picture` should be its first frame. With `mute` the file loses its audio.
+    The check compares its first frame with the requested image, if there is one. With `mute`, the audio track is removed.
     """
     digest, count = hashlib.sha256(), 0
     try:

@@ -1,4 +1,4 @@
-"""The options of a model on other servers."""
+"""Define the config options of a model that runs on remote servers."""
 
 from dataclasses import dataclass
 from typing import Annotated, Literal

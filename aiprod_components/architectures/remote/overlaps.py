@@ -1,8 +1,8 @@
-"""Keep jobs apart on a server that can swap the results of jobs that overlap.
+"""Prevent and detect overlapping jobs on a remote server that can mix up the results of concurrent jobs.
 
-The server's list of jobs decides, since it also has those of cancelled calls, ended replicas and other clients. A job begins when all
-listed ones have ended. A replica and its successor can see that at the same moment, so a result counts only if the list shows that its
-job ran alone. Only such a job may be deleted: any other is the sign by which its neighbour learns of the overlap.
+The server's own job list decides, since it also shows the jobs of cancelled calls, dead replicas and other clients. A job starts only when
+all listed jobs have ended. A replica and its successor can see that at the same moment, so a result counts only if the list shows that its
+job ran alone. Only such a job may be deleted: any other is the evidence from which its neighbour learns of the overlap.
 """
 
 import math
@@ -12,38 +12,38 @@ from collections import deque
 
 from aiprod_components.architectures.remote.client import MAX_LISTED, EngineClient
 
-CLOCK_SECONDS = 1.0  # the list has its times in whole seconds
-NO_JOB = "-"  # stands before the oldest job
+CLOCK_SECONDS = 1.0  # the resolution of the times in the job list
+NO_JOB = "-"  # a placeholder id before the oldest job
 
 
 class Overlaps:
-    """Shared by the threads of a replica."""
+    """Checks a server's job list for overlaps. All threads of a replica share one instance."""
 
     def __init__(self, client: EngineClient) -> None:
         self._client = client
-        self._checked: dict[str, set[str]] = {}  # server -> the newest job that was found to have run alone, and those before it
-        self._alone = deque[tuple[str, str]](maxlen=MAX_LISTED)  # server and id
+        self._checked: dict[str, set[str]] = {}  # by server: the newest job known to have run alone, and those before it
+        self._alone = deque[tuple[str, str]](maxlen=MAX_LISTED)  # (server, id) of jobs known to have run alone
 
     def idle_after(self, server: str) -> str | None:
-        """Return the ids that an idle server lists, joined by commas. None: it is busy or away.
+        """Return the ids of an idle server's jobs, joined by commas, or None if it is busy or unreachable.
 
-        All are needed, since the newest ones may be deleted while the next job runs.
+        All ids are needed, since the newest jobs may be deleted while the next one runs.
         """
         if (ids := self._ids_if_idle(server)) is None:
             return None
         if ids[-1] not in self._checked.get(server, ()):
-            # Whoever waits for that job would take one that begins in the second of its end for an overlap. The random part keeps two
-            # replicas from asking at the same moment.
+            # A job that starts in the second in which the last one ended would look like an overlap, so wait. The jitter keeps two replicas
+            # from sending at the same moment.
             time.sleep(CLOCK_SECONDS * random.uniform(1, 2))
         return ",".join(ids[-MAX_LISTED:])
 
     def is_still_idle(self, server: str, *, after: str) -> bool:
-        """Return whether no job has begun since `idle_after`. Ask the server at once after it."""
+        """Return whether no job has started since `idle_after`. Send the request right after this."""
         ids = self._ids_if_idle(server)
         return ids is not None and ids[-1] in after.split(",")
 
     def ran_alone(self, server: str, id: str, *, after: str) -> bool | None:
-        """Return whether a job had its server to itself; None: it runs, or there is no answer now. `after` is from `idle_after`."""
+        """Return whether a job had its server to itself, or None if it still runs or the server is silent. `after` is from `idle_after`."""
         if (server, id) in self._alone:
             return True
         if (jobs := self._client.list_newest(server)) is None:

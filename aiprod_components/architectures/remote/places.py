@@ -1,14 +1,14 @@
-"""Places for videos on the servers of a model."""
+"""Limit how many videos each remote server gets at once, and choose the least busy server."""
 
 import time
 from collections.abc import Sequence
 from threading import Lock
 
-AWAY_SECONDS = 5.0  # that a server without an answer is left alone
+AWAY_SECONDS = 5.0  # how long an unreachable server gets no new videos
 
 
 class Places:
-    """`each` on every server, shared by the threads of a replica."""
+    """Counts the free slots of the servers, which have `each` slots each. All threads of a replica share one instance."""
 
     def __init__(self, servers: Sequence[str], *, each: int) -> None:
         self._free = dict.fromkeys(servers, each)
@@ -16,7 +16,7 @@ class Places:
         self._lock = Lock()
 
     def take(self, server: str | None = None) -> str | None:
-        """Take a place on this server, or on the one with the most (None: there is none). A server that was named may get too many."""
+        """Take a slot on the server with the most free ones, and return that server, or None. A given `server` is used even if full."""
         with self._lock:
             if server is None:
                 there = [name for name, free in self._free.items() if free > 0 and time.monotonic() >= self._away_until[name]]

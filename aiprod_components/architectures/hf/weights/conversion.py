@@ -1,7 +1,8 @@
-"""stored tensor -> dtype of computation -> fused LoRA -> float8 with scales -> start cache -> weight
+"""Read a network's weights, and convert each to the form in which it is served.
 
-Tensors take this way one at a time, so loading needs hardly more memory than the loaded network.
-The blocks of a file in int8 or NVFP4 keep its codes and scales.
+A stored tensor is cast to the compute dtype. If requested, a LoRA is then fused into it and it is quantized to FP8. The results go into the
+start cache, an on-disk cache that speeds up the next start. Tensors are converted one at a time, so loading needs hardly more memory than
+the loaded network. Block weights that are stored in INT8 or NVFP4 stay in that format.
 """
 
 import math
@@ -22,15 +23,16 @@ from aiprod_components.kernels.freed_memory import return_freed_memory
 from aiprod_components.models.lazy_tensors import LazyTensor
 from aiprod_components.start_cache import start_cache
 
-ALIGNMENT = 64  # that of PyTorch's own tensors; some CPUs round products by it
-MIN_CACHED = 1 << 26  # bytes; fewer are converted as fast as they are looked up
-# Of main memory. A larger network goes through the start cache whole, whose pages replicas share and the system can drop.
+ALIGNMENT = 64  # bytes, as for PyTorch's own tensors; on some CPUs, the rounding of a matmul depends on the alignment
+MIN_CACHED = 1 << 26  # bytes; smaller weights are converted as fast as they are looked up in the cache
+# A network larger than this fraction of RAM is loaded entirely through the start cache, whose pages replicas share and the system can
+# evict.
 MAX_READ = 0.25
 
 
 @dataclass(frozen=True)
 class Conversion:
-    """What a transformer or a text encoder undergoes while it is read. `precision` is the family's option."""
+    """What to do to a transformer or a text encoder while it is read: apply the `precision` option, and fuse a LoRA."""
 
     precision: str | None = None
     fusion: Fusion | None = None
@@ -38,7 +40,7 @@ class Conversion:
 
 @dataclass(frozen=True)
 class _Recipe:
-    """How one weight is made. One that `is_narrowed` becomes float8, and a scale for each row."""
+    """How to produce one weight. If `is_narrowed`, it is quantized to FP8 with one scale per row."""
 
     name: str
     source: LazyTensor
@@ -48,7 +50,7 @@ class _Recipe:
 
     @property
     def is_plain(self) -> bool:
-        """Whether the stored tensor is as good as a cached one: no larger, and at most a cast away."""
+        """Whether caching would gain nothing: the stored tensor is no larger than the result, and needs at most a cast."""
         return not (self.fusion or self.is_narrowed) and self.source.is_stored and self.source.itemsize <= self.dtype.itemsize
 
     def outlines(self) -> dict[str, Tensor]:
@@ -68,7 +70,7 @@ class _Recipe:
 
 
 def read_weights(unread: Unread, conversion: Conversion | None, *, origin: Callable[[], str]) -> nn.Module:
-    """Give a network its weights, in main memory. `origin` hashes what they are read from."""
+    """Load a network's weights into RAM. `origin` returns a hash of their source, for the cache key."""
     if conversion is not None:
         unread = _keep_quantized(unread, conversion.fusion)
     conversion = conversion or Conversion()

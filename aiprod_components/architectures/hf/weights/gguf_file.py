@@ -1,6 +1,7 @@
-"""Read the tensors of a GGUF file into memory of our own, one at a time.
+"""Read the tensors of a GGUF file into ordinary memory, one at a time, without memory-mapping the file.
 
-The library maps the file that it reads (`models/tensor_file.py` says why that harms). So it gets a copy of the header.
+A mapped file can crash the process if it is overwritten, and the `gguf` library always maps what it reads. So the library gets only a copy
+of the header.
 """
 
 from pathlib import Path
@@ -16,11 +17,11 @@ from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.models.tensor_file import read_tensor
 
 MAGIC = b"GGUF"
-HEAD = 1 << 24  # bytes that hold any transformer's header, which has no tokenizer
+HEAD = 1 << 24  # bytes of header to copy; enough for any transformer, whose file has no tokenizer
 
 
 def read_gguf(file: Path) -> dict[str, Tensor]:
-    """Return a file's tensors as diffusers takes them. Raises CheckpointError."""
+    """Return a file's tensors in the form that diffusers expects. Raises CheckpointError."""
     check_download(file)
     with SeenFiles([file]).reading():
         try:
@@ -35,7 +36,7 @@ def _list_entries(file: Path) -> list[Any]:
     with file.open("rb") as content, NamedTemporaryFile() as copy:
         head = content.read(HEAD)
         copy.write(head)
-        copy.truncate(file.stat().st_size)  # the rest is a hole
+        copy.truncate(file.stat().st_size)  # extend the copy to the real size, as a sparse file
         copy.flush()
         try:
             return GGUFReader(copy.name).tensors

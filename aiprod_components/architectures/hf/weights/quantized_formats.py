@@ -1,7 +1,7 @@
-"""a layer in one of ComfyUI's formats, int8 or NVFP4 -> a checked lazy weight
+"""Validate layers in ComfyUI's quantized formats, INT8 and NVFP4, and open their weights lazily.
 
-A layer has its codes as `weight`, its scales beside it, and a mark in JSON that names the format and
-the rotation. The mark is the tensor `comfy_quant`, or an entry of `_quantization_metadata` in the header.
+A layer stores its quantized codes as `weight`, its scales beside them, and a JSON "mark" that names the format and the rotation. The mark
+is either the tensor `comfy_quant`, or an entry of `_quantization_metadata` in the file's header.
 """
 
 import math
@@ -21,17 +21,17 @@ from aiprod_components.kernels.nvfp4 import BLOCK
 from aiprod_components.models.lazy_tensors import LazyTensor
 from aiprod_components.models.tensor_file import TensorFile
 
-INT8 = "int8_tensorwise"  # also with a scale for each row
+INT8 = "int8_tensorwise"  # despite its name, it may have one scale per row
 NVFP4 = "nvfp4"
-GROUPS = (4, 16, 64, 256, 1024, 4096)
-TILE_ROWS, TILE_BLOCKS = 128, 4  # cuBLAS keeps the scales of blocks in such tiles, and so do the files
+GROUPS = (4, 16, 64, 256, 1024, 4096)  # the valid group sizes of the ConvRot rotation
+TILE_ROWS, TILE_BLOCKS = 128, 4  # cuBLAS stores NVFP4's block scales in tiles of this size, and so do the files
 WAY_OUT = f"name a file in bfloat16, float8, scaled float8, GGUF, or ComfyUI's {INT8} or {NVFP4}"
 
-Take = Callable[[str], LazyTensor | None]  # removes one of a layer's tensors from those of the file, by its own name
+Take = Callable[[str], LazyTensor | None]  # pops one of a layer's tensors from the file's, by its name within the layer
 
 
 class _Mark(BaseModel, extra="ignore"):
-    """What a file says of a layer. Converters add fields of their own, which ComfyUI ignores too."""
+    """A layer's quantization metadata. Converters add fields of their own, which ComfyUI ignores too."""
 
     format: str | None = None
     convrot: bool = False
@@ -49,7 +49,7 @@ class _Marks(BaseModel, extra="ignore"):
 
 
 class QuantizedReader:
-    """Opens the weights that a file holds as integers."""
+    """Opens the quantized weights of one file."""
 
     def __init__(self, file: TensorFile, *, dtype: torch.dtype) -> None:
         self._file = file
@@ -62,7 +62,7 @@ class QuantizedReader:
         """
         layer = key.removesuffix(".weight")
         mark = self._read_mark(layer)
-        if mark.format is None:  # the numbers do not tell whether they are rotated, or how they are packed
+        if mark.format is None:  # the values alone do not show whether they are rotated, or how they are packed
             raise self._error(f"integers or four bits ({key}), and no comfy_quant that names their format")
         formats = {INT8: self._open_int8, NVFP4: self._open_nvfp4}
         if mark.format not in formats:

@@ -1,4 +1,4 @@
-"""A lazy weight that also has the codes and scales that it is widened from, so that a layer can keep those."""
+"""Represent an INT8 or NVFP4 weight as a lazy tensor that still has its codes and scales, so that its layer can stay quantized."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -18,22 +18,22 @@ SPLITS = (torch.chunk, torch.split, Tensor.chunk, Tensor.split)
 
 
 class Format(Protocol):
-    """How a weight is kept. Its `parts` are tensors, named as in its layer."""
+    """A quantized format. A weight's `parts` are its tensors (codes and scales), by their names in the layer."""
 
     def count_columns(self, codes: Tensor) -> int: ...
 
     def widen(self, parts: Mapping[str, Tensor]) -> Tensor:
-        """Return the weight in float32."""
+        """Dequantize the weight to FP32."""
         ...
 
     def make_layer(self, layer: nn.Linear, parts: Mapping[str, Tensor]) -> QuantizedLinear:
-        """Return a layer without weights that can take the place of `layer`."""
+        """Return a quantized layer, still without weights, that can replace `layer`."""
         ...
 
 
 @dataclass(frozen=True)
 class Int8:
-    """`group` is ConvRot's, or None without that rotation."""
+    """INT8 with one scale per row. `group` is the group size of the ConvRot rotation, or None without it."""
 
     group: int | None
 

@@ -1,7 +1,7 @@
-"""a single file of weights, and the config of a part -> that part's network
+"""Load one part of a model, such as its transformer, from a single weights file and the part's config.
 
-The file may be in the original names or in diffusers', and in scaled float8, int8, NVFP4 or GGUF. It must hold the network's
-weights and no others: diffusers' own loader passes over what it does not know, such as scales, and then computes nonsense.
+The file may use the original names or diffusers', and may be in scaled FP8, INT8, NVFP4 or GGUF. It must hold exactly the network's
+weights. Diffusers' own loader ignores tensors that it does not know, such as scales, and then computes nonsense.
 """
 
 import re
@@ -23,18 +23,19 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lazy_tensors import LazyTensor, open_lazily
 
 SCALES = ("scale_weight", "weight_scale")
-LANGUAGE_MODEL = ("model.embed_tokens.", "model.layers.", "model.norm.")  # in ComfyUI's names
-NAMED_LIKE = {"AutoencoderKLQwenImage": "AutoencoderKLWan"}  # classes without a table of names in diffusers
-# What diffusers' tables lack: the blocks of Wan 2.2's VAE, which are renamed before a table is applied,
+LANGUAGE_MODEL = ("model.embed_tokens.", "model.layers.", "model.norm.")  # key prefixes of a language model, as ComfyUI names them
+# Classes without a renaming table in diffusers, each with the class whose table fits.
+NAMED_LIKE = {"AutoencoderKLQwenImage": "AutoencoderKLWan"}
+# Renamings that diffusers' tables lack for the blocks of Wan 2.2's VAE. They are applied before the table.
 NESTED = {
     r"(down|up)samples\.(\d+)\.\1samples\.\d+\.(resample|time_conv)": r"\1_blocks.\2.\1sampler.\3",
     r"(down|up)samples\.(\d+)\.\1samples": r"\1_blocks.\2.resnets",
     **{rf"(resnets\.\d+)\.residual\.{at}": rf"\1.{name}" for at, name in ((0, "norm1"), (2, "conv1"), (3, "norm2"), (6, "conv2"))},
     r"(resnets\.\d+)\.shortcut": r"\1.conv_shortcut",
 }
-# and what LTX-2 has since 2.3, which is renamed after it.
+# Renamings that diffusers' tables lack for LTX-2.3 and later. They are applied after the table.
 ADDED = {r"prompt_adaln_single\.": "prompt_adaln.", r"up_blocks\.7\.": "up_blocks.3.upsamplers.0.", r"up_blocks\.8\.": "up_blocks.3."}
-# Tensors that tell a kind of file which is not read -> what that is, and the way out.
+# Tensor names that reveal an unsupported kind of file, each with its error message.
 UNREAD = {
     r"^decoder\.conv_in_x_t\.": "has LTX-2.5's diffusion decoder, which is not served; "
     "name ltx-2.5-video-vae-conv-bf16.safetensors, or leave vae out",

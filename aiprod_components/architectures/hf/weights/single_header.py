@@ -1,4 +1,4 @@
-"""Tell from a single file's header which tensors are a part's, and which of them stay quantized.
+"""Work out from a single file's header which tensors belong to a part of the model, and which of them stay quantized.
 
 Planning uses this too, so it does not import torch.
 """
@@ -15,16 +15,16 @@ from aiprod_components.models.tensor_file import Entry
 if TYPE_CHECKING:
     from torch import Tensor
 
-# What stands before a network's names in a whole checkpoint, which has other networks too.
+# The key prefixes of the transformer and the VAE in an all-in-one checkpoint.
 WHOLE, WHOLE_VAE = "model.diffusion_model.", "vae."
-# Marks of the format, scales of activations, which stay wide here, and a tokenizer, which the folder has too.
+# Tensors to ignore: format markers, activation scales (activations are not quantized here), and an embedded tokenizer.
 NO_WEIGHTS = re.compile(r"(^|\.)(scaled_fp8|comfy_quant|scale_input|input_scale|spiece_model|tekken_model|tokenizer_json)$")
-# ComfyUI's files hold these too: LTX-2's connectors, which come from the folder, and Gemma's unused encoders.
+# Other networks in ComfyUI's files, also ignored: LTX-2's connectors, which come from the folder, and Gemma's unused encoders.
 OTHER_NETWORKS = re.compile(r"_embeddings_connector\.|^(text_embedding_projection|vision_model|audio_model)\.")
 BLOCK_WEIGHT = re.compile(r"(blocks?|layers)\.\d+\..*\.weight$")
 VAE_BLOCK_WEIGHT = re.compile(r"^decoder\.transformer_blocks\.\d+\..*\.weight$")  # H3's decoder is a transformer
-SCALE_BYTES = 4  # of a row or a column
-NVFP4_BLOCK = 16  # numbers that share a scale of one byte
+SCALE_BYTES = 4  # size of one row's or column's scale
+NVFP4_BLOCK = 16  # values that share one FP8 scale
 
 Header = Mapping[str, Entry]
 Shapes = Mapping[str, tuple[int, ...]]
@@ -32,11 +32,11 @@ Shapes = Mapping[str, tuple[int, ...]]
 
 @dataclass(frozen=True)
 class FileForm:
-    """How a part's single files differ from its class, where diffusers' tables of names do not tell.
+    """How a part's single files differ from its class, beyond what diffusers' renaming tables cover.
 
-    reshape  changes a network without weights into that of a file with these shapes
-    rename   takes that network, the file's tensors and its path, and returns the tensors for it; it may raise CheckpointError
-    unused   a pattern that finds the names of tensors that are not read
+    - `reshape` adapts a network without weights to the shapes in the file.
+    - `rename` takes that network, the file's tensors and its path, and returns the tensors to load. It may raise CheckpointError.
+    - `unused` is a regex for the names of tensors to ignore.
     """
 
     reshape: Callable[[Any, Shapes], None] = lambda network, shapes: None
@@ -46,7 +46,7 @@ class FileForm:
 
 @dataclass(frozen=True)
 class Kept:
-    """A weight that stays quantized: how many numbers it has, and its bytes with those of its scales."""
+    """A weight that stays quantized: its number of elements, and its size in bytes including scales."""
 
     numbers: int
     size: int

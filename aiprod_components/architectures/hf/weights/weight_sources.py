@@ -1,7 +1,7 @@
-"""a part's files -> its network without weights, and for each weight the tensor that it is read from
+"""Open a part's weight files lazily: build its network without weights, and pair each weight with the stored tensor that will fill it.
 
-The libraries' own loaders convert all weights at once. They remain for the files that need more
-than new names, and say what is wrong with those that do not fit.
+This lets `conversion.py` convert one weight at a time, whereas the libraries' own loaders convert all at once. Those loaders are still used
+for files that need more than renaming, and to explain what is wrong with files that do not fit.
 """
 
 import logging
@@ -29,16 +29,16 @@ T = TypeVar("T", bound=Tensor)
 
 
 class Extension(Protocol):
-    """Linear layers of a checkpoint that the class of its network lacks."""
+    """Extra linear layers that a checkpoint has, but the network's class lacks."""
 
     def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
-        """Add them to a network without weights, and return the tensors to load under its names. Raises CheckpointError."""
+        """Add the layers to a network without weights, and return the tensors to load under its names. Raises CheckpointError."""
         ...
 
 
 @dataclass(frozen=True)
 class Unread:
-    """A network whose weights with the names in `tensors` have their shape and dtype, but no numbers yet."""
+    """A network whose weights are not read yet. `tensors` has the lazy source of each, by name."""
 
     network: nn.Module
     tensors: Mapping[str, LazyTensor]
