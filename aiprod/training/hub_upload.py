@@ -13,7 +13,7 @@ from huggingface_hub import CommitOperationAdd, HfApi, ModelInfo
 from huggingface_hub.errors import RemoteEntryNotFoundError
 from pydantic import TypeAdapter, ValidationError
 
-from aiprod.training.model_upload import CARD
+from aiprod.training.model_upload import MODEL_CARD_FILE
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.digests import digest_of_file
 
@@ -27,7 +27,7 @@ class Upload:
     commit_url: str
     files: list[str]
     is_private: bool
-    kept_model_card: bool
+    has_foreign_model_card: bool
 
 
 def upload(api: HfApi, repository: str, files: Mapping[str, Path | bytes], *, public: bool, replace: bool) -> Upload:
@@ -44,7 +44,7 @@ def upload(api: HfApi, repository: str, files: Mapping[str, Path | bytes], *, pu
         remote = _Remote(api, info, Path(folder))
         written = remote.read_manifest()
         foreign = [] if replace else [name for name in files if remote.digest_of(name) not in (None, digests[name], written.get(name))]
-    if others := [name for name in foreign if name != CARD]:
+    if others := [name for name in foreign if name != MODEL_CARD_FILE]:
         raise InvalidRequestError(
             f"{repository} has another {', '.join(others)}, which this command is not known to have uploaded; add --replace, or name "
             "another repository with --to",
@@ -55,7 +55,7 @@ def upload(api: HfApi, repository: str, files: Mapping[str, Path | bytes], *, pu
     operations = [*(CommitOperationAdd(name, files[name]) for name in names), CommitOperationAdd(MANIFEST, manifest.encode())]
     # With its parent, the commit fails if somebody has edited the repository meanwhile.
     commit = api.create_commit(repository, operations, commit_message="Add weights that were trained with AIPROD", parent_commit=info.sha)
-    return Upload(commit.commit_url, names, bool(info.private), CARD in foreign)
+    return Upload(commit.commit_url, names, bool(info.private), MODEL_CARD_FILE in foreign)
 
 
 def _digest_of(content: Path | bytes) -> str:

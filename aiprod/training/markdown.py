@@ -33,16 +33,16 @@ def as_text(text: str) -> str:
 
 def as_code(text: str) -> str:
     """Return Markdown that shows a text as code, on one line."""
-    ticks = _ticks_around(text, least=1)
+    ticks = _ticks_around(text, min_length=1)
     return f"{ticks} {' '.join(text.split())} {ticks}"
 
 
 def as_block(text: str) -> str:
     """Return Markdown that shows a text as a block of code."""
-    ticks = _ticks_around(text, least=3)
+    ticks = _ticks_around(text, min_length=3)
     return f"{ticks}\n{text}\n{ticks}"
 
 
-def _ticks_around(text: str, *, least: int) -> str:
+def _ticks_around(text: str, *, min_length: int) -> str:
     """Return more backticks than the text has in a row."""
-    return "`" * max([least, *(len(ticks) + 1 for ticks in re.findall("`+", text))])
+    return "`" * max([min_length, *(len(ticks) + 1 for ticks in re.findall("`+", text))])

@@ -22,7 +22,7 @@ from aiprod_components.lora.headers import ALPHA_FIELDS, CONFIG_KEY, read_metada
 from aiprod_components.models.text.token_counts import BYTES
 from aiprod_components.models.tiny_decoder_file import OWN_FILE
 
-CARD = "README.md"  # the model card; training writes it last, so it marks a finished model
+MODEL_CARD_FILE = "README.md"  # the model card; training writes it last, so it marks a finished model
 PLACEHOLDER = b"USER/NAME"  # stands for the repository's name in the model card
 BESIDE_NETWORKS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES)
 REQUIRED = ("vae", "text_encoder", "denoiser")  # networks without which no video can be made
@@ -40,7 +40,7 @@ def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
     Raises InvalidRequestError for an unfinished model, and CheckpointError for a damaged one.
     """
     family = make_family(FAMILY, weights=str(folder.absolute()))
-    lacking = [CARD] if not (folder / CARD).is_file() else [name for name in REQUIRED if not family.has(name)]
+    lacking = [MODEL_CARD_FILE] if not (folder / MODEL_CARD_FILE).is_file() else [name for name in REQUIRED if not family.has(name)]
     if lacking:
         raise InvalidRequestError(
             f"{folder} is not finished: it has no {', '.join(lacking)}; run the `aiprod train` command that began it again, "
@@ -49,10 +49,10 @@ def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
         )
     _check_tokenizer(family, folder)
     others = sorted(file for pattern in BESIDE_NETWORKS for file in folder.glob(pattern))
-    card = (folder / CARD).read_bytes().replace(PLACEHOLDER, repository.encode())
-    shown = [file for file in sorted(folder.glob("samples/*.mp4")) if os.fsencode(f"samples/{file.name}") in card]
+    model_card = (folder / MODEL_CARD_FILE).read_bytes().replace(PLACEHOLDER, repository.encode())
+    shown = [file for file in sorted(folder.glob("samples/*.mp4")) if os.fsencode(f"samples/{file.name}") in model_card]
     files = [file for file in (*_network_files(family, folder), *others, *shown) if file.is_file() and not file.name.startswith(".")]
-    return {CARD: card, **{file.relative_to(folder).as_posix(): _without_private(file) for file in files}}
+    return {MODEL_CARD_FILE: model_card, **{file.relative_to(folder).as_posix(): _without_private(file) for file in files}}
 
 
 def _without_private(file: Path) -> Path | bytes:

@@ -55,7 +55,7 @@ def main(arguments: list[str] | None = None) -> int:
     wishes = {"data": "random", "layers": "both", "device": device.type, "memory": options.memory, "steps": options.steps + UNTIMED}
     recipe = make_recipe(wishes | ({"size": asdict(TINY_VIDEO)} if options.tiny else {}), ltx2_without_weights("2.3", "dev"))
     family, video = family_of(LTX2Options(), blank(MODEL_23 | (TINY if options.tiny else {}))), VideoShape(**recipe.size.model_dump())
-    recipe, needs = fit_memory(recipe, family, [Clip(Row("random", Path()), bucket=video, with_sound=True)])
+    recipe, needs = fit_memory(recipe, family, [Clip(Row("random", Path()), bucket=video, with_audio=True)])
     draw_in_main_memory(family.network, device)
     with TemporaryDirectory() as folder:
         stored = replace(family, options=LTX2Options(precision=recipe.stored_as or "bfloat16"))
@@ -89,7 +89,7 @@ def time_steps(recipe: TuningRecipe, family: RandomLTX2, video: VideoShape, *, f
     save_file({"latents": torch.randn(1, grid.audio_tokens_of(video), grid.channels)}, folder / "sound")
     prompt = prompt_of(family)
     save_file({part: getattr(prompt, part) for part in ("embeds", "audio_embeds", "mask")}, folder / "prompt")
-    example = Example("random", UNPROMPTED, video, folder / "video", sound=folder / "sound")
+    example = Example("random", UNPROMPTED, video, folder / "video", audio=folder / "sound")
     network = hooks_of(family).network(family, Placement(device, recipe.checkpointing, recipe.offloaded))
     adapters = Adapters(network.module, modules=pattern_of(recipe.layers, family), rank=recipe.rank).to(device)
     flow = Flow(recipe, family, network, [example], {UNPROMPTED: folder / "prompt"}, adapters)

@@ -10,7 +10,7 @@ from typing import Any
 import torch
 
 from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
-from aiprod.training.miniature.objectives.audio import render_audios
+from aiprod.training.miniature.objectives.audio import render_waveforms
 from aiprod.training.miniature.quality.audio import RATE, SECONDS
 from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, png
 from aiprod.training.miniature.world.scenes import Scene, Thing
@@ -52,7 +52,7 @@ def plans_of(family: Family) -> dict[str, Plan]:
     truth = clips_of([SCENE], num_frames=NUM_FRAMES, size=SIZE)
     images = [{"picture": InputImage(png(truth[0, frame])), "frame": frame} for frame in (0, NUM_FRAMES - 1)]
     footage = Footage(encode_mp4(Frames(truth, FRAME_RATE)))
-    audio = InputAudio(encode_audio(Waveform(render_audios([SCENE], seconds=SECONDS, rate=RATE), RATE), container="wav"), SECONDS)
+    audio = InputAudio(encode_audio(Waveform(render_waveforms([SCENE], seconds=SECONDS, rate=RATE), RATE), container="wav"), SECONDS)
     needed: dict[str, dict[str, Any]] = {
         "audio_to_video": {"sound": {"sound": audio}},
         "ic_lora": {"reference_video": {"footage": footage}},

@@ -16,7 +16,7 @@ from typing import Any
 import torch
 
 from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
-from aiprod.training.miniature.objectives.audio import render_audios
+from aiprod.training.miniature.objectives.audio import render_waveforms
 from aiprod.training.miniature.quality.audio import RATE, SECONDS
 from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, png
 from aiprod_client import Keyframe, VideoSettings
@@ -46,7 +46,7 @@ def bodies_by_pipeline() -> dict[str, Video]:
     """Ask for the same scene at the default size and steps, with the pictures, the video or the sound that each pipeline needs."""
     truth = clips_of([SCENE], num_frames=NUM_FRAMES, size=SIZE)
     footage = encode_mp4(Frames(truth, FRAME_RATE))
-    audio = encode_audio(Waveform(render_audios([SCENE], seconds=SECONDS, rate=RATE), RATE), container="wav")
+    audio = encode_audio(Waveform(render_waveforms([SCENE], seconds=SECONDS, rate=RATE), RATE), container="wav")
     needed: dict[str, dict[str, Any]] = {
         "ti2vid_two_stages": {},
         "ti2vid_one_stage": {},

@@ -17,7 +17,7 @@ from unittest.mock import patch
 
 import torch
 
-from aiprod.training.objectives.base import Place
+from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.vae import VAEObjective
 from aiprod.training.pretrain import pixels
 from aiprod.training.pretrain.footage import Span
@@ -40,7 +40,7 @@ class _Pieces(FrameReader):
         self._pieces: dict[str, Frames] = {}
 
     def cut(self, count: int, rng: random.Random, *, begin: float, end: float) -> list[Span]:
-        spans = [Span(Path(), rng.randbytes(16).hex(), (), 0, CLIP, has_sound=False) for _ in range(count)]
+        spans = [Span(Path(), rng.randbytes(16).hex(), (), 0, CLIP, has_audio=False) for _ in range(count)]
         for span in spans:
             film = torch.from_numpy(rng.choice(self._films))
             first = rng.randint(int(begin * len(film)), int(end * len(film)) - CLIP.num_frames)
@@ -67,9 +67,9 @@ def main() -> None:
         recipe = with_wishes(default_fields("tiny", {}), wishes, chosen=())
         source = CropSource(pieces, trained, unseen, recipe.sized.vae_crop, recipe.parts["vae"].rows, 0.3, windows_a_span=windows)
         with tempfile.TemporaryDirectory() as scratch, patch.object(pixels, "spans_at_once", return_value=POOL):
-            place = Place("aiprod", Path(scratch), Path(scratch))
-            objective = VAEObjective(vae_recipe(recipe, "vae"), place, source, varied=replace(source, windows_a_span=fitted))
-            losses[way].append(objective.train(place.output)["held_out"])
+            workspace = Workspace("aiprod", Path(scratch), Path(scratch))
+            objective = VAEObjective(vae_recipe(recipe, "vae"), workspace, source, varied=replace(source, windows_a_span=fitted))
+            losses[way].append(objective.train(workspace.output)["held_out"])
         sys.stdout.write(json.dumps(losses) + "\n")
     save("training_crops", vars(options) | {"held-out loss": losses}, packages=("torch",))
 

@@ -17,7 +17,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from aiprod.training.objectives.base import Place, RecipeSchedule
+from aiprod.training.objectives.base import RecipeSchedule, Workspace
 from aiprod.training.objectives.flow import FlowObjective, FlowRecipe, Given
 from aiprod.training.objectives.least_squares import principal_components
 from aiprod.training.objectives.prompts import context_of
@@ -119,7 +119,7 @@ def train(recipe: FlowRecipe, source: Any) -> dict[str, float]:
     prompts: Any = RandomPrompts()
     with TemporaryDirectory() as place:
         folder = Path(place)
-        losses = FlowObjective(recipe, Place("aiprod", folder, folder), source, prompts).train(folder)
+        losses = FlowObjective(recipe, Workspace("aiprod", folder, folder), source, prompts).train(folder)
     return {name: round(loss, 3) for name, loss in losses.items()}
 
 

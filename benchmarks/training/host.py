@@ -82,8 +82,8 @@ def _on_an_h100(film: bytes, folder: Path) -> dict[str, Any]:
 
 def _beside_a_run(clips: Path, *, steps: int) -> dict[str, float]:
     tiny, specified = (VideoShape(**size.model.video.model_dump()).pixels for size in (TINY, SPECIFIED))
-    kept = pixels.KEPT_BYTES * tiny // specified
-    with patch.object(pixels, "KEPT_BYTES", kept), patch.object(training_needs, "KEPT_BYTES", kept):
+    kept = pixels.FRAME_CACHE_BYTES * tiny // specified
+    with patch.object(pixels, "FRAME_CACHE_BYTES", kept), patch.object(training_needs, "FRAME_CACHE_BYTES", kept):
         before = cpu_seconds() - time.thread_time()
         run = _plan(clips, new_model="tiny", steps=steps, threads=1, device="cpu")
         run.folder.mkdir()

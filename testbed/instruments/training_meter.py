@@ -26,7 +26,7 @@ from aiprod.training.estimate.networks import CAPTION_TOKENS
 from aiprod.training.objectives.audio import AudioVAEObjective, VocoderObjective
 from aiprod.training.objectives.audio_stream import AudioStreamObjective
 from aiprod.training.objectives.backbones import GRID
-from aiprod.training.objectives.base import Place
+from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.distillation import DistillationObjective
 from aiprod.training.objectives.flow import MAX_STILLS, FlowObjective
 from aiprod.training.objectives.preview import PreviewObjective
@@ -48,7 +48,7 @@ SMALL = 2**12  # numbers; of larger weights the host gets no real copies, which 
 NARROWED = ("linear", "matmul", "conv1d", "conv2d", "conv3d", "conv_transpose1d")  # by CUDA's autocast
 WIDENED = ("layer_norm", "group_norm", "l1_loss")
 ACROSS_DEVICES = {"copy_", "index", "index_put", "index_put_", "_index_put_impl_"}
-LOADING = ("base", "backbones", "flow", "preview", "sound", "sound_stream", "tiny_decoder")  # the objectives' modules that read weights
+LOADING = ("base", "backbones", "flow", "preview", "audio", "audio_stream", "tiny_decoder")  # the objectives' modules that read weights
 
 
 class TrainingMeter(Meter):
@@ -137,7 +137,7 @@ class ZeroClips:
     def control(self, name: str, *, downscale: int) -> Tensor:
         return self.latents
 
-    def sounds(self, rng: random.Random, *, seconds: float, rate: int) -> Tensor:
+    def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Tensor:
         return torch.zeros(self.rows, 2, round(seconds * rate))
 
 
@@ -206,7 +206,7 @@ def _count(recipe: ModelRecipe, part: str, folder: Path, *, to_the_end: bool, is
 
     meter = TrainingMeter(large=Meter.large if to_the_end else SMALL)
     with as_on_a_gpu(), _without_weights(recipe), meter, suppress(_EnoughError):
-        objective = _objective(recipe, part, Place("aiprod", folder, folder), is_half=is_half)
+        objective = _objective(recipe, part, Workspace("aiprod", folder, folder), is_half=is_half)
         meter.begin()  # a run builds and loads its networks in main memory
         objective.train(folder / part, watch=watch)
     return Counted(meter.peak, (flops[1] - flops[0]) * settings.batch / short.batch)
@@ -231,7 +231,7 @@ def _without_weights(recipe: ModelRecipe) -> Iterator[None]:
         yield
 
 
-def _objective(recipe: ModelRecipe, part: str, place: Place, *, is_half: bool) -> Any:
+def _objective(recipe: ModelRecipe, part: str, workspace: Workspace, *, is_half: bool) -> Any:
     """Make the objective of a part as a run does, with stand-ins for the footage. A phase gets clips of one of its two sizes."""
     size, own, rows = recipe.sized, RECIPES[part](recipe, part), recipe.parts[part].rows
     full = ZeroClips(recipe.video, rows, size.vae.latent_channels)
@@ -244,29 +244,35 @@ def _objective(recipe: ModelRecipe, part: str, place: Place, *, is_half: bool) -
 
     def flow(batch: ZeroClips) -> FlowObjective:
         given = own.given.model_copy(update={"stills": 1.0})
-        return FlowObjective(own.model_copy(update={"given": given}), place, SameBatches([batch]), prompts)
+        return FlowObjective(own.model_copy(update={"given": given}), workspace, SameBatches([batch]), prompts)
 
     def upsampler() -> UpsamplerObjective:
-        vae = PreviewObjective(RECIPES["preview"](recipe, "preview"), place, crops(size.vae_crop), batches=1).vae
-        return UpsamplerObjective(own, place, PairSource(crops(size.upsampler_crop), vae, META))
+        vae = PreviewObjective(RECIPES["preview"](recipe, "preview"), workspace, crops(size.vae_crop), batches=1).vae
+        return UpsamplerObjective(own, workspace, PairSource(crops(size.upsampler_crop), vae, META))
 
     samples = round(AUDIO_LATENTS / size.audio_vae.latent_rate * size.audio_vae.sample_rate)
     pieces = SameBatches([torch.zeros(rows, 2, samples)])
     makers: dict[str, Callable[[], Any]] = {
-        "vae": lambda: VAEObjective(own, place, crops(size.vae_crop)),
+        "vae": lambda: VAEObjective(own, workspace, crops(size.vae_crop)),
         **dict.fromkeys(PHASES, lambda: flow(half if is_half else replace(full, rows=max(rows // FULL_TOKENS, 1)))),
         "upsampler": upsampler,
-        "tiny_decoder": lambda: TinyDecoderObjective(own, place, crops(size.vae_crop)),
+        "tiny_decoder": lambda: TinyDecoderObjective(own, workspace, crops(size.vae_crop)),
         "refiner": lambda: flow(full),
         "distilled": lambda: DistillationObjective(
-            own.model_copy(update={"count": 1, "pace": 1}), place, halves, prompts, sigmas=(1.0, 0.0), guidance_scale=2, kept=place.output
+            own.model_copy(update={"count": 1, "pace": 1}),
+            workspace,
+            halves,
+            prompts,
+            sigmas=(1.0, 0.0),
+            guidance_scale=2,
+            cache=workspace.output,
         ),
         **dict.fromkeys(("canny", "flow", *OPTIONAL_CONTROLS, *CAMERAS), lambda: flow(half)),
-        "audio_vae": lambda: AudioVAEObjective(own, place, pieces),
-        "vocoder": lambda: VocoderObjective(own, place, pieces),
-        **dict.fromkeys(("sound", "listening"), lambda: AudioStreamObjective(own, place, halves, prompts)),
+        "audio_vae": lambda: AudioVAEObjective(own, workspace, pieces),
+        "vocoder": lambda: VocoderObjective(own, workspace, pieces),
+        **dict.fromkeys(("sound", "listening"), lambda: AudioStreamObjective(own, workspace, halves, prompts)),
     }
     if part == "preview":
-        return PreviewObjective(own, place, crops(size.vae_crop, 1), batches=recipe.parts[part].steps)
+        return PreviewObjective(own, workspace, crops(size.vae_crop, 1), batches=recipe.parts[part].steps)
     with META:
         return makers[part]()

@@ -84,7 +84,7 @@ def check(
         rows = [with_prompts(row, family) for row in read_rows(clips, encoding=encoding)]
         place = choose_sheet(clips, rows, named=sheet)
     with counted("checking", len(rows)) as watch:
-        checked = check_clips(rows, make_buckets(family), sound=trains_audio(family), watch=watch)
+        checked = check_clips(rows, make_buckets(family), audio=trains_audio(family), watch=watch)
     used = sum(clip.bucket is not None for clip in checked)
     if as_json:
         print_json({"given": len(rows), "used": used, "left_out": len(checked) - used, "clips": [describe_clip(clip) for clip in checked]})
@@ -127,7 +127,7 @@ def cache(
         family, rows, folder = make_with(family_args(model, weights)), read_rows(clips, encoding=encoding), default_cache()
         kept = Cache(folder, family, device=best_device())
     with counted("checking", len(rows)) as watch:
-        checked = check_clips(rows, make_buckets(family), facts=default_facts(), sound=trains_audio(family), with_images=False, watch=watch)
+        checked = check_clips(rows, make_buckets(family), facts=default_facts(), audio=trains_audio(family), with_images=False, watch=watch)
     used = [clip for clip in checked if clip.bucket is not None]
 
     def encode(share: "Sequence[Clip]") -> "list[Example]":
@@ -177,7 +177,7 @@ def caption(
     open_captioner = partial(_open_captioner, model, url=url, translates=bool(wanted))
     if workers is None:
         open_captioner = lru_cache(open_captioner)
-    wordless, remarks = [row for row in rows if not row.caption and not row.fault], Remarks()
+    wordless, remarks = [row for row in rows if not row.caption and not row.error], Remarks()
 
     def describe(share: "Sequence[tuple[Row, Path]]") -> "Remarks":
         return caption_into(share, open_captioner(), hint=hint, watch=lambda done: None)
@@ -185,14 +185,14 @@ def caption(
     if workers is not None:
         with counted("describing", len(wordless)) as watch:
             for more in _on_workers(workers, describe, with_caption_files(wordless), runs_model=url is None, watch=watch):
-                remarks.faults.update(more.faults)
+                remarks.errors.update(more.errors)
                 remarks.unheeded.update(more.unheeded)
     elif wordless:
         captioner = open_captioner()
         with counted("describing", len(wordless)) as watch:
             remarks = write_captions(wordless, captioner, hint=hint, watch=watch)
-    errors = {row.name: row.fault for row in rows if row.fault} | remarks.faults
-    had, written = sum(bool(row.caption) for row in rows), len(wordless) - len(remarks.faults)
+    errors = {row.name: row.error for row in rows if row.error} | remarks.errors
+    had, written = sum(bool(row.caption) for row in rows), len(wordless) - len(remarks.errors)
     missing = len(rows) - had - written
     record = {"had": had, "written": written, "missing": missing, "faults": errors}
     summary = f"{had} had captions, {written} were written, {missing} are missing"
@@ -299,7 +299,7 @@ def describe_clip(clip: "Clip") -> dict[str, Any]:
         "other_captions": list(clip.row.other_captions),
         "bucket": None if clip.bucket is None else asdict(clip.bucket),
         "seconds": [0.0, round(clip.seconds, 3)] if clip.bucket is not None else None,
-        "with_sound": clip.with_sound,
+        "with_sound": clip.with_audio,
         "reason": clip.reason or None,
         "notes": list(clip.notes),
         "source": None if clip.film is None else asdict(clip.film),

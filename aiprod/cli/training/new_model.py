@@ -108,7 +108,7 @@ def _show(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
 
     recipe, footage = run.recipe, run.footage
     trained, held_out = (len({span.digest for span in spans}) for spans in (footage.trained, footage.held_out))
-    heard = len({span.digest for span in footage.trained if span.has_sound})
+    heard = len({span.digest for span in footage.trained if span.has_audio})
     terms = count_terms(caption for span in footage.trained for caption in span.captions)
     rounds = run.rounds
     ended = [part for part in recipe.trained_parts if part not in rounds]
@@ -135,11 +135,11 @@ def _show(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
 
 def _tell_end(run: "ModelRun", *, missing: Sequence[str]) -> None:
     from aiprod.training.finetune.report import report_in
-    from aiprod.training.model_upload import CARD
+    from aiprod.training.model_upload import MODEL_CARD_FILE
 
     if not missing:
         err.say(f"{run.output} is ready; {report_in(run.folder)} shows its figures and videos")
         err.say(f"serve it with: aiprod serve {shlex.quote(str(run.output))}")
         return
-    lacking = f"{run.output} stays as it was, since its successor" if (run.output / CARD).is_file() else run.output
+    lacking = f"{run.output} stays as it was, since its successor" if (run.output / MODEL_CARD_FILE).is_file() else run.output
     warn(f"{lacking} lacks {', '.join(missing)}; train them with: aiprod train {shlex.quote(str(run.folder))}")

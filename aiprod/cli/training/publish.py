@@ -49,7 +49,7 @@ def publish(
     except HTTPError as error:
         raise UnavailableError(f"{hub} does not answer ({error}); try again, or name another one with --hub") from error
     err.say(f"{', '.join(done.files)} are at {hub}/{to}")
-    if done.kept_model_card:
+    if done.has_foreign_model_card:
         warn(f"{to} keeps its own README.md, which may describe earlier weights; --replace uploads the new card")
     if public and done.is_private:
         warn(f"{to} was private, and stays so, since its history would be public too; change that at {hub}/{to}/settings")

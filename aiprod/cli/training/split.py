@@ -47,15 +47,15 @@ def split(
 
         with closing(split_films(films, output, below=below, longest=longest, side=side, watch=watch, workers=on_ray)) as coming:
             for result in coming:
-                if result.fault is not None and not film.is_dir():
-                    raise result.fault
+                if result.error is not None and not film.is_dir():
+                    raise result.error
                 results.append(result)
                 status.update(f"dividing: {len(results)} of {len(films)} films")
                 remarks = [] if result.outcome is None or result.was_done else _remarks_on(result.outcome, shortest=SHORTEST)
-                for remark in [result.fault.message] if result.fault is not None else remarks:
+                for remark in [result.error.message] if result.error is not None else remarks:
                     warn(readable(f"{result.film.relative_to(below)}: {remark}") if film.is_dir() else remark)
     clips = [clip for result in sorted(results, key=lambda result: result.film) for clip in result.clips]
-    errors = {readable(result.film): readable(result.fault.message) for result in results if result.fault is not None}
+    errors = {readable(result.film): readable(result.error.message) for result in results if result.error is not None}
     if not clips:
         raise InvalidRequestError(f"{film} has no part of {SHORTEST:g} s or more that shows something; name another film", field="film")
     scenes = sum(result.outcome.scenes for result in results if result.outcome is not None)

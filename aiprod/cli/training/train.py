@@ -291,7 +291,7 @@ def _show(run: "Run") -> None:
     facts = [
         ("clips", f"{len(run.used)} of {len(run.clips)}; {'; '.join(f'{size}: {count}' for size, count in sizes.most_common(4))}"),
         *(("left out", line) for line in together({clip.row.name: clip.reason for clip in run.clips if clip.bucket is None})),
-        *([("sound", f"of {sum(clip.with_sound for clip in run.used)} of {_count(len(run.used), 'clip')}")] if recipe.sound else []),
+        *([("sound", f"of {sum(clip.with_audio for clip in run.used)} of {_count(len(run.used), 'clip')}")] if recipe.sound else []),
         ("trained", f"{trained}, for {recipe.model}"),
         *(("begins with", lora) for lora in recipe.from_lora),
         ("steps", f"{recipe.steps} with {_count(of_step, 'clip')}{f' {noises}' if noises else ''}, so {seen}"),

@@ -8,7 +8,7 @@ import typer
 from aiprod.cli.serving.local_server import own_cluster
 
 if TYPE_CHECKING:
-    from aiprod.training.data.shards import MapShares
+    from aiprod.training.data.shards import MapShards
     from aiprod.training.finetune.dataset import Watcher
     from aiprod.training.runs import Training
 
@@ -32,7 +32,7 @@ def train_on(workers: int, training: "Training", watcher: "Watcher") -> None:
         train_together(training, workers=workers, watcher=watcher)
 
 
-def data_workers(workers: int, *, runs_model: bool) -> "MapShares":
+def data_workers(workers: int, *, runs_model: bool) -> "MapShards":
     _prepare_ray()
     from aiprod.training.on_ray.data_workers import DataWorkers
 

@@ -20,7 +20,7 @@ from typing import Any
 from aiprod.training.data.files import is_side_file, list_files, readable
 from aiprod.training.data.layout import OTHER_ENDINGS, TABLE_ENDINGS
 from aiprod.training.data.rows import TEXT_TABLES, VIDEO_LISTS
-from aiprod.training.data.shards import MapShares
+from aiprod.training.data.shards import MapShards
 from aiprod.training.data.split import Outcome, split_film
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import CancelledError, InvalidMediaError, InvalidRequestError
@@ -55,7 +55,7 @@ class Split:
     film: Path
     clips: Sequence[Path] = ()
     outcome: Outcome | None = None
-    fault: InvalidMediaError | None = None
+    error: InvalidMediaError | None = None
     was_done: bool = False
 
 
@@ -88,7 +88,7 @@ def split_films(
     longest: float,
     side: int,
     watch: Callable[[float], None],
-    workers: MapShares | None = None,
+    workers: MapShards | None = None,
 ) -> Generator[Split]:
     """Divide films on all cores, or by `workers`, and yield each. Their subfolders `below` a folder are repeated in the output.
 
@@ -101,7 +101,7 @@ def split_films(
     if workers is None:
         yield from _split_here(orders, watch)
         return
-    with closing(workers(lambda share: [order.split(watch=lambda at: None) for order in share], orders)) as coming:
+    with closing(workers(lambda shard: [order.split(watch=lambda at: None) for order in shard], orders)) as coming:
         yield from (split for _, splits in coming for split in splits)
 
 
@@ -129,7 +129,7 @@ class _Order:
             clips = list(takewhile(Path.exists, map(name_clip, count(1))))
             if not clips:
                 self.file.unlink()
-            return Split(self.film, clips, fault=error)
+            return Split(self.film, clips, error=error)
         write_file(self.file, record.model_copy(update={"outcome": asdict(outcome)}).model_dump_json())
         return Split(self.film, [name_clip(number) for number in range(1, outcome.clips + 1)], outcome)
 
@@ -182,7 +182,7 @@ class _Records:
         try:
             file = self._output / RECORDS / f"{sample_of_file(film)[:32]}.json"
         except OSError as error:
-            return Split(film, fault=InvalidMediaError.about(film.name, f"cannot be opened: {error.strerror}"))
+            return Split(film, error=InvalidMediaError.about(film.name, f"cannot be opened: {error.strerror}"))
         if (first := self._planned.setdefault(file, film)) != film:
             return Split(film, outcome=Outcome(troubles=[f"left out, as it is the same as {readable(first)}"]))
         known = self._known.get(file)

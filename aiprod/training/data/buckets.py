@@ -17,7 +17,7 @@ from aiprod_components.values import VideoShape, exact_rate
 ASPECTS = (21 / 9, 16 / 9, 3 / 2, 4 / 3, 1.0, 3 / 4, 2 / 3, 9 / 16)
 AREAS = (1.0, 0.5, 0.25)  # bucket areas, as fractions of the model's native area, for smaller clips
 SHORTER = 0.75  # ratio between successive bucket lengths, so at most a quarter of a clip is dropped
-FEWEST_LATENT_FRAMES = 3
+MIN_LATENT_FRAMES = 3
 SAME_ASPECT = 0.05  # fraction of a frame that may be cropped before another aspect ratio fits better
 ENLARGED = 1.25  # max upscaling of a clip; more would teach blur
 
@@ -43,13 +43,13 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
     shape, grid = largest or trained_shape(family), family.grid
     frames = grid.latent_frame(shape.num_frames - 1) + 1
     lengths = [frames]
-    while lengths[-1] > FEWEST_LATENT_FRAMES:
-        lengths.append(max(round(lengths[-1] * SHORTER), FEWEST_LATENT_FRAMES))
+    while lengths[-1] > MIN_LATENT_FRAMES:
+        lengths.append(max(round(lengths[-1] * SHORTER), MIN_LATENT_FRAMES))
     if "image" not in family.required_fields:  # a model that is given the first frame learns nothing from that alone
         lengths.append(1)  # a bucket for still images
     sizes = dict.fromkeys(
         (_multiple(math.sqrt(area * aspect), grid.space), _multiple(math.sqrt(area / aspect), grid.space))
-        for area in (share * shape.height * shape.width for share in AREAS)
+        for area in (fraction * shape.height * shape.width for fraction in AREAS)
         for aspect in (shape.width / shape.height, *ASPECTS)
     )
     buckets = (

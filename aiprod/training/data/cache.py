@@ -67,7 +67,7 @@ class Control:
 class Example:
     """Describes a training example: its `name` in messages, and the cache files of its latents, its reference and its mask.
 
-    `follows` is the video that the reference was made from. `sound` is the file of its normalized audio tokens, if audio is
+    `follows` is the video that the reference was made from. `audio` is the file of its normalized audio tokens, if audio is
     trained. `source` is the clip's own file.
     """
 
@@ -78,7 +78,7 @@ class Example:
     reference: Path | None = None
     mask: Path | None = None
     follows: Path | None = None
-    sound: Path | None = None
+    audio: Path | None = None
     source: Path | None = None
     other_captions: tuple[str, ...] = ()
 
@@ -176,7 +176,7 @@ class Cache:
         own, followed = _views_of(clip, control)
         reference, follows = (None, None) if followed is None else (self._latents(followed), followed.path)
         mask = None if row.mask is None else self._mask(row.mask, clip.beside["mask"], own.shape)
-        audio = self._audio(clip, own.shape, stages) if clip.with_sound else None
+        audio = self._audio(clip, own.shape, stages) if clip.with_audio else None
         return Example(row.name, row.caption, own.shape, self._latents(own), reference, mask, follows, audio, row.video, row.other_captions)
 
     def _latents(self, view: _View) -> Path:
@@ -226,8 +226,8 @@ class Cache:
         for done, example in enumerate(examples, 1):
             latents = codec.for_decoder(read_latents(example.latents, name=example.name))
             audio = None
-            if example.sound is not None and self._audio_tokens is not None:
-                tokens = read_latents(example.sound, name=f"the sound of {example.name}")
+            if example.audio is not None and self._audio_tokens is not None:
+                tokens = read_latents(example.audio, name=f"the sound of {example.name}")
                 latents = Latents(latents.video, self._audio_tokens.to_latents(self._family, tokens))
                 audio = stages["audio_decoder"].run(DecodeAudio((latents,), example.video), NoProgress())
             video = stages["vae_decoder"].run(DecodeVideo((latents,), example.video, sound=audio), NoProgress())

@@ -42,7 +42,7 @@ INSTRUCTION = (
     "light and the camera. Do not mention the {medium} itself."
 )
 VIDEO = f"These are frames of one video, in their order. {INSTRUCTION.format(happens='happens', medium='video')}"
-PICTURE = INSTRUCTION.format(happens="is seen", medium="picture")
+IMAGE = INSTRUCTION.format(happens="is seen", medium="picture")
 MEDIUM = r"(short |brief )?(video|clip|footage|film|scene|image|picture|frame|sequence)s?( clip| sequence| in (this|the) (image|video))?"
 SHOWS = r"((showcase|show|depict|capture|feature|present|display|portray|illustrate)s?|(begin|open|start)s? with|is of|is about)\b"
 # Openings such as "This video shows". They are removed; otherwise every prompt would have to include them.
@@ -71,14 +71,14 @@ class Captioner(Protocol):
 
     at_once: int
 
-    def describe(self, pictures: Sequence[Image.Image], instruction: str) -> str: ...
+    def describe(self, images: Sequence[Image.Image], instruction: str) -> str: ...
 
 
 @dataclass(frozen=True)
 class Remarks:
     """Holds, by clip name, why some clips got no caption, and which parts of the hint other captions lack."""
 
-    faults: dict[str, str] = field(default_factory=dict[str, str])
+    errors: dict[str, str] = field(default_factory=dict[str, str])
     unheeded: dict[str, str] = field(default_factory=dict[str, str])
 
 
@@ -121,10 +121,10 @@ def caption_into(targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, h
             return
         try:
             images = frames.result()
-            instruction = VIDEO if len(images) > 1 else PICTURE
+            instruction = VIDEO if len(images) > 1 else IMAGE
             description = clean_caption(captioner.describe(images, f"{instruction} {hint}".strip()))
             if not description or REFUSAL.match(description):
-                remarks.faults[row.name] = (
+                remarks.errors[row.name] = (
                     f"the model gave no description: {shown(description)}" if description else "the model said nothing"
                 )
                 return
@@ -134,7 +134,7 @@ def caption_into(targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, h
             if lacking := unheeded(caption, hint):
                 remarks.unheeded[row.name] = lacking
         except (AiprodError, OSError) as error:
-            remarks.faults[row.name] = readable(str(error))
+            remarks.errors[row.name] = readable(str(error))
 
     with (
         prefetching(lambda target: images_of(target[0].video), targets, threads=usable_cores()) as decoded,
@@ -169,20 +169,20 @@ def clean_caption(text: str) -> str:
 
 def images_of(video: Path) -> list[Image.Image]:
     """Return evenly spaced frames of a clip, however long it is."""
-    kept, every, number = list[UInt8[np.ndarray, "h w 3"]](), 1, 0
+    frames, every, number = list[UInt8[np.ndarray, "h w 3"]](), 1, 0
 
     def see(at: float, image: UInt8[np.ndarray, "h w 3"]) -> None:
         nonlocal every, number
         if number % every == 0:
-            kept.append(image)
-        if len(kept) > 8 * IMAGES:
-            del kept[1::2]
+            frames.append(image)
+        if len(frames) > 8 * IMAGES:
+            del frames[1::2]
             every *= 2
         number += 1
 
     watch_film(video, side=SIDE, see=see)
-    chosen = dict.fromkeys(np.linspace(0, len(kept) - 1, IMAGES).round().astype(int).tolist())
-    return [Image.fromarray(kept[index]) for index in chosen]
+    chosen = dict.fromkeys(np.linspace(0, len(frames) - 1, IMAGES).round().astype(int).tolist())
+    return [Image.fromarray(frames[index]) for index in chosen]
 
 
 def _load_processor(folder: Path, **options: Any) -> Any:
@@ -232,18 +232,18 @@ class LocalCaptioner:
                 setattr(images, option, False)
         self._model = model.eval().requires_grad_(False).to(device)
 
-    def describe(self, pictures: Sequence[Image.Image], instruction: str) -> str:
-        content = [*({"type": "image", "image": image} for image in pictures), {"type": "text", "text": instruction}]
-        asked = self._processor.apply_chat_template(
+    def describe(self, images: Sequence[Image.Image], instruction: str) -> str:
+        content = [*({"type": "image", "image": image} for image in images), {"type": "text", "text": instruction}]
+        inputs = self._processor.apply_chat_template(
             [{"role": "user", "content": content}], add_generation_prompt=True, tokenize=True, return_dict=True, return_tensors="pt"
         ).to(self._model.device, self._model.dtype)
-        maximum = MAX_TOKENS if pictures else MAX_TRANSLATED_TOKENS
+        maximum = MAX_TOKENS if images else MAX_TRANSLATED_TOKENS
         with attention_for_any_length(self._model.device):
             # Without the penalty, small models repeat themselves.
-            answer = self._model.generate(**asked, max_new_tokens=maximum, do_sample=False, repetition_penalty=1.1)
-        ids = answer[0, asked["input_ids"].shape[1] :]
+            answer = self._model.generate(**inputs, max_new_tokens=maximum, do_sample=False, repetition_penalty=1.1)
+        ids = answer[0, inputs["input_ids"].shape[1] :]
         text = self._processor.decode(ids, skip_special_tokens=True)
-        is_thinking = self._processor.decode(asked["input_ids"][0, -4:]).rstrip().endswith(THINKING)
+        is_thinking = self._processor.decode(inputs["input_ids"][0, -4:]).rstrip().endswith(THINKING)
         if is_thinking and THOUGHT not in text:
             return ""
         return text if len(ids) < maximum else text[: text.rfind(".") + 1] or text  # without the sentence that was cut off

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from aiprod.training.data.buckets import Misfit, choose_bucket, enlargement, frames_at
 from aiprod.training.data.files import readable
-from aiprod.training.data.inspection import Looked, Pixels, look_at
+from aiprod.training.data.inspection import Inspection, Pixels, inspect_files
 from aiprod.training.data.parts import columns_of_part
 from aiprod.training.data.rows import Row
 from aiprod.training.hooks import hooks_of
@@ -29,7 +29,7 @@ DEFECTS = {
     ANIMATED: "are animated pictures, of which only the first frame is trained; save them as mp4",
 }
 
-Seen = Mapping[Path, Looked | InvalidMediaError]
+Seen = Mapping[Path, Inspection | InvalidMediaError]
 
 
 @dataclass(frozen=True)
@@ -47,9 +47,9 @@ class Clip:
     bucket: VideoShape | None = None
     reason: str = ""
     notes: tuple[str, ...] = ()
-    pictures: tuple[Pixels, ...] = field(default=(), repr=False, compare=False)
+    images: tuple[Pixels, ...] = field(default=(), repr=False, compare=False)
     beside: Mapping[str, str] = field(default_factory=dict[str, str])
-    with_sound: bool = False
+    with_audio: bool = False
 
     @property
     def seconds(self) -> float:
@@ -57,7 +57,7 @@ class Clip:
         return 0.0 if self.bucket is None else self.bucket.num_frames / self.bucket.frame_rate
 
     def left_out(self, reason: str) -> "Clip":
-        return replace(self, bucket=None, reason=reason, notes=(), pictures=(), with_sound=False)
+        return replace(self, bucket=None, reason=reason, notes=(), images=(), with_audio=False)
 
 
 def warn_of(clips: Sequence[Clip], losses: Mapping[str, Callable[[Clip], bool]]) -> list[str]:
@@ -84,7 +84,7 @@ def check_clips(
     *,
     facts: Path | None = None,
     needs_reference: bool = False,
-    sound: bool = False,
+    audio: bool = False,
     with_images: bool = True,
     watch: Callable[[int], None] = lambda done: None,
 ) -> list[Clip]:
@@ -95,28 +95,28 @@ def check_clips(
     clip.
     """
 
-    videos = [row.video for row in rows if not row.fault]
-    beside = [file for row in rows if not row.fault for file in (row.reference, row.mask) if file is not None]
+    videos = [row.video for row in rows if not row.error]
+    beside = [file for row in rows if not row.error for file in (row.reference, row.mask) if file is not None]
     if not with_images:
         videos, beside = [], [*videos, *beside]
-    seen = look_at(videos, beside, buckets=buckets, facts=facts, watch=lambda share: watch(int(share * len(rows))))
+    seen = inspect_files(videos, beside, buckets=buckets, facts=facts, watch=lambda fraction: watch(int(fraction * len(rows))))
     clips = [_check(row, seen, buckets, needs_reference=needs_reference) for row in rows]
     watch(len(rows))
-    return list(_without_doubles(_check_audio(clips, facts=facts) if sound else clips))
+    return list(_without_doubles(_check_audio(clips, facts=facts) if audio else clips))
 
 
 def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_reference: bool) -> Clip:
-    if row.fault:
-        return Clip(row, reason=row.fault)
-    if isinstance(looked := seen[row.video], InvalidMediaError):
-        return Clip(row, reason=_for_a_person(looked))
-    clip = Clip(row, looked.digest, looked.film)
+    if row.error:
+        return Clip(row, reason=row.error)
+    if isinstance(inspection := seen[row.video], InvalidMediaError):
+        return Clip(row, reason=_for_a_person(inspection))
+    clip = Clip(row, inspection.digest, inspection.film)
     if not row.caption:
         return replace(clip, reason="; ".join(("has no caption", *row.notes, *_name_mask(row))))
-    if columns := columns_of_part(dict(row.part), looked.film):
+    if columns := columns_of_part(dict(row.part), inspection.film):
         way_out = "save that part as a file of its own, or remove the column if the file is that part already"
         return replace(clip, reason=f"means a part of its file by the column {', '.join(columns)}, and files are not cut; {way_out}")
-    bucket = choose_bucket(looked.film, buckets)
+    bucket = choose_bucket(inspection.film, buckets)
     if isinstance(bucket, Misfit):
         return replace(clip, reason=bucket.reason)
     if needs_reference and row.reference is None:
@@ -130,8 +130,8 @@ def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_referen
         if other.film.num_frames > 1 and frames_at(other.film, bucket.frame_rate) < bucket.num_frames:
             return replace(clip, reason=f"has a {kind} that is too short: {other.film.seconds:.2f} s")
         digests[kind] = other.digest
-    clip = replace(clip, bucket=bucket, beside=digests, pictures=looked.pictures)
-    return replace(clip, notes=(*row.notes, *_name_mask(row), *_notes(looked, clip)))
+    clip = replace(clip, bucket=bucket, beside=digests, images=inspection.images)
+    return replace(clip, notes=(*row.notes, *_name_mask(row), *_notes(inspection, clip)))
 
 
 def _check_audio(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
@@ -142,8 +142,8 @@ def _check_audio(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
         return None if facts is None else facts / f"{clip.digest}-{clip.seconds:.3f}.audible"
 
     tracked = [clip for clip in clips if clip.bucket is not None and clip.film is not None and clip.film.has_sound]
-    unheard = [(clip.row.video, clip.seconds) for clip in tracked if (mark := mark_of(clip)) is None or not mark.is_file()]
-    peaks = dict(zip(unheard, measure_peaks(unheard), strict=True))
+    unchecked = [(clip.row.video, clip.seconds) for clip in tracked if (mark := mark_of(clip)) is None or not mark.is_file()]
+    peaks = dict(zip(unchecked, measure_peaks(unchecked), strict=True))
 
     def check(clip: Clip) -> Clip:
         if clip.bucket is None or clip.film is None or clip.film.num_frames == 1:
@@ -157,7 +157,7 @@ def _check_audio(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
         else:
             if (mark := mark_of(clip)) is not None:
                 mark.touch()
-            return replace(clip, with_sound=True)
+            return replace(clip, with_audio=True)
         return replace(clip, notes=(*clip.notes, f"{reason}; its video is trained alone"))
 
     return [check(clip) for clip in clips]
@@ -167,13 +167,13 @@ def _name_mask(row: Row) -> list[str]:
     return [f"masked by {readable(Path(*row.mask.parts[-2:]))}"] if row.mask else []
 
 
-def _notes(looked: Looked, clip: Clip) -> Iterator[str]:
+def _notes(inspection: Inspection, clip: Clip) -> Iterator[str]:
     """Say what people would not expect of the clip."""
-    film, bucket = looked.film, clip.bucket
+    film, bucket = inspection.film, clip.bucket
     assert bucket is not None
-    if looked.is_blank:
+    if inspection.is_blank:
         yield BLANK
-    if looked.has_bars:
+    if inspection.has_bars:
         yield BARS if film.num_frames == 1 else f"{BARS}; `aiprod data split` crops them"
     if film.is_animated:
         yield f"{ANIMATED}; save it as mp4"
@@ -193,7 +193,7 @@ def _notes(looked: Looked, clip: Clip) -> Iterator[str]:
         yield "HDR, converted to sRGB"
     if enlargement(film, bucket) > 1:
         yield f"enlarged from {film.width}x{film.height}"
-    if inside := [f"{at:.2f}" for at in looked.cuts if at < clip.seconds]:
+    if inside := [f"{at:.2f}" for at in inspection.cuts if at < clip.seconds]:
         yield f"{CUT} at {', '.join(inside)} s; `aiprod data split` divides it there"
 
 

@@ -6,8 +6,8 @@ import numpy as np
 from jaxtyping import UInt8
 
 BLACK = 18  # max brightness of a bar above black, in 8-bit levels; noise and compression lift it
-BAR_SHARE = 0.98  # min fraction of a line's pixels that are black in every frame, for it to be part of a bar
-EDGE_SHARE = 0.5  # min lit fraction of the first line inside the bars; a subject on a black background has less
+BAR_FRACTION = 0.98  # min fraction of a line's pixels that are black in every frame, for it to be part of a bar
+EDGE_FRACTION = 0.5  # min lit fraction of the first line inside the bars; a subject on a black background has less
 THINNEST = 0.02  # min thickness of both bars together, as a fraction of the side
 MIN_LEFT = 0.3  # min fraction of the side that the bars leave; a portrait video in a wide frame leaves 0.32
 BLANK = 12  # max difference between the darkest and the brightest pixel of a blank frame
@@ -59,7 +59,7 @@ def is_blank(image: UInt8[np.ndarray, "h w 3"]) -> bool:
 
 
 def _black_borders(is_lit: np.ndarray) -> tuple[int, int]:
-    lit = np.flatnonzero(is_lit.mean(axis=1) > 1 - BAR_SHARE)
+    lit = np.flatnonzero(is_lit.mean(axis=1) > 1 - BAR_FRACTION)
     return (int(lit[0]), len(is_lit) - 1 - int(lit[-1])) if lit.size else (0, 0)
 
 
@@ -68,4 +68,4 @@ def _are_bars(first: int, last: int, inside: np.ndarray) -> bool:
     is_pair = min(first, last) > 0 and abs(first - last) <= 2 + (first + last) / 8
     if not is_pair or first + last < THINNEST * side or len(inside) < max(MIN_LEFT * side, 4) or not inside.size:
         return False
-    return bool(min(inside[1].mean(), inside[-2].mean()) >= EDGE_SHARE)  # the outermost lines may be blurred into the bars
+    return bool(min(inside[1].mean(), inside[-2].mean()) >= EDGE_FRACTION)  # the outermost lines may be blurred into the bars

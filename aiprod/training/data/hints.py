@@ -17,8 +17,8 @@ NAMINGS = (
     re.compile(rf"\bcall (?P<thing>[^,;]*?) {NAME}$", re.IGNORECASE),
 )
 # Words that end a noun phrase: the noun of "the man in the suit", "the man wearing a hat" and "the man is also" is "man".
-PLACES, VERBS = "in|on|at|with|who|that|which|behind|beside|under|near|next to|from", "is|are|was|were|should|must|will"
-AFTER_NOUN = re.compile(rf"['’]s$| (?:{PLACES}|{VERBS}|\w+ing (?:an?|the))(?: .*|$)")
+PREPOSITIONS, VERBS = "in|on|at|with|who|that|which|behind|beside|under|near|next to|from", "is|are|was|were|should|must|will"
+AFTER_NOUN = re.compile(rf"['’]s$| (?:{PREPOSITIONS}|{VERBS}|\w+ing (?:an?|the))(?: .*|$)")
 PRONOUNS = {"it", "he", "she", "they", "him", "her", "his", "its", "them", "this", "that", "is"}
 SHORTEST = 4  # for a hint without a name: min length of the words that its caption is searched for
 EMPTY_WORDS = {"this", "that", "these", "with", "from", "have", "were", "they", "there", "video", "clip", "clips", "about", "mention"}

@@ -31,20 +31,20 @@ Pixels = UInt8[np.ndarray, "h w 3"]
 
 
 @dataclass(frozen=True)
-class Looked:
+class Inspection:
     """Holds what decoding a file has found. `has_bars` and `is_blank` describe only the frames that may be trained on."""
 
     digest: str
     film: Film
     cuts: tuple[float, ...] = ()
-    pictures: tuple[Pixels, ...] = ()
+    images: tuple[Pixels, ...] = ()
     has_bars: bool = False
     is_blank: bool = False
 
 
-def look_at(
+def inspect_files(
     videos: Sequence[Path], beside: Sequence[Path], *, buckets: Sequence[VideoShape], facts: Path | None, watch: Callable[[float], None]
-) -> dict[Path, Looked | InvalidMediaError]:
+) -> dict[Path, Inspection | InvalidMediaError]:
     """Inspect each file, and return the result or why it cannot be read. `watch` gets the fraction of the work that is done.
 
     `videos` also get thumbnails of the trained span. The folder `facts` caches results by content, without thumbnails.
@@ -55,27 +55,27 @@ def look_at(
         digests = dict(zip(files, threads.map(partial(_digest_of, Digests(facts)), files), strict=True))
     # The first file of each content, which is a video where one has it.
     first = {digest: file for file, digest in reversed(digests.items()) if isinstance(digest, str)}
-    seen: dict[str, Looked | InvalidMediaError] = {digest: known for digest in first if (known := _recall(digest, facts)) is not None}
-    new, pictured, done = {file: digest for digest, file in first.items() if digest not in seen}, set(videos), count(1)
+    seen: dict[str, Inspection | InvalidMediaError] = {digest: known for digest in first if (known := _recall(digest, facts)) is not None}
+    new, with_thumbnails, done = {file: digest for digest, file in first.items() if digest not in seen}, set(videos), count(1)
 
-    def look(file: Path, decode: Callable[[See], Film]) -> Looked:
+    def look(file: Path, decode: Callable[[See], Film]) -> Inspection:
         finder, frames, defects = CutFinder(), list[tuple[float, Pixels]](), DefectFinder()
 
         def see(at: float, image: Pixels) -> None:
             finder.see(at, image)
             if at <= longest:
                 defects.see(image)
-            if file in pictured and at <= longest:
+            if file in with_thumbnails and at <= longest:
                 frames.append((at, image))
 
         film = decode(see)
         span = _seconds(choose_bucket(film, buckets)) if frames else 0.0
         found = {"has_bars": defects.has_bars, "is_blank": defects.is_blank}
-        looked = Looked(new[file], film, tuple(finder.cuts), _evenly([image for at, image in frames if at <= span]), **found)
+        inspection = Inspection(new[file], film, tuple(finder.cuts), _evenly([image for at, image in frames if at <= span]), **found)
         if facts is not None:
             facts.mkdir(parents=True, exist_ok=True)
-            (facts / f"{looked.digest}.json").write_text(json.dumps({"film": asdict(film), "cuts": looked.cuts, "defects": found}))
-        return looked
+            (facts / f"{inspection.digest}.json").write_text(json.dumps({"film": asdict(film), "cuts": inspection.cuts, "defects": found}))
+        return inspection
 
     seen |= zip(new.values(), watch_films(list(new), side=SIDE, look=look, watch=lambda: watch(next(done) / len(new))), strict=True)
     return {file: seen[digest] if isinstance(digest, str) else digest for file, digest in digests.items()}
@@ -99,20 +99,20 @@ def _digest_of(digests: Digests, file: Path) -> str | InvalidMediaError:
     try:
         if file.is_file():
             return digests.of(file)
-        fault = "is no file that can be read" if file.exists() else "does not exist"
+        problem = "is no file that can be read" if file.exists() else "does not exist"
     except OSError as error:
-        fault = f"cannot be opened: {error.strerror}"
-    return InvalidMediaError.about(file.name, fault)
+        problem = f"cannot be opened: {error.strerror}"
+    return InvalidMediaError.about(file.name, problem)
 
 
-def _recall(digest: str, facts: Path | None) -> Looked | None:
+def _recall(digest: str, facts: Path | None) -> Inspection | None:
     if facts is None:
         return None
     try:
         record = json.loads((facts / f"{digest}.json").read_text())
     except (OSError, ValueError):  # also one that a killed command left incomplete
         return None
-    return Looked(digest, Film(**record["film"]), tuple(record["cuts"]), **record.get("defects", {}))
+    return Inspection(digest, Film(**record["film"]), tuple(record["cuts"]), **record.get("defects", {}))
 
 
 def _evenly(images: Sequence[Pixels]) -> tuple[Pixels, ...]:

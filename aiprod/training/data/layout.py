@@ -89,7 +89,7 @@ def _find_moved(folder: Path, written: str, folders: Folders) -> Path | None:
     return next(filter(os.path.isfile, (_as_written(folder, name, folders) for name in names)), None)
 
 
-def find_places(files: Sequence[Path], root: Path, names: Sequence[str], folders: Folders) -> dict[Path, dict[Path, bool]]:
+def find_namesake_folders(files: Sequence[Path], root: Path, names: Sequence[str], folders: Folders) -> dict[Path, dict[Path, bool]]:
     """Return for each file the folders of these names that may have its namesake, each with whether it mirrors the file's own.
 
     videos/x/a.mp4 is mirrored by videos/x/NAME, videos/NAME/x, NAME/videos/x and NAME/x. If no other clip is called a, videos/NAME and
@@ -99,11 +99,11 @@ def find_places(files: Sequence[Path], root: Path, names: Sequence[str], folders
     clips = {file for file in files if of_companions.isdisjoint(map(str.lower, file.parts[len(root.parts) :]))}
     stems = Counter(clip.stem.casefold() for clip in clips)
     unique = {clip for clip in clips if stems[clip.stem.casefold()] == 1}
-    around = {folder: list(_places_around(folder, root, names, folders)) for folder in {file.parent for file in files}}
+    around = {folder: list(_folders_around(folder, root, names, folders)) for folder in {file.parent for file in files}}
     return {file: {place: mirrors for place, mirrors in around[file.parent] if mirrors or file in unique} for file in files}
 
 
-def _places_around(folder: Path, root: Path, names: Sequence[str], folders: Folders) -> Iterator[tuple[Path, bool]]:
+def _folders_around(folder: Path, root: Path, names: Sequence[str], folders: Folders) -> Iterator[tuple[Path, bool]]:
     root = root.absolute() if folder.is_absolute() else root
     for above in (folder, *(parent for parent in folder.parents if parent.is_relative_to(root))):
         parts = folder.relative_to(above).parts
@@ -119,7 +119,7 @@ def find_companions(kind: Companion, files: Sequence[Path], captioned: Set[Path]
     """
     media = [file for file in files if file.suffix.lower() in MEDIA_ENDINGS]
     sizes, with_captions = Counter(file.parent for file in media), {file.parent for file in captioned}
-    places = find_places(media, root, kind.folders, folders)
+    places = find_namesake_folders(media, root, kind.folders, folders)
 
     def may_belong(other: Path, file: Path, *, mirrors: bool) -> bool:
         is_peer = not mirrors and file not in captioned and other.suffix == file.suffix  # as hats/1.mp4 and masks/1.mp4 are

@@ -43,8 +43,8 @@ def _shorten(text: str, maximum: int) -> str:
 
 def _notes(caption: str, prompt: str, family: Family) -> Iterator[str]:
     if caption != prompt:
-        size, kept, maximum = len(caption.encode()), len(prompt.encode()), family.limits.max_prompt_bytes
-        yield f"its caption is too long: {size} bytes, and {family.name} takes {maximum}; the first {kept} are trained"
+        size, prompt_size, maximum = len(caption.encode()), len(prompt.encode()), family.limits.max_prompt_bytes
+        yield f"its caption is too long: {size} bytes, and {family.name} takes {maximum}; the first {prompt_size} are trained"
     if unread := family.truncation(prompt):
         yield f"the end of its caption is not read: {unread}"
     if PLACEHOLDER.search(prompt):

@@ -29,7 +29,7 @@ from aiprod.training.data.layout import (
     find_companions,
     find_files,
     find_namesake,
-    find_places,
+    find_namesake_folders,
     find_set_aside,
 )
 from aiprod.training.data.parts import PART_COLUMNS
@@ -82,7 +82,7 @@ class Row:
     reference: Path | None = None
     mask: Path | None = None
     other_captions: tuple[str, ...] = ()
-    fault: str = ""
+    error: str = ""
     notes: tuple[str, ...] = ()
     first_frame: Path | None = None
     languages: tuple[str, ...] = ()  # the languages of the translations in `other_captions`
@@ -118,7 +118,7 @@ def read_rows(source: Path, *, encoding: str | None = None) -> list[Row]:
     if not rows:
         raise InvalidRequestError(f"{source} has no clips; {way_out}", field="data")
     aside = find_set_aside((row.video for row in rows), root) if source.is_dir() else {}
-    return [replace(row, fault=aside[row.video]) if row.video in aside else row for row in rows]
+    return [replace(row, error=aside[row.video]) if row.video in aside else row for row in rows]
 
 
 def check_decoded(rows: Sequence[Row], *, noted: Sequence[Mapping[str, Any]] = ()) -> None:
@@ -126,7 +126,7 @@ def check_decoded(rows: Sequence[Row], *, noted: Sequence[Mapping[str, Any]] = (
     left_out = {line["video"] for line in noted if line.get("reason") is not None}
     if failed := [row for row in rows if row.needs_encoding and row.name not in left_out]:
         more = f" and {len(failed) - 1} more" if failed[1:] else ""
-        raise EncodingError(f"{failed[0].name}{more}: {failed[0].fault}", field="encoding")
+        raise EncodingError(f"{failed[0].name}{more}: {failed[0].error}", field="encoding")
 
 
 def plain_caption(text: str) -> str:
@@ -157,12 +157,12 @@ def _in_folder(folder: Path, folders: Folders) -> Iterator[Row]:
         real = os.path.realpath(own.video) if listed or no_clips else ""
         if real in listed:
             yield from _joined(own, listed.pop(real))
-        elif own.caption or own.fault:
+        elif own.caption or own.error:
             yield own
         elif real not in no_clips and not is_sheet(own.video):
             is_stray = has_footage and is_generated(own.video)
             yield (
-                replace(own, fault=GENERATED)
+                replace(own, error=GENERATED)
                 if is_stray
                 else replace(own, notes=tuple(_where_else(lost.get(own.video.name), tables, others)))
             )
@@ -189,11 +189,11 @@ def _with_companions(rows: Sequence[Row], kind: Companion, root: Path, folders: 
     def completed(row: Row) -> Row:
         if not row.caption and (row.video.parent in of_kind or row.video.stem.lower().endswith(kind.label)):
             way_out = "name it after its clip, or give it a caption to train on it"
-            return replace(row, fault=row.fault or f"is a {kind.name} without a clip; {way_out}")
+            return replace(row, error=row.error or f"is a {kind.name} without a clip; {way_out}")
         if getattr(row, kind.name) is None and row.video in found:
             row = replace(row, **{kind.name: found[row.video][0]})
         if (file := getattr(row, kind.name)) in taken and file.is_dir():
-            return replace(row, fault=row.fault or f"its {kind.name} {readable(file)} is a folder; replace it by a video of its frames")
+            return replace(row, error=row.error or f"its {kind.name} {readable(file)} is a folder; replace it by a video of its frames")
         return row
 
     return [completed(row) for row in rows if row.video not in taken and (row.caption or row.video.parent not in taken)]
@@ -239,7 +239,7 @@ def _joined(own: Row, listed: Sequence[Row]) -> Iterator[Row]:
         replace(row, name=own.name, video=own.video, reference=row.reference or own.reference, mask=row.mask or own.mask) for row in listed
     ]
     if not own.caption:
-        yield from (row if row.caption or row.fault else replace(row, fault=own.fault, needs_encoding=own.needs_encoding) for row in rows)
+        yield from (row if row.caption or row.error else replace(row, error=own.error, needs_encoding=own.needs_encoding) for row in rows)
         return
     differs = any(row.caption not in ("", own.caption) for row in rows)
     notes = (*own.notes, "has the caption beside it, and not that of the table") if differs else own.notes
@@ -267,9 +267,9 @@ def _with_captions_beside(rows: Sequence[Row], folders: Folders) -> list[Row]:
 
 def _with_other_captions(rows: Sequence[Row], root: Path, folders: Folders) -> list[Row]:
     """Give the rows that still have no caption that of captions/NAME.txt, or else of NAME.json."""
-    places = find_places([row.video for row in rows], root, CAPTION_FOLDERS, folders)
+    places = find_namesake_folders([row.video for row in rows], root, CAPTION_FOLDERS, folders)
     rows = [_with_text(row, list(places[row.video]), folders)[0] for row in rows]
-    return [row if row.caption or row.fault else _with_json_beside(row, folders) for row in rows]
+    return [row if row.caption or row.error else _with_json_beside(row, folders) for row in rows]
 
 
 def _with_translations(row: Row, folders: Folders) -> Row:
@@ -309,7 +309,7 @@ def _with_json_beside(row: Row, folders: Folders) -> Row:
 def _with_text(row: Row, places: Sequence[Path], folders: Folders) -> tuple[Row, str]:
     """Give a row the first filled one of NAME.mp4.txt, NAME.txt, and these with the ending .caption. Also return that file's name."""
     names = (name + ending for ending in CAPTION_ENDINGS for name in (row.video.name, row.video.stem))
-    for file in () if row.caption or row.fault else filter(None, (folders.find(place, name) for name in names for place in places)):
+    for file in () if row.caption or row.error else filter(None, (folders.find(place, name) for name in names for place in places)):
         if _is_of_another(file, row.video, folders):
             continue
         try:
@@ -332,7 +332,7 @@ def _is_of_another(caption: Path, video: Path, folders: Folders) -> bool:
 
 def _failed(row: Row, error: InvalidRequestError, *, about: str = "") -> Row:
     """Give a row the error of a file that cannot be read. `about` leads up to the file's name."""
-    return replace(row, fault=about + readable(error.message), needs_encoding=isinstance(error, EncodingError))
+    return replace(row, error=about + readable(error.message), needs_encoding=isinstance(error, EncodingError))
 
 
 def _read_clip_table(file: Path, folders: Folders) -> Table:
@@ -369,11 +369,11 @@ def _with_parts(rows: Sequence[Row], records: Sequence[Record], table: Path) -> 
         parts[row.video] |= {repr(own), *filter(SEVERAL_PARTS.search, own.values())}
 
     def completed(row: Row, own: Mapping[str, str]) -> Row:
-        if not own or len(parts[row.video]) == 1 or row.fault or not row.caption:
+        if not own or len(parts[row.video]) == 1 or row.error or not row.caption:
             return replace(row, part=tuple(own.items()))
         way_out = "save each part as a file of its own, or divide the film with `aiprod data split`"
         return replace(
-            row, fault=f"has several parts by the column {', '.join(own)} of {readable(table.name)}, which is not read; {way_out}"
+            row, error=f"has several parts by the column {', '.join(own)} of {readable(table.name)}, which is not read; {way_out}"
         )
 
     return list(map(completed, rows, cells))
@@ -441,11 +441,11 @@ def _row_of(record: Record, table: Path, files: Mapping[str, Path], folders: Fol
     place, names = f"{readable(table.name)}: line {record.line}", _file_cells(record)
     if "video" not in names:
         error = record.fault or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
-        return Row(place, table, fault=error)
+        return Row(place, table, error=error)
     reference, mask, first_frame = (files[names[kind]] if kind in names else None for kind in (*BESIDE, "first_frame"))
     row = Row(plain_caption(readable(names["video"])), files[names["video"]])
     if record.fault:  # its cells may be shifted
-        return replace(row, fault=f"{place} {record.fault}")
+        return replace(row, error=f"{place} {record.fault}")
     return _with_captions_of(record, replace(row, reference=reference, mask=mask, first_frame=first_frame), table, files, folders)
 
 
@@ -453,7 +453,7 @@ def _with_captions_of(record: Record, row: Row, table: Path, files: Mapping[str,
     place = f"{readable(table.name)}: line {record.line}"
     texts = [text for cell in _caption_cells(record) for text in texts_in(cell)]
     if wrong := [text for text in texts if not isinstance(text, str)]:
-        return replace(row, fault=f"{place} has the caption {shown(wrong[0])}; write a text, or a list of texts")
+        return replace(row, error=f"{place} has the caption {shown(wrong[0])}; write a text, or a list of texts")
     try:
         captions = [plain_caption(_text_or_file(str(text), row.video, files, folders)) for text in texts]
     except InvalidRequestError as error:

@@ -7,7 +7,7 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 
-class MapShares(Protocol):
+class MapShards(Protocol):
     def __call__(self, work: Callable[[Sequence[T]], R], items: Sequence[T]) -> Generator[tuple[Sequence[T], R]]:
         """Call `work` with a few items at a time, in other processes. Yield each shard with its result, as they end.
 

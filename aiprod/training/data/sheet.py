@@ -72,7 +72,7 @@ def _strip(clip: Clip, column: int) -> Image.Image:
     assert bucket is not None
     strip = Image.new("RGB", (column, ROW + TEXT), "white")
     height = round(width * bucket.height / bucket.width)
-    for place, pixels in enumerate(clip.pictures):
+    for place, pixels in enumerate(clip.images):
         trained = fit_image(Image.fromarray(pixels), height=min(height, bucket.height), width=min(width, bucket.width))
         strip.paste(trained.resize((width, height), Image.Resampling.NEAREST), (place * width, 0))
     draw = ImageDraw.Draw(strip)

@@ -23,7 +23,7 @@ from aiprod_components.media.output.encode import write_planes
 from aiprod_components.tensors import Waveform
 
 SHORTEST = 0.5  # min length of a clip in seconds; shorter scenes are left out
-LOOKED_AT = 12  # frames per clip that are searched for black bars
+FRAMES_FOR_BARS = 12  # frames per clip that are searched for black bars
 BLACK = 16  # luma of black in limited range
 
 
@@ -126,7 +126,7 @@ class _Writer:
             write_planes(frames, partial, rate=rate, sound=self._audio(start=times[0], seconds=float(count / rate)))
 
     def _bars_of(self, piece: Piece) -> Bars:
-        frames = piece.frames[:: ceil(len(piece.frames) / LOOKED_AT)]
+        frames = piece.frames[:: ceil(len(piece.frames) / FRAMES_FOR_BARS)]
         bars = find_bars(np.max([self._scenes.read(frame)[0] for frame in frames], axis=0), black=BLACK)
         return Bars(*(lines + lines % 2 for lines in bars))  # colour has half the lines
 

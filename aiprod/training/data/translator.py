@@ -38,7 +38,7 @@ def name_languages(listed: str) -> list[str]:
 
 def untranslated(rows: Sequence[Row], wanted: Sequence[str]) -> list[Row]:
     """Return the clips that lack one of these languages. Of several rows for one file, only the first is translated."""
-    firsts = {row.video: row for row in reversed(rows) if row.caption and not row.fault}
+    firsts = {row.video: row for row in reversed(rows) if row.caption and not row.error}
     return [row for row in reversed(firsts.values()) if set(wanted) - set(row.languages)]
 
 

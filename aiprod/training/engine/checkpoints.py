@@ -19,7 +19,7 @@ from aiprod_components.files.user_files import remove_partials, replacing
 CHECKPOINT = "checkpoint.pt"
 FROZEN = "frozen.pt"
 SHARD_DIGESTS = "shard_digests"  # key in a checkpoint: the SHA-256 of each file in its folder of shards
-KEPT = 3
+MAX_CHECKPOINTS = 3
 OLDER = re.compile(r"checkpoint-(\d+)\.pt")
 SHARDS = re.compile(r"shards-(\d+)")
 NAMES = (CHECKPOINT, FROZEN, "checkpoint-[0-9]*.pt", "shards-[0-9]*")  # patterns of all files that this module writes and deletes
@@ -45,7 +45,7 @@ def list_checkpoints(folder: Path) -> list[Path]:
 
 def write_checkpoint(state: Mapping[str, Any], folder: Path, *, after_step: int) -> None:
     """Write the newest checkpoint. `after_step` is the step of the one that was the newest."""
-    for file in list_checkpoints(folder)[KEPT - 1 :]:
+    for file in list_checkpoints(folder)[MAX_CHECKPOINTS - 1 :]:
         file.unlink()
     remove_partials(folder)
     with replacing(folder / CHECKPOINT) as partial:

@@ -40,7 +40,7 @@ from aiprod.training.engine.ranks import (
     gathered,
     is_first,
     is_sharded,
-    own_share,
+    own_shard,
     sharded_like,
     wait_for_all,
     without_shards,
@@ -91,7 +91,7 @@ class _Batch(NamedTuple):
 
     figures: Figures
     clips: tuple[str, ...]
-    fault: str | None
+    error: str | None
     is_unread: bool = False
 
 
@@ -120,7 +120,7 @@ class Loop:
     device: torch.device
     dtype: torch.dtype
     fills_gradients: bool = False  # whether layers that a step does not use get a gradient of zero, as sharded ones always do
-    kept: Mapping[str, Any] = field(default_factory=dict[str, Any])  # the caller's own entries in each checkpoint
+    extra_state: Mapping[str, Any] = field(default_factory=dict[str, Any])  # the caller's own entries in each checkpoint
     accumulation: int = 1  # batches of a step; `loss` gets the number of each in the whole run
     masters: MasterWeights | None = None
     frozen: Collection[str] = ()
@@ -198,7 +198,7 @@ class Loop:
 
     def _batches_of(self, step: int) -> Sequence[int]:
         numbers = range(step * self.accumulation, (step + 1) * self.accumulation)
-        return own_share(numbers) if self.divides_batches else numbers
+        return own_shard(numbers) if self.divides_batches else numbers
 
     def _accumulate(self) -> list[_Batch]:
         """Add up the gradients of this rank's batches of the step."""
@@ -268,10 +268,10 @@ class Loop:
             from torch.distributed.checkpoint.state_dict_saver import save
 
             save(_tensors_of(state), checkpoint_id=self.folder / shards)
-            files = own_share(sorted((self.folder / shards).iterdir()))  # PyTorch compares no checksums when it loads them
+            files = own_shard(sorted((self.folder / shards).iterdir()))  # PyTorch compares no checksums when it loads them
             state[SHARD_DIGESTS] = dict(from_all_ranks([(file.name, hash_shard(file)) for file in files]))
         if is_first():
-            write_checkpoint({**without_shards(state), "shards": shards, **self.kept}, self.folder, after_step=self.saved_step)
+            write_checkpoint({**without_shards(state), "shards": shards, **self.extra_state}, self.folder, after_step=self.saved_step)
 
     @torch.no_grad()
     def resume(self, state: dict[str, Any]) -> None:
@@ -325,12 +325,12 @@ def _read_batch(loss: Loss) -> _Batch:
 
 
 def _find_error(batches: Sequence[_Batch], norm: Tensor) -> SkipReason | None:
-    faulty = [batch for batch in batches if batch.fault is not None]
-    if not faulty and norm.isfinite():
+    failed = [batch for batch in batches if batch.error is not None]
+    if not failed and norm.isfinite():
         return None
-    clips = tuple(dict.fromkeys(clip for batch in faulty or batches for clip in batch.clips))
-    reason = next((batch.fault for batch in faulty), None) or "its gradient is not finite"
-    return SkipReason(reason, clips, is_unread=any(batch.is_unread for batch in faulty))
+    clips = tuple(dict.fromkeys(clip for batch in failed or batches for clip in batch.clips))
+    reason = next((batch.error for batch in failed), None) or "its gradient is not finite"
+    return SkipReason(reason, clips, is_unread=any(batch.is_unread for batch in failed))
 
 
 def _means(figures: Sequence[Figures]) -> Figures:

@@ -32,7 +32,7 @@ def is_first() -> bool:
     return own_rank() == 0
 
 
-def own_share(items: Sequence[T]) -> Sequence[T]:
+def own_shard(items: Sequence[T]) -> Sequence[T]:
     """Return this rank's shard of the items."""
     return items[own_rank() :: count_ranks()]
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from aiprod_components.errors import InvalidMediaError, NumericalError
 
 WINDOW = 100  # recent steps among which skipped ones are counted
-MAX_SHARE = 0.2  # max fraction of the window that may be skipped
+MAX_SKIPPED_FRACTION = 0.2  # max fraction of the window that may be skipped
 MAX_NAMED = 16  # max clips that a message names
 
 
@@ -23,7 +23,7 @@ class SkippedSteps:
     """Counts the skipped steps of a run of so many `steps`."""
 
     def __init__(self, steps: int) -> None:
-        self._maximum = min(max(int(MAX_SHARE * min(steps, WINDOW)), 1), steps - 1)
+        self._maximum = min(max(int(MAX_SKIPPED_FRACTION * min(steps, WINDOW)), 1), steps - 1)
         self._recent = deque[tuple[int, SkipReason]]()
 
     def add(self, step: int, error: SkipReason) -> str:

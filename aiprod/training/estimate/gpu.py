@@ -19,11 +19,11 @@ class Target:
     """Describes the device that a run is planned for.
 
     Its speed comes from a data sheet (`sheet`), or from a benchmark on the local device `measured`. With neither, it is unknown.
-    `room` is the number of bytes that tensors may use on it (None: no limit).
+    `memory_budget` is the number of bytes that tensors may use on it (None: no limit).
     """
 
     name: str
-    room: float | None
+    memory_budget: float | None
     sheet: GPUKind | None = None
     measured: str | None = None
     has_bfloat16: bool = True
@@ -47,11 +47,11 @@ def target_of(recipe: ModelRecipe, *, workers: int = 1) -> Target:
 
 
 def _device_of(recipe: ModelRecipe) -> Target:
-    wished = None if recipe.memory is None else _room(recipe.memory)
+    wished = None if recipe.memory is None else _memory_budget(recipe.memory)
     if recipe.card is not None:
         gpu = find_gpu(recipe.card, also=OLDER_GPUS)
         sheet = gpu if gpu.tflops and gpu.measured is None else None
-        return Target(gpu.name, _room(recipe.memory or gpu.nominal_gb), sheet, has_bfloat16=gpu.has_bfloat16)
+        return Target(gpu.name, _memory_budget(recipe.memory or gpu.nominal_gb), sheet, has_bfloat16=gpu.has_bfloat16)
     kind = torch.device(recipe.device).type
     if kind == "cpu" and wished is None:
         return Target("this CPU", None, measured="cpu")
@@ -60,13 +60,13 @@ def _device_of(recipe: ModelRecipe) -> Target:
     if (free := free_memory(recipe.device)) is None:
         return Target("a GPU of another machine" if wished is None else f"a card of {recipe.memory:g} GB", wished)
     name = torch.cuda.get_device_name(recipe.device)
-    room = free / MARGIN if wished is None else min(free / MARGIN, wished)  # `free` already excludes CUDA's own overhead
-    here = Target(name, room, measured=recipe.device, has_bfloat16=not lacks_bfloat16(recipe.device))
+    memory_budget = free / MARGIN if wished is None else min(free / MARGIN, wished)  # `free` already excludes CUDA's own overhead
+    here = Target(name, memory_budget, measured=recipe.device, has_bfloat16=not lacks_bfloat16(recipe.device))
     with suppress(InvalidRequestError):
         if (gpu := find_gpu(name, also=OLDER_GPUS)).tflops:
             return replace(here, sheet=gpu)
     return here
 
 
-def _room(memory_gb: float) -> float:
+def _memory_budget(memory_gb: float) -> float:
     return max(memory_gb - PROCESS_GB, 0) * 1e9 / MARGIN

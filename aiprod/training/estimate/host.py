@@ -17,7 +17,7 @@ import torch
 
 from aiprod.training.data.cache import default_facts
 from aiprod.training.data.entries import read_entry, save_whole
-from aiprod.training.data.inspection import look_at
+from aiprod.training.data.inspection import inspect_files
 from aiprod.training.objectives.backbones import GRID
 from aiprod.training.pretrain.audio import AudioStore
 from aiprod.training.pretrain.encoded import HALF, seen_as
@@ -61,7 +61,7 @@ def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
         area = recipe.size.width * recipe.size.height / (SPECIFIED.model.video.width * SPECIFIED.model.video.height)
         return USUAL.model_copy(update={name: area * getattr(USUAL, name) for name in ("halving", "edges", "storing", "drawing")})
     clips = _some_clips(recipe, footage)
-    timed = (platform.node(), recipe.new_model, [(span.name, span.video, span.has_sound) for spans in clips for span in spans])
+    timed = (platform.node(), recipe.new_model, [(span.name, span.video, span.has_audio) for spans in clips for span in spans])
     file = default_facts() / f"costs-{hashlib.sha256(repr(timed).encode()).hexdigest()[:32]}.json"
     with suppress(OSError, ValueError):
         return HostCosts.model_validate_json(file.read_bytes())
@@ -87,7 +87,7 @@ def _measure(recipe: ModelRecipe, clips: Sequence[Sequence[Span]]) -> HostCosts:
     files = [spans[0].file for spans in clips]
     with _one_thread(), TemporaryDirectory() as scratch:
         with meter.timing("checking", all_spans):
-            look_at([], files, buckets=[recipe.video], facts=None, watch=lambda share: None)
+            inspect_files([], files, buckets=[recipe.video], facts=None, watch=lambda fraction: None)
         for spans in clips:
             _time_clip(recipe, spans, meter, scratch=Path(scratch))
     return HostCosts(**meter.for_a_frame(), clip_bytes=sum(file.stat().st_size for file in files) / _count_frames(all_spans))
@@ -100,7 +100,7 @@ def _time_clip(recipe: ModelRecipe, spans: Sequence[Span], meter: "_Meter", *, s
     for name, view in (("halving", HALF), ("edges", "canny")):
         with meter.timing(name, [first]):
             seen_as(view, frames)
-    if first.has_sound:
+    if first.has_audio:
         with meter.timing("sound", spans):
             AudioStore(scratch, recipe.sized.audio_vae.sample_rate).add(spans, watch=lambda done: None, warn=lambda text: None)
     _, length, height, width = GRID.shape_of(first.video)

@@ -11,7 +11,7 @@ from statistics import fmean
 from typing import Self
 
 from aiprod.capacity.timing.speeds import COPY_SPEED
-from aiprod.training.engine.checkpoints import KEPT
+from aiprod.training.engine.checkpoints import MAX_CHECKPOINTS
 from aiprod.training.estimate.host import HostCosts, host_costs
 from aiprod.training.estimate.networks import CAPTION_TOKENS, FLOAT, vae_layers
 from aiprod.training.estimate.steps import StepNeeds, forward_flops, latents_of, step_needs
@@ -23,7 +23,7 @@ from aiprod.training.pretrain.footage import Footage
 from aiprod.training.pretrain.part_objectives import FULL_TOKENS, PREFETCHED
 from aiprod.training.pretrain.part_recipes import FITTED_WINDOWS, STATISTICS_WINDOWS, TEACHER_PACE
 from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
-from aiprod.training.pretrain.pixels import FITTED_WINDOWS_A_SPAN, HELD_OUT_SPANS, KEPT_BYTES, WINDOWS_A_SPAN, spans_at_once
+from aiprod.training.pretrain.pixels import FITTED_WINDOWS_A_SPAN, FRAME_CACHE_BYTES, HELD_OUT_SPANS, WINDOWS_A_SPAN, spans_at_once
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.models.aiprod_v2.specified import TEXT_ENCODER
 
@@ -51,12 +51,12 @@ def resized(recipe: ModelRecipe, **sizes: int) -> ModelRecipe:
 
 @dataclass(frozen=True)
 class Amount:
-    """Counts the training data: spans, their mean `num_frames`, total `seconds`, spans with audio (`heard`), and captions."""
+    """Counts the training data: spans, their mean `num_frames`, total `seconds`, spans with audio (`audio_spans`), and captions."""
 
     spans: float
     num_frames: int
     seconds: float
-    heard: float
+    audio_spans: float
     captions: float
 
     @classmethod
@@ -64,12 +64,12 @@ class Amount:
         """Return the recipe's `hours` in whole spans, or else what the footage has."""
         if recipe.hours is not None:
             spans = 3600 * recipe.hours / recipe.video.seconds
-            return cls(spans, recipe.size.num_frames, 3600 * recipe.hours, heard=spans * recipe.sound, captions=spans)
+            return cls(spans, recipe.size.num_frames, 3600 * recipe.hours, audio_spans=spans * recipe.sound, captions=spans)
         assert footage is not None
         trained = footage.trained
         frames = 1 + GRID.time * round(fmean(span.video.num_frames - 1 for span in trained) / GRID.time)
         captions = {caption for span in trained for caption in span.captions}
-        return cls(len(trained), frames, footage.seconds, sum(span.has_sound for span in trained), len(captions))
+        return cls(len(trained), frames, footage.seconds, sum(span.has_audio for span in trained), len(captions))
 
 
 @dataclass(frozen=True)
@@ -151,7 +151,7 @@ class RunNeeds:
     def checking(self) -> Time:
         """The time that the first start takes to decode each clip and its audio."""
         amount = self.amount
-        return self._overlapped(0.0, ahead=amount.num_frames * (amount.spans * self.host.checking + amount.heard * self.host.sound))
+        return self._overlapped(0.0, ahead=amount.num_frames * (amount.spans * self.host.checking + amount.audio_spans * self.host.sound))
 
     @property
     def splitting_seconds(self) -> float:
@@ -165,7 +165,7 @@ class RunNeeds:
     def main_memory(self) -> float:
         """The peak RAM in bytes, when training on a GPU. A network is in RAM twice while it is loaded or saved."""
         loading = 2 * FLOAT * self.steps["simple"].trained + TEXT_BYTES
-        frames = min(1.5 * KEPT_BYTES, 3 * self._mean.video.pixels * self.amount.spans)  # cached frames, and those being decoded
+        frames = min(1.5 * FRAME_CACHE_BYTES, 3 * self._mean.video.pixels * self.amount.spans)  # cached frames, and those being decoded
         rows = max(self.recipe.parts["simple"].rows, FULL_TOKENS * self.recipe.parts["refiner"].rows)
         prefetched = 3 * (PREFETCHED + 1) * rows * self._latent_bytes  # as read, stacked, and their noise
         return self.workers * (PROCESS_BYTES + frames + prefetched + max(loading, *(step.on_host for step in self.steps.values())))
@@ -179,12 +179,12 @@ class RunNeeds:
         with_stills = amount.spans + 4 * self._subset("refiner", size.full_spans)
         controls = sum(self._subset(part, size.spans_of(part)) for part in WITH_OWN_VIEW if part in recipe.parts)
         lessons = self._trajectories * len(size.model.distilled_sigmas)
-        audios = amount.heard * recipe.video.seconds * size.audio_vae.sample_rate * 2 * HALF_NUMBER
+        audio = amount.audio_spans * recipe.video.seconds * size.audio_vae.sample_rate * 2 * HALF_NUMBER
         denoiser = FLOAT * self.steps["simple"].trained
         return {
             "latents": frame * (with_stills * (frames + KEYFRAMES) + (controls + lessons) * frames),
-            "captions and sounds": amount.captions * CAPTION_TOKENS * TEXT_ENCODER.hidden * FLOAT + audios,
-            "checkpoints": KEPT * max(step.checkpoint for step in self.steps.values()),
+            "captions and sounds": amount.captions * CAPTION_TOKENS * TEXT_ENCODER.hidden * FLOAT + audio,
+            "checkpoints": MAX_CHECKPOINTS * max(step.checkpoint for step in self.steps.values()),
             # Each part stores its own weights, and the model's folder has a copy of the final ones.
             "weights": FLOAT * sum(step.trained for step in self.steps.values()) + 1.5 * denoiser + 3 * TEXT_BYTES,
         }
@@ -212,9 +212,9 @@ class RunNeeds:
         distilled = self.recipe.parts["distilled"]
         return min(self.recipe.sized.trajectories, distilled.steps * distilled.batch)
 
-    def _subset(self, part: str, most: float) -> float:
+    def _subset(self, part: str, limit: float) -> float:
         settings = self.recipe.parts[part]
-        return min(most, settings.steps * settings.batch, self.amount.spans)
+        return min(limit, settings.steps * settings.batch, self.amount.spans)
 
     @property
     def _seen(self) -> float:
@@ -242,16 +242,16 @@ class RunNeeds:
         step, settings = self.mean_steps[part], self.recipe.parts[part]
         batches = settings.batch // settings.rows
         workers = 1 if part == "preview" else self.workers
-        share = ceil(batches / workers) / batches  # the slowest worker's fraction of the batches
-        busy = share * max(step.flops / self.speed, step.layers * LAYER_SECONDS)
-        unused = busy * (1 - 1 / share / self.workers)  # mean idle time of the workers that have fewer batches
-        waiting = Time(share * step.copied / COPY_SPEED + step.trained * HOST_UPDATE_SECONDS * self.recipe.offloaded, busy=-unused)
+        fraction = ceil(batches / workers) / batches  # the slowest worker's fraction of the batches
+        busy = fraction * max(step.flops / self.speed, step.layers * LAYER_SECONDS)
+        unused = busy * (1 - 1 / fraction / self.workers)  # mean idle time of the workers that have fewer batches
+        waiting = Time(fraction * step.copied / COPY_SPEED + step.trained * HOST_UPDATE_SECONDS * self.recipe.offloaded, busy=-unused)
         waiting += Time(2 * (1 - 1 / workers) * FLOAT * step.trained / EXCHANGE_SPEED)
         if part in ON_WINDOWS:  # each worker decodes the same spans
             decoded = self._decoded(settings.steps * settings.batch, FITTED_WINDOWS_A_SPAN if part == "preview" else WINDOWS_A_SPAN)
             return self._decoding(workers * decoded / settings.steps, busy=busy) + waiting
         read = self._latents_read(part)
-        uploading = Time(share * 2 * read * self._latent_bytes / COPY_SPEED)  # latents and their noise
+        uploading = Time(fraction * 2 * read * self._latent_bytes / COPY_SPEED)  # latents and their noise
         return self._overlapped(busy, ahead=read * self.amount.num_frames * self.host.drawing, threads=PREFETCHED) + uploading + waiting
 
     def _latents_read(self, part: str) -> float:
@@ -265,7 +265,7 @@ class RunNeeds:
 
     @property
     def _all_stay_decoded(self) -> bool:
-        return 3 * self._mean.video.pixels * self.amount.spans <= KEPT_BYTES
+        return 3 * self._mean.video.pixels * self.amount.spans <= FRAME_CACHE_BYTES
 
     def _decoding(self, spans: float, *, busy: float = 0.0) -> Time:
         threads = max(spans_at_once(self.recipe.video.pixels) // 2, 1)
@@ -285,7 +285,7 @@ class RunNeeds:
             passes = 2 * TEACHER_PACE * (len(size.model.distilled_sigmas) - 1)  # with guidance
             return self._overlapped(self._trajectories * passes * self._pass_seconds[True] / self.workers, ahead=0.0)
         if part == "audio_vae":
-            return self._overlapped(0.0, ahead=self._subset(part, self.amount.heard) * self.amount.num_frames * self.host.sound)
+            return self._overlapped(0.0, ahead=self._subset(part, self.amount.audio_spans) * self.amount.num_frames * self.host.sound)
         return Time()
 
     def _encoding(self, *, is_half: bool, view: float) -> Time:

@@ -29,13 +29,13 @@ Grid = tuple[int, int, int]  # frames, height, width
 class Layers:
     """Holds the cost of some layers, for a forward pass over one clip.
 
-    `weights` and `buffers` count values. `kept` is the bytes of activations that are saved for the backward pass, and `largest`
+    `weights` and `buffers` count values. `activations` is the bytes of activations that are saved for the backward pass, and `largest`
     the bytes of the largest activation. `count` is the number of layers; launching each takes CPU time.
     """
 
     weights: float = 0
     flops: float = 0
-    kept: float = 0
+    activations: float = 0
     count: float = 0
     buffers: float = 0
     largest: float = 0
@@ -44,33 +44,35 @@ class Layers:
         return Layers(
             self.weights + other.weights,
             self.flops + other.flops,
-            self.kept + other.kept,
+            self.activations + other.activations,
             self.count + other.count,
             self.buffers + other.buffers,
             max(self.largest, other.largest),
         )
 
     def __mul__(self, times: int) -> "Layers":
-        weights, flops, kept, count, buffers = (times * each for each in (self.weights, self.flops, self.kept, self.count, self.buffers))
-        return Layers(weights, flops, kept, count, buffers, self.largest if times else 0)
+        weights, flops, activations, count, buffers = (
+            times * each for each in (self.weights, self.flops, self.activations, self.count, self.buffers)
+        )
+        return Layers(weights, flops, activations, count, buffers, self.largest if times else 0)
 
 
-def _product(weights: float, *, positions: float, kept: float = 0) -> Layers:
-    return Layers(weights, 2 * weights * positions, kept, count=1)
+def _product(weights: float, *, positions: float, activations: float = 0) -> Layers:
+    return Layers(weights, 2 * weights * positions, activations, count=1)
 
 
 def _residual(width: int, *, kernel: int, positions: int, number: int, norms: int = 2, padded: float = 1) -> Layers:
     """Count a block of two convolutions. `number` is the bytes per value in matrix products; norms are always in float32."""
     size = width * positions
-    kept = size * (norms * 2 * FLOAT + (2 - norms) * number + 2 * padded * number)
-    return _product(kernel * width**2, positions=positions) * 2 + Layers(kept=kept, count=2, largest=FLOAT * size)
+    activations = size * (norms * 2 * FLOAT + (2 - norms) * number + 2 * padded * number)
+    return _product(kernel * width**2, positions=positions) * 2 + Layers(activations=activations, count=2, largest=FLOAT * size)
 
 
 def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Layers, Layers]:
     """Return the encoder and the decoder, for frames of this size."""
     pixels = 3 * prod(clip)
-    encoder = Layers(kept=FLOAT * pixels)
-    decoder = Layers(kept=4 * FLOAT * pixels)
+    encoder = Layers(activations=FLOAT * pixels)
+    decoder = Layers(activations=4 * FLOAT * pixels)
     frames, height, width = clip
     channels = 3
     for level, (wide, stride, blocks) in enumerate(zip(config.widths, config.strides, config.residual_blocks, strict=True)):
@@ -78,16 +80,16 @@ def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Laye
         frames, height, width = ceil(frames / stride[0]), height // stride[1], width // stride[2]
         positions, padded = frames * height * width, (frames + 2) / frames
         residual = _residual(wide, kernel=27, positions=positions, number=number, padded=padded) * blocks
-        encoder += residual + _product(channels * wide * 16 * (4 if stride[0] == 2 else 3), positions=positions, kept=number * given)
+        encoder += residual + _product(channels * wide * 16 * (4 if stride[0] == 2 else 3), positions=positions, activations=number * given)
         if level:
-            decoder += residual + _product(wide * channels * prod(stride), positions=positions, kept=number * wide * positions)
+            decoder += residual + _product(wide * channels * prod(stride), positions=positions, activations=number * wide * positions)
         else:
             last = wide * positions * (2 * FLOAT + (2 + padded) * number)
-            decoder += residual + _product(27 * wide**2, positions=positions) + Layers(kept=last, largest=FLOAT * wide * positions)
+            decoder += residual + _product(27 * wide**2, positions=positions) + Layers(activations=last, largest=FLOAT * wide * positions)
         channels = wide
     positions, latents = frames * height * width, config.latent_channels
-    encoder += _product(2 * channels * latents, positions=positions, kept=FLOAT * positions * (3 * channels + 4 * latents))
-    decoder += _product(27 * latents * channels + 4 * latents**2, positions=positions, kept=8 * FLOAT * latents * positions)
+    encoder += _product(2 * channels * latents, positions=positions, activations=FLOAT * positions * (3 * channels + 4 * latents))
+    decoder += _product(27 * latents * channels + 4 * latents**2, positions=positions, activations=8 * FLOAT * latents * positions)
     if config.pixel_filter:
         decoder += _pixel_filter(config, cells=frames * clip[1] * clip[2] // PixelFilter.SIDE**2, number=number)
     code = 3 * prod(map(prod, config.strides)) * latents if config.linear_code else 0
@@ -98,23 +100,27 @@ def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Laye
 def _pixel_filter(config: VideoVAEConfig, *, cells: int, number: int) -> Layers:
     wide = config.latent_channels // 2
     numbers = 3 * prod(stride[0] for stride in config.strides) * PixelFilter.SIDE**2
-    block = _product(27 * wide**2, positions=cells, kept=3 * number * wide * cells) + Layers(count=1)
-    return block * PixelFilter.BLOCKS + _product(2 * numbers * wide, positions=cells, kept=number * (numbers + wide) * cells)
+    block = _product(27 * wide**2, positions=cells, activations=3 * number * wide * cells) + Layers(count=1)
+    return block * PixelFilter.BLOCKS + _product(2 * numbers * wide, positions=cells, activations=number * (numbers + wide) * cells)
 
 
 def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int) -> Layers:
     """Count a tiny decoder of the form `super`."""
     positions, widths = prod(latents), config.widths
-    layers = _product(config.grid.channels * widths[0], positions=positions, kept=number * positions * config.grid.channels)
+    layers = _product(config.grid.channels * widths[0], positions=positions, activations=number * positions * config.grid.channels)
     for wide, following, factor in zip(widths, widths[1:], config.time_factors, strict=False):
         size = number * positions * wide
-        layers += (_product(98 * wide + 12 * wide**2, positions=positions, kept=8 * size) + Layers(count=5, largest=4 * size)) * BLOCKS
-        layers += _product(36 * wide * following, positions=positions, kept=size + 8 * number * positions * following)
+        layers += (
+            _product(98 * wide + 12 * wide**2, positions=positions, activations=8 * size) + Layers(count=5, largest=4 * size)
+        ) * BLOCKS
+        layers += _product(36 * wide * following, positions=positions, activations=size + 8 * number * positions * following)
         layers += _product(factor * following**2, positions=4 * positions)
         positions *= 4 * factor
     numbers, size = 3 * config.patch**2, number * positions * widths[-1]
     return (
-        layers + _product(9 * widths[-1] * numbers, positions=positions, kept=size + 3 * FLOAT * positions * numbers) + Layers(largest=size)
+        layers
+        + _product(9 * widths[-1] * numbers, positions=positions, activations=size + 3 * FLOAT * positions * numbers)
+        + Layers(largest=size)
     )
 
 
@@ -122,8 +128,8 @@ def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> Laye
     """Count an upsampler that doubles the height and width of these latents."""
     few, wide, latents = prod(low), config.width, config.latent_channels
     many, mapped = 4 * few, AROUND * 4 * latents**2 if config.linear_map else 0
-    layers = _product(27 * latents * wide + 4 * wide**2, positions=few, kept=number * few * (latents + wide))
-    layers += _product(27 * wide * latents, positions=many, kept=many * (2 * number * wide + 4 * FLOAT * latents))
+    layers = _product(27 * latents * wide + 4 * wide**2, positions=few, activations=number * few * (latents + wide))
+    layers += _product(27 * wide * latents, positions=many, activations=many * (2 * number * wide + 4 * FLOAT * latents))
     for positions in (few, many):
         layers += _residual(wide, kernel=27, positions=positions, number=number) * config.blocks
     return layers + Layers(buffers=mapped, flops=2 * mapped * few)
@@ -131,12 +137,14 @@ def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> Laye
 
 def audio_vae_layers(config: AudioVAEConfig, *, latents: int, number: int) -> Layers:
     wide, frames = config.width, latents * 2**config.halvings
-    layers = _product(2 * 3 * 2 * config.bands * wide, positions=frames, kept=frames * (3 * number * wide + 8 * FLOAT * config.bands))
-    layers += _product(9 * config.latent_channels * wide, positions=latents, kept=2 * number * wide * latents)
+    layers = _product(
+        2 * 3 * 2 * config.bands * wide, positions=frames, activations=frames * (3 * number * wide + 8 * FLOAT * config.bands)
+    )
+    layers += _product(9 * config.latent_channels * wide, positions=latents, activations=2 * number * wide * latents)
     layers += _residual(wide, kernel=3, positions=frames, number=number, norms=1)
     layers += _residual(wide, kernel=3, positions=latents, number=number, norms=1) * 2
     for fewer in (frames // 2**level for level in range(1, config.halvings + 1)):
-        layers += _product(4 * wide**2, positions=fewer, kept=1.5 * number * wide * fewer) * 2
+        layers += _product(4 * wide**2, positions=fewer, activations=1.5 * number * wide * fewer) * 2
         for positions in (fewer, 2 * fewer):
             layers += _residual(wide, kernel=3, positions=positions, number=number, norms=1)
     return layers
@@ -145,7 +153,7 @@ def audio_vae_layers(config: AudioVAEConfig, *, latents: int, number: int) -> La
 def vocoder_layers(config: VocoderConfig, *, frames: int, number: int) -> Layers:
     """Count the vocoder on both channels of stereo audio."""
     wide, positions, bins = config.width, 2 * frames, config.window // 2 + 1
-    ends = _product(wide * (5 * config.bands + bins), positions=positions, kept=positions * (number * wide + 5 * FLOAT * bins))
+    ends = _product(wide * (5 * config.bands + bins), positions=positions, activations=positions * (number * wide + 5 * FLOAT * bins))
     return ends + _residual(wide, kernel=3, positions=positions, number=number, norms=1) * config.blocks
 
 
@@ -172,7 +180,7 @@ def lora_weights(config: BackboneConfig, *, rank: int, with_convolutions: bool) 
 
 def bridge_weights(config: AudioStreamConfig) -> tuple[int, int]:
     """Count the parameters of the bridges by which the audio attends to the video, and the video to the audio."""
-    images, audio, inner = config.video_width, config.sound.width, config.bridge_width
-    look = inner // 4 * (images + 3 * RASTER**2 * inner) + 2 * inner * (inner + audio)
-    listen = inner * (7 * audio + images)
+    video, audio, inner = config.video_width, config.sound.width, config.bridge_width
+    look = inner // 4 * (video + 3 * RASTER**2 * inner) + 2 * inner * (inner + audio)
+    listen = inner * (7 * audio + video)
     return config.sound.attention_blocks * look, config.sound.attention_blocks * listen

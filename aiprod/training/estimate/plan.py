@@ -18,18 +18,18 @@ from aiprod.training.finetune.estimate import duration
 from aiprod.training.pretrain.footage import Footage
 from aiprod.training.pretrain.parts import PHASES
 from aiprod.training.pretrain.planner import with_workers
-from aiprod.training.pretrain.recipe import FEWEST_FRAMES, SIDE, ModelRecipe, spread_cameras
+from aiprod.training.pretrain.recipe import MIN_FRAMES, SIDE, ModelRecipe, spread_cameras
 from aiprod.training.pretrain.sizes import SIZES
 from aiprod.training.pretrain.times import seconds_in
 from aiprod_components.errors import InvalidRequestError
 
 # For a time budget, choose the largest resolution that allows this many epochs, and this fraction of the default steps.
-FEWEST_PASSES = 2.0
-FEWEST_STEPS = 0.1
+MIN_EPOCHS = 2.0
+MIN_STEPS_FRACTION = 0.1
 NARROWER = 128  # pixels between the widths that are tried; at multiples of 64, the rows of stage 1 fill their patches
 NARROWEST = 256
 SPARE = 1.15  # safety factor on the estimated peak memory of a micro-batch above 1; a smaller one is hardly slower
-SAVING_SHARE = 0.03  # max fraction of the time for checkpoints and the validation loss
+MAX_SAVING_FRACTION = 0.03  # max fraction of the time for checkpoints and the validation loss
 LONGEST_UNSAVED = 4 * 3600  # max seconds between two checkpoints
 SCALES = (1e-6, 1e6)  # bounds of the binary search for the factor on the default steps
 HALVINGS = 16
@@ -47,7 +47,7 @@ def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str
     recipe = planner.with_precision(recipe)
     if "time" in wishes and recipe.time is not None:
         return planner.with_time(recipe, seconds_in(recipe.time))
-    return recipe if planner.target.room is None else planner.with_saving(planner.with_memory(recipe))
+    return recipe if planner.target.memory_budget is None else planner.with_saving(planner.with_memory(recipe))
 
 
 def needs_of(recipe: ModelRecipe, footage: Footage | None, target: Target) -> RunNeeds:
@@ -57,8 +57,8 @@ def needs_of(recipe: ModelRecipe, footage: Footage | None, target: Target) -> Ru
 def is_enough(needs: RunNeeds) -> bool:
     """Return whether the phases take their default steps, or so many that a smaller video would not serve better."""
     recipe = needs.recipe
-    share = sum(recipe.parts[phase].steps for phase in PHASES) / sum(recipe.sized.steps[phase] for phase in PHASES)
-    return share >= 1 or (share >= FEWEST_STEPS and needs.passes >= FEWEST_PASSES)
+    fraction = sum(recipe.parts[phase].steps for phase in PHASES) / sum(recipe.sized.steps[phase] for phase in PHASES)
+    return fraction >= 1 or (fraction >= MIN_STEPS_FRACTION and needs.passes >= MIN_EPOCHS)
 
 
 @dataclass(frozen=True)
@@ -92,7 +92,7 @@ class _Planner:
         if "save_every_seconds" in self.wishes or (is_chosen and not ABOUT_THE_GPU & self.wishes.keys()):
             return recipe
         needs = self._needs(recipe) if self.target.is_timed else RunNeeds.of(recipe, self.footage, speed=inf)
-        minutes = ceil(needs.checkpoint_seconds("simple") / SAVING_SHARE / 60)
+        minutes = ceil(needs.checkpoint_seconds("simple") / MAX_SAVING_FRACTION / 60)
         return recipe.model_copy(update={"save_every_seconds": min(max(60.0 * minutes, recipe.save_every_seconds), LONGEST_UNSAVED)})
 
     def with_time(self, recipe: ModelRecipe, seconds: float) -> ModelRecipe:
@@ -139,8 +139,8 @@ class _Planner:
 
     def _fitted(self, recipe: ModelRecipe) -> ModelRecipe | None:
         """Return the recipe with the first memory settings under which all parts fit, and the largest micro-batches; or None."""
-        room = self.target.room
-        if room is None:
+        memory_budget = self.target.memory_budget
+        if memory_budget is None:
             return recipe
         is_anew = bool(ABOUT_THE_GPU & self.wishes.keys())
 
@@ -153,16 +153,16 @@ class _Planner:
                 continue  # activations outgrow what offloading frees, at any size that needs it
             way = recipe.model_copy(update={"offloaded": offloaded, "checkpointing": checkpointing})
             for part in recipe.trained_parts:
-                fitting = (each for each in self._with_rows(way, part, is_anew=is_anew) if self._fits(each, part, room))
+                fitting = (each for each in self._with_rows(way, part, is_anew=is_anew) if self._fits(each, part, memory_budget))
                 if (way := next(fitting, None)) is None:
                     break
             else:
                 return with_workers(way, self.target.workers)
         return None
 
-    def _fits(self, recipe: ModelRecipe, part: str, room: float) -> bool:
+    def _fits(self, recipe: ModelRecipe, part: str, memory_budget: float) -> bool:
         is_choice = recipe.parts[part].rows > 1 and not self._is_wished(part, "at_once")
-        return self._peak(recipe, part) * (SPARE if is_choice else 1) <= room
+        return self._peak(recipe, part) * (SPARE if is_choice else 1) <= memory_budget
 
     def _peak(self, recipe: ModelRecipe, part: str) -> float:
         return step_needs(recipe, part, workers=self.target.workers).peak
@@ -194,13 +194,13 @@ class _Planner:
 
     def _too_large(self, recipe: ModelRecipe) -> InvalidRequestError:
         """Return the refusal of a recipe that does not fit, with a change that does."""
-        assert self.target.room is not None
+        assert self.target.memory_budget is not None
         tightest = recipe.model_copy(update={name: True for name in ("checkpointing", "offloaded") if name not in self.wishes})
         peaks = {part: self._peak(list(self._with_rows(tightest, part, is_anew=True))[-1], part) for part in recipe.trained_parts}
         part = max(peaks, key=peaks.__getitem__)
         return InvalidRequestError(
             f"the part {part} needs {format_bytes(peaks[part])} at {recipe.video.describe()}, and {self.target.name} has "
-            f"{format_bytes(self.target.room)} for it; {self._way_out(recipe)}",
+            f"{format_bytes(self.target.memory_budget)} for it; {self._way_out(recipe)}",
             field="size",
         )
 
@@ -214,7 +214,7 @@ class _Planner:
         if free._fitted(recipe) is not None:
             return leave_out
         also = f", and {leave_out}" if wished else ""
-        for frames in dict.fromkeys((recipe.size.num_frames, FEWEST_FRAMES)):
+        for frames in dict.fromkeys((recipe.size.num_frames, MIN_FRAMES)):
             for each in free._sizes(resized(recipe, num_frames=frames)):
                 if free._fitted(each) is not None:
                     sizes = " ".join(f"size.{name}={getattr(each.size, name)}" for name in ("width", "height", "num_frames"))

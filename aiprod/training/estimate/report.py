@@ -9,7 +9,7 @@ from pathlib import Path
 from aiprod.capacity.gpus import format_bytes
 from aiprod.training.estimate.gpu import Target
 from aiprod.training.estimate.needs import RunNeeds
-from aiprod.training.estimate.plan import FEWEST_PASSES, is_enough
+from aiprod.training.estimate.plan import MIN_EPOCHS, is_enough
 from aiprod.training.finetune.estimate import duration
 from aiprod_components.devices.vae_memory import total_bytes
 
@@ -20,9 +20,9 @@ def facts_of(needs: RunNeeds, target: Target, parts: Sequence[str]) -> list[tupl
     """Describe the settings and the needs of a run that has these parts left, one fact a line."""
     recipe = needs.recipe
     settings = [recipe.precision, *(name for name in ("checkpointing", "offloaded") if getattr(recipe, name))]
-    room = "" if target.room is None else f", of {format_bytes(target.room)} that tensors may take"
+    memory_budget = "" if target.memory_budget is None else f", of {format_bytes(target.memory_budget)} that tensors may take"
     peak = max(step.peak for step in needs.steps.values())
-    memory = {"memory": f"{format_bytes(peak)} on the card{room}", "main memory": format_bytes(needs.main_memory)}
+    memory = {"memory": f"{format_bytes(peak)} on the card{memory_budget}", "main memory": format_bytes(needs.main_memory)}
     if target.measured == "cpu":
         memory = {"memory": format_bytes(_on_cpu(needs))}
     files = ", ".join(f"{kind} {format_bytes(size)}" for kind, size in needs.disk.items())
@@ -54,7 +54,7 @@ def little_time(needs: RunNeeds) -> list[str]:
     """Return a warning if the recipe's time buys few steps."""
     if needs.recipe.time is None or is_enough(needs):
         return []
-    seen = f"see each clip fewer than {FEWEST_PASSES:g} times" if needs.passes < FEWEST_PASSES else "take few of their default steps"
+    seen = f"see each clip fewer than {MIN_EPOCHS:g} times" if needs.passes < MIN_EPOCHS else "take few of their default steps"
     return [f"in {needs.recipe.time} the phases {seen}; more time, a smaller size or a smaller --new-model would learn more"]
 
 

@@ -19,7 +19,7 @@ from aiprod.training.estimate.networks import (
     vae_layers,
     vocoder_layers,
 )
-from aiprod.training.objectives.audio_stream import AUDIOS_PER_CLIP
+from aiprod.training.objectives.audio_stream import AUDIO_DRAWS_PER_CLIP
 from aiprod.training.objectives.backbones import GRID
 from aiprod.training.objectives.flow import MAX_STILLS
 from aiprod.training.pretrain.part_objectives import AUDIO_LATENTS, FULL_TOKENS
@@ -33,7 +33,7 @@ from aiprod_components.models.configs import BackboneConfig
 MOMENTS = {"adamw": 2, "muon": 1}  # values of optimizer state per trained parameter
 ATTENTION_BACKWARD = 2.5  # cost relative to the forward pass: the kernel recomputes its scores
 # bytes saved for backward by a block's cross-attention, per caption token and channel
-CAPTION_KEPT = {"float32": 16, "bfloat16": 14}
+CAPTION_ACTIVATION_BYTES = {"float32": 16, "bfloat16": 14}
 WITHOUT_GRADIENTS = 56  # working bytes of a block that runs without gradients, per token and channel
 
 
@@ -41,21 +41,23 @@ WITHOUT_GRADIENTS = 56  # working bytes of a block that runs without gradients, 
 class Batch:
     """Holds the cost of the forward and backward pass over one micro-batch.
 
-    `kept` is the bytes of activations on the device when the backward pass begins, and `working` those left when it ends.
+    `activations` is the bytes of activations on the device when the backward pass begins, and `working` those left when it ends.
     `offloaded` bytes wait in RAM. `layers` counts the passes through a layer.
     """
 
     clips: float
     flops: float
     layers: float
-    kept: float
+    activations: float
     working: float = 0
     offloaded: float = 0
 
-    def mixed(self, other: "Batch", *, share: float) -> "Batch":
+    def mixed(self, other: "Batch", *, fraction: float) -> "Batch":
         """Return the mean cost if a given fraction of the batches are `other`, with the memory of the larger batch."""
-        larger = max(self, other, key=lambda each: each.kept)
-        return replace(larger, clips=self.clips + share * (other.clips - self.clips), flops=self.flops + share * (other.flops - self.flops))
+        larger = max(self, other, key=lambda each: each.activations)
+        return replace(
+            larger, clips=self.clips + fraction * (other.clips - self.clips), flops=self.flops + fraction * (other.flops - self.flops)
+        )
 
 
 @dataclass(frozen=True)
@@ -88,12 +90,12 @@ def step_needs(recipe: ModelRecipe, part: str, *, workers: int = 1) -> StepNeeds
     gradients = FLOAT * work.trained
     state = gradients * (1 + MOMENTS[recipe.sized.optimizer])  # optimizer state and EMA
     if recipe.offloaded:
-        peak = weights + batch.kept
+        peak = weights + batch.activations
         on_host = 2 * gradients + state + batch.offloaded
         copied = gradients + batches * (gradients + 2 * batch.offloaded)
     else:
         # The first micro-batch allocates its gradients while it frees its activations.
-        peak = weights + state + (batch.kept + gradients if batches > 1 else max(batch.kept, batch.working + gradients))
+        peak = weights + state + (batch.activations + gradients if batches > 1 else max(batch.activations, batch.working + gradients))
         on_host = copied = 0
     if workers > 1:
         peak += 2 * gradients  # DDP's buckets, and the gradients until they are copied there
@@ -136,8 +138,8 @@ def _window(recipe: ModelRecipe, crop: Crop) -> Grid:
 def _plain(recipe: ModelRecipe, part: str, layers: Layers) -> Work:
     """Count a network without checkpointing, all of whose weights are trained."""
     rows = recipe.parts[part].rows
-    kept = rows * (layers.kept + 3 * layers.largest) + _narrowed(recipe, layers.weights)
-    return Work(Batch(rows, 3 * rows * layers.flops, 3 * layers.count, kept), layers.weights, layers.buffers)
+    activations = rows * (layers.activations + 3 * layers.largest) + _narrowed(recipe, layers.weights)
+    return Work(Batch(rows, 3 * rows * layers.flops, 3 * layers.count, activations), layers.weights, layers.buffers)
 
 
 def _vae(recipe: ModelRecipe, part: str) -> Work:
@@ -157,7 +159,7 @@ def _upsampler(recipe: ModelRecipe, part: str) -> Work:
         work.batch,
         flops=work.batch.flops + 1.25 * rows * encoder.flops,
         layers=work.batch.layers + 2 * encoder.count,
-        kept=max(work.batch.kept, encoding),
+        activations=max(work.batch.activations, encoding),
     )
     return Work(batch, work.trained, work.frozen + _numbers(encoder + decoder))
 
@@ -182,7 +184,7 @@ def _tiny_decoder(recipe: ModelRecipe, part: str) -> Work:
         work.batch,
         flops=work.batch.flops + rows * vae.flops,
         layers=work.batch.layers + vae.count,
-        kept=max(work.batch.kept, rows * _vae_working(vae, window)),
+        activations=max(work.batch.activations, rows * _vae_working(vae, window)),
     )
     return Work(batch, work.trained, _numbers(vae))
 
@@ -218,7 +220,7 @@ def _backbone(
     layers = backbone_layers(config, tokens=tokens, guides=appended)
     unit = rows * both * config.width
     is_frozen = lora == 0  # then keys and values need no gradients, and nothing before them is kept
-    of_caption = rows * CAPTION_TOKENS * config.width * (2 * _number(recipe) if is_frozen else CAPTION_KEPT[recipe.precision])
+    of_caption = rows * CAPTION_TOKENS * config.width * (2 * _number(recipe) if is_frozen else CAPTION_ACTIVATION_BYTES[recipe.precision])
     of_weights = _narrowed(recipe, layers.weights + (lora or 0))
     held = unit * kept_by_pass(config, recipe.precision, is_trained=lora is None, checkpointing=recipe.checkpointing, levels=levels)
     if recipe.checkpointing:
@@ -240,7 +242,7 @@ def _with_stills(recipe: ModelRecipe, *, is_half: bool, rows: int, lora: int | N
     """Count a batch of the denoiser, to some of which keyframes are appended."""
     config, latents = recipe.sized.backbone, latents_of(recipe, is_half=is_half)
     usual = _backbone(recipe, config, latents, rows=rows, guides=GIVEN.stills * (1 + MAX_STILLS) / 2, lora=lora)
-    return usual.mixed(_backbone(recipe, config, latents, rows=rows, guides=MAX_STILLS, lora=lora), share=0)
+    return usual.mixed(_backbone(recipe, config, latents, rows=rows, guides=MAX_STILLS, lora=lora), fraction=0)
 
 
 def _denoiser_weights(recipe: ModelRecipe) -> float:
@@ -256,7 +258,7 @@ def _phase(recipe: ModelRecipe, part: str) -> Work:
     lora = _lora(recipe, with_convolutions=True) if part == "refinement" else None
     half = _with_stills(recipe, is_half=True, rows=rows, lora=lora)
     full = _with_stills(recipe, is_half=False, rows=max(rows // FULL_TOKENS, 1), lora=lora)
-    batch = half.mixed(full, share=recipe.sized.full_share)
+    batch = half.mixed(full, fraction=recipe.sized.full_fraction)
     return Work(batch, weights) if lora is None else Work(batch, lora, weights)
 
 
@@ -286,7 +288,7 @@ def _camera(recipe: ModelRecipe, part: str) -> Work:
 def _audio(recipe: ModelRecipe, part: str) -> Work:
     """Count a step of the audio stream, beside a video pass without gradients. `listening` needs gradients through both."""
     size, rows, stream = recipe.sized, recipe.parts[part].rows, recipe.sized.sound_stream
-    latents, heard = latents_of(recipe, is_half=True), (round(recipe.video.seconds * size.audio_vae.latent_rate), 1, 1)
+    latents, audio_latents = latents_of(recipe, is_half=True), (round(recipe.video.seconds * size.audio_vae.latent_rate), 1, 1)
     unit = rows * _tokens(size.backbone, latents) * size.backbone.width
     look, listen = bridge_weights(stream)
     own = backbone_layers(stream.sound, tokens=0).weights + look
@@ -294,20 +296,22 @@ def _audio(recipe: ModelRecipe, part: str) -> Work:
     bridges = stream.sound.attention_blocks
     if part == "listening":
         # Gradients end at the first bridge for the video, and at the second for the audio.
-        images = _backbone(recipe, replace(size.backbone, attention_blocks=bridges - 1), latents, rows=rows, lora=0)
-        audio = _backbone(recipe, replace(stream.sound, attention_blocks=max(bridges - 2, 0)), heard, rows=rows, lora=0)
-        kept = images.kept + audio.kept + unit * bridges * FLOAT + _narrowed(recipe, look + listen)
-        batch = replace(images, flops=images.flops + audio.flops, layers=images.layers + audio.layers, kept=kept)
+        video = _backbone(recipe, replace(size.backbone, attention_blocks=bridges - 1), latents, rows=rows, lora=0)
+        audio = _backbone(recipe, replace(stream.sound, attention_blocks=max(bridges - 2, 0)), audio_latents, rows=rows, lora=0)
+        activations = video.activations + audio.activations + unit * bridges * FLOAT + _narrowed(recipe, look + listen)
+        batch = replace(video, flops=video.flops + audio.flops, layers=video.layers + audio.layers, activations=activations)
         return Work(batch, listen, frozen + own)
-    audio = _backbone(recipe, stream.sound, heard, rows=rows)
+    audio = _backbone(recipe, stream.sound, audio_latents, rows=rows)
     watched = replace(size.backbone, convolution_blocks=0)
     tokens = _tokens(watched, latents)
     layers = backbone_layers(watched, tokens=tokens)
-    flops = rows * (layers.flops + attention_flops(watched, tokens=tokens)) + AUDIOS_PER_CLIP * audio.flops
+    flops = rows * (layers.flops + attention_flops(watched, tokens=tokens)) + AUDIO_DRAWS_PER_CLIP * audio.flops
     seen = unit * bridges * FLOAT
-    following = AUDIOS_PER_CLIP * (audio.kept + unit * bridges * _number(recipe) + _narrowed(recipe, look))
-    kept = seen + max(following, unit * WITHOUT_GRADIENTS)
-    return Work(Batch(rows, flops, layers.count + AUDIOS_PER_CLIP * audio.layers, kept, working=kept / 3), own, frozen + listen)
+    following = AUDIO_DRAWS_PER_CLIP * (audio.activations + unit * bridges * _number(recipe) + _narrowed(recipe, look))
+    activations = seen + max(following, unit * WITHOUT_GRADIENTS)
+    return Work(
+        Batch(rows, flops, layers.count + AUDIO_DRAWS_PER_CLIP * audio.layers, activations, working=activations / 3), own, frozen + listen
+    )
 
 
 WORK: Mapping[str, Callable[[ModelRecipe, str], Work]] = {

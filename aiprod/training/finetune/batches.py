@@ -17,7 +17,7 @@ class Bucket(NamedTuple):
     """Holds what the clips of a step have in common."""
 
     video: VideoShape
-    has_sound: bool
+    has_audio: bool
 
 
 class Batches:
@@ -27,7 +27,7 @@ class Batches:
         self._size, self._seed = size, seed
         self._buckets = dict[Bucket, list[Example]]()
         for example in examples:
-            self._buckets.setdefault(Bucket(example.video, example.sound is not None), []).append(example)
+            self._buckets.setdefault(Bucket(example.video, example.audio is not None), []).append(example)
         buckets = list(self._buckets)
         self._drawn = random.Random(seed).choices(buckets, weights=[len(self._buckets[bucket]) for bucket in buckets], k=steps)
         counts = Counter[Bucket]()
@@ -48,7 +48,7 @@ class Batches:
     def largest(self) -> list[Example]:
         """The batch that needs most memory."""
         bucket = max(
-            self._buckets, key=lambda bucket: (bucket.video.pixels * min(self._size, len(self._buckets[bucket])), bucket.has_sound)
+            self._buckets, key=lambda bucket: (bucket.video.pixels * min(self._size, len(self._buckets[bucket])), bucket.has_audio)
         )
         return self._buckets[bucket][: self._size]
 

@@ -59,12 +59,12 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
             make_buckets(family, largest=VideoShape(**recipe.size.model_dump())),
             facts=default_facts(),
             needs_reference=recipe.reference is not None and recipe.reference.control == "video",
-            sound=recipe.sound,
+            audio=recipe.sound,
             watch=watch,
         )
     if recipe.sound and recipe.kind != "full" and set(recipe.layers) == {"sound"}:
         reason = "has no sound, and only the layers of the sound are trained"
-        clips = [clip if clip.with_sound or clip.bucket is None else clip.left_out(reason) for clip in clips]
+        clips = [clip if clip.with_audio or clip.bucket is None else clip.left_out(reason) for clip in clips]
     check_new_encoding(clips, recipe.encoding, folder=folder)
     if not is_begun:
         check_captions(clips)
@@ -177,7 +177,7 @@ def _noted(clip: Clip) -> Noted:
         "other_captions": list(clip.row.other_captions),
         "bucket": None if clip.bucket is None else asdict(clip.bucket),
         "reason": clip.reason or None,
-        "with_sound": clip.with_sound,
+        "with_sound": clip.with_audio,
         "reference": None,
         "mask": None,
         **clip.beside,

@@ -49,18 +49,18 @@ def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, wor
     rows, tokens = ceil(recipe.batch / workers), [_tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
     number = 2 if recipe.precision == "bfloat16" else 4  # bytes
     stored = STORED_BYTES[recipe.stored_as or family.options.dtype_name]
-    kept, share = stored * weights, workers if recipe.sharded else 1
+    weight_bytes, shards = stored * weights, workers if recipe.sharded else 1
     if recipe.offloads_weights:
-        kept = number * (weights - (len(blocks) - 1) * block)  # what is in no block, and one block
+        weight_bytes = number * (weights - (len(blocks) - 1) * block)  # what is in no block, and one block
     elif recipe.sharded:
-        kept = stored * (weights / workers + block)
-    trained = weights / share if recipe.kind == "full" else factors
+        weight_bytes = stored * (weights / workers + block)
+    trained = weights / shards if recipe.kind == "full" else factors
     passes = PASSES + recipe.checkpointing - (0 if recipe.kind == "full" else 1)  # frozen weights need no gradient
     passes += recipe.preservation.share  # preserved prompts take one more pass, without the LoRA
     of_pass = fmean(count * (2 * weights + 4 * count * width * len(blocks)) for count in tokens)  # layers, and attention
     work = of_pass * passes * rows * recipe.steps * recipe.accumulation * len(experts_of(recipe, family))
     held = _held(recipe, family, blocks=len(blocks), number=number) * width * rows * max(tokens)
-    memory = kept + _trained_bytes(recipe, workers=workers) * trained + held
+    memory = weight_bytes + _trained_bytes(recipe, workers=workers) * trained + held
     if recipe.device.startswith("cuda") and not torch.cuda.is_available():  # the run is planned here for another machine
         return Estimate(memory, work / (REACHED * ITS_SPEED[recipe.precision]), ELSEWHERE)
     return Estimate(memory, work / measured_speed(recipe.device, recipe.precision), recipe.device)
@@ -97,7 +97,7 @@ def _tokens_of(clip: Clip, recipe: TuningRecipe, family: Family) -> int:
     assert clip.bucket is not None
     video = ceil(family.grid.tokens_of(clip.bucket) / hooks_of(family).patch(family))
     reference = 0 if recipe.reference is None else video // recipe.reference.downscale**2
-    return video + reference + (family.grid.audio_tokens_of(clip.bucket) if clip.with_sound else 0)
+    return video + reference + (family.grid.audio_tokens_of(clip.bucket) if clip.with_audio else 0)
 
 
 @cache

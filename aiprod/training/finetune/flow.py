@@ -25,7 +25,7 @@ from aiprod.training.data.triggers import without_trigger
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.loop import Loss, step_rng
 from aiprod.training.engine.loss_weights import Stress, weigh_changes
-from aiprod.training.engine.ranks import add_up, own_share
+from aiprod.training.engine.ranks import add_up, own_shard
 from aiprod.training.finetune.batches import Batches
 from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod.training.hooks import hooks_of
@@ -109,7 +109,7 @@ class Flow:
         audio_noise = self._audio_noise(examples, generator)
         prompts = [self._prompt_for(example, rng) for example in examples]
         preserved = tuple(row for row, prompt in enumerate(prompts) if prompt.preserved)
-        own = own_share(range(len(examples)))
+        own = own_shard(range(len(examples)))
         rows = list(own) or [0]  # a rank without a clip computes one that does not count, since the others wait for it
         each = self._errors(
             [examples[row] for row in rows],
@@ -122,7 +122,7 @@ class Flow:
         return Errors(tuple(example.name for example in examples), tuple(rows), each if own else each * 0, preserved)
 
     def _audio_noise(self, examples: Sequence[Example], generator: torch.Generator) -> Float[Tensor, "B L C"] | None:
-        if examples[0].sound is None:
+        if examples[0].audio is None:
             return None
         return torch.randn(len(examples), self._grid.audio_tokens_of(examples[0].video), self._grid.channels, generator=generator)
 
@@ -152,7 +152,7 @@ class Flow:
         noisy, texts = add_noise(clean, noise=noise, sigma=levels), [prompt.text for prompt in prompts]
         target, audio = rearrange(noise - clean, "b c t h w -> b (t h w) c"), None
         if audio_noise is not None:
-            clean_audio = _audios(examples)
+            clean_audio = _audio_latents(examples)
             audio = clean_audio.lerp(audio_noise, reduce(levels, "b c t h w -> b 1 1", "max"))
             target = torch.cat([target, audio_noise - clean_audio], dim=1)
         velocity = self._predict(noisy, audio, levels, examples, texts)
@@ -162,8 +162,10 @@ class Flow:
             preserved = [row for row, prompt in enumerate(prompts) if prompt.preserved]
             rows = preserved or [0]  # with a sharded network, every rank must take part
             with torch.no_grad(), self._adapters.switched_off():
-                heard = None if audio is None else audio[rows]
-                answers = self._predict(noisy[rows], heard, levels[rows], [examples[row] for row in rows], [texts[row] for row in rows])
+                preserved_audio = None if audio is None else audio[rows]
+                answers = self._predict(
+                    noisy[rows], preserved_audio, levels[rows], [examples[row] for row in rows], [texts[row] for row in rows]
+                )
             target[preserved] = answers[: len(preserved)].float()
             weights[preserved] = (levels[preserved] > 0).float()
         counted = rearrange(weights, "b 1 t h w -> b (t h w)").to(velocity.device)
@@ -177,7 +179,7 @@ class Flow:
         generator = torch.Generator().manual_seed(0)
         noise, levels = torch.randn(clean.shape, generator=generator), torch.full_like(clean[:, :1], 0.5)
         audio_noise = self._audio_noise(examples, generator)
-        audio = None if audio_noise is None else _audios(examples).lerp(audio_noise, 0.5)
+        audio = None if audio_noise is None else _audio_latents(examples).lerp(audio_noise, 0.5)
         return self._predict(
             add_noise(clean, noise=noise, sigma=levels), audio, levels, examples, [example.caption for example in examples]
         )
@@ -235,8 +237,8 @@ def _references(examples: Sequence[Example]) -> Tensor | None:
     return torch.cat([read_latents(file, name=f"the reference of {name}") for file, name in files]).float() if files else None
 
 
-def _audios(examples: Sequence[Example]) -> Float[Tensor, "B L C"]:
-    return torch.cat([read_latents(each.sound, name=f"the sound of {each.name}") for each in examples if each.sound is not None]).float()
+def _audio_latents(examples: Sequence[Example]) -> Float[Tensor, "B L C"]:
+    return torch.cat([read_latents(each.audio, name=f"the sound of {each.name}") for each in examples if each.audio is not None]).float()
 
 
 def _masks(examples: Sequence[Example], *, like: Float[Tensor, "B 1 T H W"]) -> Float[Tensor, "B 1 T H W"]:

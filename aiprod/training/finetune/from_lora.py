@@ -36,7 +36,7 @@ def first_lora(recipe: TuningRecipe, family: Family, expert: Expert[Family]) -> 
     return lora
 
 
-def with_room(recipe: TuningRecipe, family: Family, *, wished: Collection[str]) -> TuningRecipe:
+def with_lora_layout(recipe: TuningRecipe, family: Family, *, wished: Collection[str]) -> TuningRecipe:
     """Give the recipe the rank of its first LoRAs, and their layers too. Raises InvalidRequestError where `wished` ones are too few."""
     loras = [lora for expert in experts_of(recipe, family) if (lora := first_lora(recipe, family, expert))]
     if not loras:

@@ -16,7 +16,7 @@ from aiprod.training.finetune.recipe import TuningRecipe, experts_of, has_ended,
 from aiprod.training.finetune.samples import FOLDER, name_of_step, prompt_of
 from aiprod.training.hooks import hooks_of
 from aiprod.training.markdown import as_block, as_code, as_model_card, as_sample, as_table, as_text
-from aiprod.training.model_upload import CARD
+from aiprod.training.model_upload import MODEL_CARD_FILE
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.hub.catalogue import CATALOGUE
@@ -50,9 +50,9 @@ def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
     if not has_ended(recipe, family, folder=run):
         raise InvalidRequestError(f"{run} has not ended; go on with: aiprod train {run}", field="run")
     samples = list(_public_samples(recipe, family, run))
-    card = write_model_card(recipe, family, clips=len(used_in(run)), samples=samples, repository=repository)
+    model_card = write_model_card(recipe, family, clips=len(used_in(run)), samples=samples, repository=repository)
     shown = {f"{FOLDER}/{sample.video.name}": sample.video for sample in samples}
-    return {CARD: card.encode(), **{file.name: file for file in files}, **shown}
+    return {MODEL_CARD_FILE: model_card.encode(), **{file.name: file for file in files}, **shown}
 
 
 def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, samples: list[Sample], repository: str) -> str:

@@ -16,12 +16,12 @@ OF_THE_WORD = 1 / 12  # assumed fraction of a prompt's tokens that belong to the
 REACH = 100.0  # RMS projection of the word's tokens onto the direction; a larger one learns the word faster
 
 
-def word_direction(told: Iterable[PromptEmbeds], known: Iterable[PromptEmbeds]) -> Float[Tensor, "1 E"]:
+def word_direction(with_word: Iterable[PromptEmbeds], known: Iterable[PromptEmbeds]) -> Float[Tensor, "1 E"]:
     """Return the direction with the most energy in prompts that have the word, relative to those that lack it.
 
     It is the first generalized eigenvector of the second moments of both.
     """
-    new, old = _tokens(told), _tokens(known)
+    new, old = _tokens(with_word), _tokens(known)
     energy = old.T @ old / len(old)
     whitened = torch.linalg.inv(torch.linalg.cholesky(energy + MINIMUM * energy.diagonal().mean() * torch.eye(len(energy)).double()))
     _, vectors = torch.linalg.eigh(whitened @ (new.T @ new / len(new)) @ whitened.T)

@@ -22,7 +22,7 @@ from aiprod.training.engine.precision import check_precision
 from aiprod.training.engine.starts import check_own_folder, check_same_dataset, is_run
 from aiprod.training.finetune.dataset import Watcher, as_begun, check_dataset, rows_of
 from aiprod.training.finetune.estimate import Estimate, estimate, free_memory
-from aiprod.training.finetune.from_lora import with_room
+from aiprod.training.finetune.from_lora import with_lora_layout
 from aiprod.training.finetune.ordinary_prompts import ORDINARY
 from aiprod.training.finetune.recipe import (
     FULL_RATE,
@@ -57,7 +57,7 @@ SAMPLINGS = 4  # times that a run makes samples, besides once before it begins
 # For a run with a trigger word: the fraction of clips with a preserved prompt, and with a given first frame. The second is low,
 # because a given frame shows the subject, and the word is then not learnt.
 PRESERVED, FIRST_FRAMES = 0.2, 0.1
-LOOKED_AT, GLANCE = 3, VideoShape(1, 64, 64, 16.0)  # clips whose first frames are checked for suiting the model, and at what size
+SAMPLED_CLIPS, THUMBNAIL = 3, VideoShape(1, 64, 64, 16.0)  # clips whose first frames are checked for suiting the model, and at what size
 SPLIT_SECONDS = 5.5  # max length of a clip from `aiprod data split`, unless --longest is raised
 AUDIO_LAYERS = {"sound", "both"}  # layer groups with layers that learn only from audio
 
@@ -90,8 +90,8 @@ class Run:
     @property
     def warning(self) -> str | None:
         """Why the model will not learn these clips, judged by a few of them."""
-        looked_at = self.used[:: ceil(len(self.used) / LOOKED_AT)]
-        return hooks_of(self.family).warning(self.family, (read_film(clip.row.video, GLANCE)[0] for clip in looked_at))
+        sampled = self.used[:: ceil(len(self.used) / SAMPLED_CLIPS)]
+        return hooks_of(self.family).warning(self.family, (read_film(clip.row.video, THUMBNAIL)[0] for clip in sampled))
 
     @property
     def warnings_of_clips(self) -> list[str]:
@@ -147,7 +147,7 @@ def plan_run(
     clips = check_dataset(recipe, family, watcher, folder=folder)
     recipe = _with_audio(recipe, wishes, clips)
     if recipe.from_lora:
-        recipe = with_room(recipe, family, wished=wishes)
+        recipe = with_lora_layout(recipe, family, wished=wishes)
     if "num_frames" not in wishes.get("size", {}) and (shorter := _shortened(recipe, family, clips, workers=workers)):
         allowed = f"{shorter.size.num_frames} frames of each clip, not {recipe.size.num_frames}"
         watcher.say(f"warning: memory allows {allowed}; smaller ones allow more")
@@ -322,7 +322,7 @@ def _check_machine(recipe: TuningRecipe, *, workers: int, begun_in: Path | None 
 
 def _with_audio(recipe: TuningRecipe, wishes: Mapping[str, Any], clips: Sequence[Clip]) -> TuningRecipe:
     """Train audio and its layers where clips have some. Raises InvalidRequestError when that was wished, and none has."""
-    if any(clip.with_sound for clip in clips):
+    if any(clip.with_audio for clip in clips):
         return recipe if "layers" in wishes else recipe.model_copy(update={"layers": ("both",)})
     if recipe.sound and ("sound" in wishes or AUDIO_LAYERS & set(recipe.layers)):
         raise InvalidRequestError(

@@ -216,10 +216,10 @@ def read_tuning(folder: Path) -> TuningRecipe:
 def _located(path: str, starts: Iterable[Path]) -> str:
     """Return a path as it is, unless it means something else from here. Names on the hub are found nowhere, and stay."""
     place = next((start / path for start in starts if (start / path).exists()), None)
-    return path if place is None or is_same_place(path, str(place)) else str(place)
+    return path if place is None or is_same_path(path, str(place)) else str(place)
 
 
-def is_same_place(one: str | None, other: str | None) -> bool:
+def is_same_path(one: str | None, other: str | None) -> bool:
     return one is not None and other is not None and Path(one).resolve() == Path(other).resolve()
 
 
@@ -239,7 +239,7 @@ def check_same(recipe: TuningRecipe, begun: TuningRecipe, wishes: Mapping[str, A
     """Raise InvalidRequestError when a run was begun with another model, or with other values of these wishes."""
     for name in ("model", *_wished_fields(wishes)):
         now, then = (reduce(lambda part, field: getattr(part, field, None), name.split("."), each) for each in (recipe, begun))
-        if now != then and not (name in PATHS and is_same_place(now, then)):
+        if now != then and not (name in PATHS and is_same_path(now, then)):
             raise InvalidRequestError(
                 f"{folder} was begun with {name} {_shown(then)} and not {_shown(now)}; go on with `aiprod train {folder}`, or name "
                 "another --folder",
@@ -261,7 +261,7 @@ def with_changes(begun: TuningRecipe, changes: Mapping[str, Any]) -> TuningRecip
     if isinstance(changes.get("samples"), Mapping):
         content["samples"] = begun.samples.model_dump(exclude_defaults=True) | changes["samples"]
     data = str(content["data"])
-    content["data"] = begun.data if is_same_place(data, begun.data) else str(Path(data).absolute())
+    content["data"] = begun.data if is_same_path(data, begun.data) else str(Path(data).absolute())
     return validate_recipe(content)
 
 

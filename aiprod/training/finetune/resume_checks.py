@@ -13,7 +13,7 @@ from aiprod.training.data.check import Clip
 from aiprod.training.engine.checkpoints import read_checkpoint, saved_step
 from aiprod.training.engine.starts import describe_unseen, unseen_clips
 from aiprod.training.finetune.dataset import rows_of
-from aiprod.training.finetune.recipe import CHANGEABLE, PATHS, TuningRecipe, experts_of, is_same_place
+from aiprod.training.finetune.recipe import CHANGEABLE, PATHS, TuningRecipe, experts_of, is_same_path
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.files.digests import digest_of_file
@@ -43,7 +43,7 @@ def check_same_aim(recipe: TuningRecipe, begun: TuningRecipe, *, folder: Path) -
     """Raise InvalidRequestError when a command trains something else than the run in its folder, by the options that it leaves out."""
     differing = [name for name in ("kind", "trigger") if getattr(recipe, name) != getattr(begun, name)]
     now, then = (each.weights and each.weights.partition("@")[0] for each in (recipe, begun))  # the hub may have a newer commit
-    if then is not None and now != then and not is_same_place(recipe.weights, begun.weights):
+    if then is not None and now != then and not is_same_path(recipe.weights, begun.weights):
         differing.append("weights")
     if differing:
         name = differing[0]

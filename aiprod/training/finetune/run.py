@@ -22,7 +22,7 @@ from aiprod.training.engine.cpu_offload import MasterWeights
 from aiprod.training.engine.loop import Figures, Loop, Observer, Schedule, step_rng
 from aiprod.training.engine.optimizer import Muon
 from aiprod.training.engine.precision import autocast
-from aiprod.training.engine.ranks import count_ranks, is_first, own_share, shard, wait_for_all
+from aiprod.training.engine.ranks import count_ranks, is_first, own_shard, shard, wait_for_all
 from aiprod.training.engine.starts import note_start
 from aiprod.training.finetune.dataset import Watcher, rows_of
 from aiprod.training.finetune.estimate import duration
@@ -213,7 +213,7 @@ def make_loop(
         torch.device(recipe.device),
         getattr(torch, recipe.precision),
         fills_gradients=recipe.sound,  # silent clips do not use the sound's layers
-        kept={SEEN: seen},
+        extra_state={SEEN: seen},
         accumulation=recipe.accumulation,
         masters=masters,
         observer=observer or Observer(),
@@ -259,9 +259,9 @@ def _encode(run: Run, watcher: Watcher) -> tuple[list[Example], dict[str, Path]]
     control = None if reference is None else Control(reference.control, reference.downscale)
     texts = texts_of(run.recipe, (caption for clip in run.used for caption in clip.row.captions))
     if count_ranks() > 1:  # each encodes some, and then all find everything
-        with watcher.counted("encoding clips", len(own_share(run.used))) as watch:
-            cache.encode_clips(own_share(run.used), control=control, watch=watch)
-        cache.encode_texts(own_share(texts), watch=lambda done: None)
+        with watcher.counted("encoding clips", len(own_shard(run.used))) as watch:
+            cache.encode_clips(own_shard(run.used), control=control, watch=watch)
+        cache.encode_texts(own_shard(texts), watch=lambda done: None)
         wait_for_all()
     with watcher.counted("encoding clips", len(run.used)) as watch:
         examples = cache.encode_clips(run.used, control=control, watch=watch)
@@ -279,8 +279,8 @@ def _attach_adapters(run: Run, network: TrainedNetwork, prompts: Mapping[str, Pa
     preservation, reader = run.recipe.preservation, hooks_of(run.family).reader
     if preservation.share and preservation.word_factors and reader is not None:
         captions = {caption for clip in run.used for caption in clip.row.captions}
-        told, known = ([read_embeds(file) for text, file in prompts.items() if (text in captions) == new] for new in (True, False))
-        fixed[reader] = word_direction(told, known)
+        with_word, known = ([read_embeds(file) for text, file in prompts.items() if (text in captions) == new] for new in (True, False))
+        fixed[reader] = word_direction(with_word, known)
     return Adapters(network.module, modules=modules, rank=run.recipe.rank, fixed=fixed).to(run.recipe.device)
 
 

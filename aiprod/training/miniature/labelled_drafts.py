@@ -89,7 +89,7 @@ def measure_frames(frames: UInt8[Tensor, "T H W 3"]) -> tuple[Float[Tensor, "T H
     """
     pixels = pool(frames)
     background = read_background(pixels, t=torch.arange(len(frames)) / FRAME_RATE)
-    masks, unexplained = ([], pixels) if background.fault else find_objects(pixels, background)
+    masks, unexplained = ([], pixels) if background.defect else find_objects(pixels, background)
     if not masks:
         return torch.zeros(pixels.shape[:3]), torch.ones(len(frames), 2 + len(SHAPES))
     (track,) = track_things(masks[:1])

@@ -20,7 +20,7 @@ GREETINGS: dict[str, dict[str, str]] = tomllib.loads(Path(__file__).with_suffix(
 IDEAS = read_ideas()
 
 
-def ideas_by_place(language: str) -> list[str | None]:
+def aligned_ideas(language: str) -> list[str | None]:
     """Return a language's text for each English idea, None where it has none, and then those that English lacks."""
     return list((dict.fromkeys(IDEAS["en"]) | IDEAS[language]).values())
 
@@ -44,7 +44,7 @@ def make_examples() -> str:
 
 def _texts(language: str) -> dict[str, object]:
     is_rtl = any(unicodedata.bidirectional(letter) in ("R", "AL") for letter in write_ideas(language)[0])
-    return {"lang": language, "dir": "rtl" if is_rtl else "ltr", **GREETINGS.get(language, {}), "ideas": ideas_by_place(language)}
+    return {"lang": language, "dir": "rtl" if is_rtl else "ltr", **GREETINGS.get(language, {}), "ideas": aligned_ideas(language)}
 
 
 def _json(value: object) -> str:

@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
-from aiprod.training.objectives.base import Place
+from aiprod.training.objectives.base import Workspace
 
 FAMILY = "miniature"
 
 
-def place_in(output: Path) -> Place:
+def workspace_in(output: Path) -> Workspace:
     """Return the folders of a recipe. It reads the other networks from the folder that it writes to."""
-    return Place(FAMILY, weights=output, output=output)
+    return Workspace(FAMILY, weights=output, output=output)

@@ -8,7 +8,7 @@ from jaxtyping import Float
 from pydantic import Field, PositiveInt
 from torch import Tensor
 
-from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
 from aiprod.training.objectives.sources import Samples, Source
 from aiprod_components.media.mel import log_mel, mel_filters
 from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
@@ -38,21 +38,21 @@ class VocoderRecipe(BaseRecipe):
 class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
     """Trains the audio VAE. The first `new_rows` of each batch are new kinds of audio, whose latents are free to move."""
 
-    def __init__(self, recipe: AudioVAERecipe, place: Place, source: Source[Samples], *, new_rows: int = 0) -> None:
-        super().__init__(recipe, place)
+    def __init__(self, recipe: AudioVAERecipe, workspace: Workspace, source: Source[Samples], *, new_rows: int = 0) -> None:
+        super().__init__(recipe, workspace)
         self.source = source
         self.known_rows = slice(new_rows, None)
         self.model = AudioVAE(recipe.model)
         self.known = None
         if recipe.start_from is not None:
-            self.known = load_model(AudioVAE, AudioVAEConfig, place.weights / recipe.start_from).to(recipe.device)
+            self.known = load_model(AudioVAE, AudioVAEConfig, workspace.weights / recipe.start_from).to(recipe.device)
             self.model.load_state_dict(self.known.state_dict())
 
     def loss(self, step: int) -> dict[str, Tensor]:
         return self._errors(self._spectrogram(self.source.draw(step, self.rng(step))), seed=step)
 
     def held_out(self) -> dict[str, Tensor]:
-        errors = mean_figures(self._errors(self._spectrogram(audios), seed=0) for audios in self.source.held_out())
+        errors = mean_figures(self._errors(self._spectrogram(waveforms), seed=0) for waveforms in self.source.held_out())
         return {"held_out": errors["loss"]} if errors else {}
 
     def finish(self) -> None:
@@ -79,13 +79,13 @@ class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
         moved = ((mu[self.known_rows] - wanted) / self.known.std[:, None]).square().mean()
         return {"loss": loss + self.recipe.kept * moved, "l1": l1, "mse": mse, "kl": kl, "moved": moved}
 
-    def _spectrogram(self, audios: Samples) -> Float[Tensor, "B 2 T bands"]:
-        return self.model.spectrogram(audios).to(self.device)
+    def _spectrogram(self, waveforms: Samples) -> Float[Tensor, "B 2 T bands"]:
+        return self.model.spectrogram(waveforms).to(self.device)
 
 
 class VocoderObjective(Objective[VocoderRecipe, Vocoder]):
-    def __init__(self, recipe: VocoderRecipe, place: Place, source: Source[Samples]) -> None:
-        super().__init__(recipe, place)
+    def __init__(self, recipe: VocoderRecipe, workspace: Workspace, source: Source[Samples]) -> None:
+        super().__init__(recipe, workspace)
         self.source = source
         self.begin(Vocoder(recipe.model), recipe.start_from)
 
@@ -93,15 +93,15 @@ class VocoderObjective(Objective[VocoderRecipe, Vocoder]):
         return self._errors(self.source.draw(step, self.rng(step)), seed=step)
 
     def held_out(self) -> dict[str, Tensor]:
-        errors = mean_figures(self._errors(audios, seed=0) for audios in self.source.held_out())
+        errors = mean_figures(self._errors(waveforms, seed=0) for waveforms in self.source.held_out())
         return {"held_out": errors["loss"]} if errors else {}
 
     def _errors(self, samples: Samples, *, seed: int) -> dict[str, Tensor]:
-        config, audios = self.recipe.model, samples.flatten(0, 1)
+        config, waveforms = self.recipe.model, samples.flatten(0, 1)
         filters = mel_filters(rate=config.sample_rate, window=config.window, bands=config.bands)
-        spectrogram = log_mel(audios, window=config.window, hop=config.hop, filters=filters)
+        spectrogram = log_mel(waveforms, window=config.window, hop=config.hop, filters=filters)
         window = torch.hann_window(config.window)
-        wanted = torch.stft(audios, config.window, config.hop, window=window, pad_mode="reflect", return_complex=True).abs()
+        wanted = torch.stft(waveforms, config.window, config.hop, window=window, pad_mode="reflect", return_complex=True).abs()
         noise = torch.randn(spectrogram.shape, generator=torch.Generator().manual_seed(seed))
         found = self.model.magnitudes((spectrogram + self.recipe.blur * noise).to(self.device))
         wanted = wanted.to(self.device).clamp(min=1e-7).log().clamp(min=FAINTEST)

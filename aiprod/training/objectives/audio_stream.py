@@ -23,7 +23,7 @@ from aiprod.training.objectives.backbones import (
     load_backbone,
     tokens_in,
 )
-from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
 from aiprod.training.objectives.prompts import Prompts
 from aiprod.training.objectives.sources import Clips, Samples, Source
 from aiprod_components.diffusion.conditioning import add_noise
@@ -34,7 +34,7 @@ from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.configs import AudioStreamConfig, AudioVAEConfig
 
-AUDIOS_PER_CLIP = 3  # noise draws per clip in the first round, since the video pass costs more than the audio's
+AUDIO_DRAWS_PER_CLIP = 3  # noise draws per clip in the first round, since the video pass costs more than the audio's
 
 
 class AudioStreamRecipe(BaseRecipe):
@@ -47,7 +47,7 @@ class AudioStreamRecipe(BaseRecipe):
     apart: float = Field(ge=0, le=1)  # first round: fraction of clips whose audio does not see the video
 
 
-class HeardClips(NamedTuple):
+class ClipsWithAudio(NamedTuple):
     """Holds a batch, its audio and the noise of its video, in RAM. `generator` draws the rest."""
 
     batch: Clips
@@ -60,20 +60,20 @@ class HeardClips(NamedTuple):
 
 
 class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
-    def __init__(self, recipe: AudioStreamRecipe, place: Place, source: Source[Clips], prompts: Prompts) -> None:
-        super().__init__(recipe, place)
+    def __init__(self, recipe: AudioStreamRecipe, workspace: Workspace, source: Source[Clips], prompts: Prompts) -> None:
+        super().__init__(recipe, workspace)
         self.source = source
         self.prompts = prompts
         self.prefetcher = self._batches = Prefetcher(self.draw)
         self.begin(SoundStream(recipe.model), recipe.start_from)
         self.model.requires_grad_(not recipe.listening)
         self.model.listen.requires_grad_(recipe.listening)
-        self.backbone = load_backbone(place.weights / "denoiser").to(self.device)
-        self.vae = load_model(AudioVAE, AudioVAEConfig, place.weights / "audio_vae").to(self.device)
+        self.backbone = load_backbone(workspace.weights / "denoiser").to(self.device)
+        self.vae = load_model(AudioVAE, AudioVAEConfig, workspace.weights / "audio_vae").to(self.device)
         for backbone in (self.backbone, self.model.sound) if recipe.checkpointing else ():
             recompute_blocks(backbone, offloaded=recipe.offloaded)
 
-    def draw(self, step: int) -> HeardClips:
+    def draw(self, step: int) -> ClipsWithAudio:
         rng = self.rng(step)
         return self._with_noise(self.source.draw(step, rng), rng)
 
@@ -85,7 +85,7 @@ class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
         batches = enumerate(self.source.held_out())
         return mean_figures({"held_out": self.velocity_error(batch, rng=random.Random(number))} for number, batch in batches)
 
-    def _with_noise(self, batch: Clips, rng: random.Random) -> HeardClips:
+    def _with_noise(self, batch: Clips, rng: random.Random) -> ClipsWithAudio:
         recipe, config, generator = self.recipe, self.vae.config, generator_of(rng.getrandbits(62))
         levels = torch.sigmoid(recipe.sigmas.mean + recipe.sigmas.std * torch.randn(len(batch.latents), generator=generator))
         audio_levels = torch.zeros_like(levels) if recipe.listening else recipe.model.lagging(levels)
@@ -94,31 +94,31 @@ class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
         captions = batch.captions(rng)
         noise = torch.randn(batch.latents.shape, generator=generator)
         seconds = max(round(batch.video.seconds * config.latent_rate), 1) / config.latent_rate  # of whole audio latents
-        samples = batch.sounds(rng, seconds=seconds, rate=config.sample_rate)
-        return HeardClips(batch, captions, samples, noise, levels, audio_levels, generator)
+        samples = batch.waveforms(rng, seconds=seconds, rate=config.sample_rate)
+        return ClipsWithAudio(batch, captions, samples, noise, levels, audio_levels, generator)
 
     def velocity_error(self, batch: Clips, *, rng: random.Random) -> Float[Tensor, ""]:
         """Return the mean squared error of the velocity that is learned: the audio's, or with `listening` the video's."""
         return self._error(self._with_noise(batch, rng))
 
-    def _error(self, drawn: HeardClips) -> Float[Tensor, ""]:
+    def _error(self, drawn: ClipsWithAudio) -> Float[Tensor, ""]:
         model, recipe = self.model, self.recipe
         batch, captions, samples, noise, levels, audio_levels, generator = drawn
         context = self.prompts.encode(captions, video=batch.video)
         clean = batch.latents.to(self.device)
         noise = noise.to(self.device)
         of_latents = rearrange(levels, "b -> b 1 1 1 1").to(self.device).expand_as(noise[:, :1])
-        images = tokens_in(add_noise(clean, noise=noise, sigma=of_latents), of_latents, video=batch.video)
-        audios = self._encode(samples)
+        video = tokens_in(add_noise(clean, noise=noise, sigma=of_latents), of_latents, video=batch.video)
+        clean_audio = self._encode(samples)
         if recipe.listening:
-            audio, _ = self._noisy(audios, audio_levels, generator)
-            velocity = as_latents(model(self.backbone, images, audio, context).pictures, like=noise)
+            audio, _ = self._noisy(clean_audio, audio_levels, generator)
+            velocity = as_latents(model(self.backbone, video, audio, context).pictures, like=noise)
             return F.mse_loss(velocity, noise - clean)
-        seen = model.watch(self.backbone, images, context)
+        seen = model.watch(self.backbone, video, context)
         joined = (torch.rand(len(levels), generator=generator) >= recipe.apart).float().to(self.device)
         errors = [
-            F.mse_loss(model.follow(seen, images, audio, context, joined, patch=self.backbone.config.patch).float(), wanted)
-            for audio, wanted in (self._noisy(audios, audio_levels, generator) for _ in range(AUDIOS_PER_CLIP))
+            F.mse_loss(model.follow(seen, video, audio, context, joined, patch=self.backbone.config.patch).float(), wanted)
+            for audio, wanted in (self._noisy(clean_audio, audio_levels, generator) for _ in range(AUDIO_DRAWS_PER_CLIP))
         ]
         return torch.stack(errors).mean()
 
@@ -127,9 +127,9 @@ class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
         spectrogram = self.vae.spectrogram(samples)
         return rearrange(self.vae.encode(spectrogram.to(self.device)).float().to(spectrogram.device), "b a l 1 -> b l a")
 
-    def _noisy(self, audios: Float[Tensor, "B L A"], levels: Float[Tensor, " B"], generator: torch.Generator) -> tuple[Tokens, Tensor]:
+    def _noisy(self, clean_audio: Float[Tensor, "B L A"], levels: Float[Tensor, " B"], generator: torch.Generator) -> tuple[Tokens, Tensor]:
         """Return the audio with new noise, and its velocity."""
-        noise = torch.randn(audios.shape, generator=generator)
-        noisy = add_noise(audios, noise=noise, sigma=levels[:, None, None])
-        tokens = audio_tokens_of(noisy, levels=levels[:, None].expand(-1, audios.shape[1]), rate=self.vae.config.latent_rate)
-        return tokens.to(self.device), (noise - audios).to(self.device)
+        noise = torch.randn(clean_audio.shape, generator=generator)
+        noisy = add_noise(clean_audio, noise=noise, sigma=levels[:, None, None])
+        tokens = audio_tokens_of(noisy, levels=levels[:, None].expand(-1, clean_audio.shape[1]), rate=self.vae.config.latent_rate)
+        return tokens.to(self.device), (noise - clean_audio).to(self.device)

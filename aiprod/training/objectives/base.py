@@ -65,7 +65,7 @@ class BaseRecipe(Strict):
 
 
 @dataclass(frozen=True)
-class Place:
+class Workspace:
     """Names the folder from which an objective reads other networks, and the one it writes to. `family` goes into LoRA headers."""
 
     family: str
@@ -91,9 +91,9 @@ class Objective(Generic[R, M]):
     prefetcher: Prefetcher[Any] | None = None
     prefetch_threads = 0
 
-    def __init__(self, recipe: R, place: Place) -> None:
+    def __init__(self, recipe: R, workspace: Workspace) -> None:
         self.recipe = recipe
-        self.place = place
+        self.workspace = workspace
         self.device = torch.device(recipe.device)
         self.on_checkpoint: Callable[[int], None] = lambda step: None
         set_threads(recipe.threads)
@@ -117,7 +117,7 @@ class Objective(Generic[R, M]):
 
     def finish(self) -> None:
         """Write the weights where the family finds them. Called without gradients, on the averaged weights."""
-        save_model(self.model, self.place.output / self.recipe.component, dtype=torch.float16)
+        save_model(self.model, self.workspace.output / self.recipe.component, dtype=torch.float16)
 
     def rng(self, step: int) -> random.Random:
         return step_rng(self.recipe.seed, step)
@@ -126,11 +126,11 @@ class Objective(Generic[R, M]):
         """Take this network to train, with the weights of a component if one is named."""
         self.model = model
         if component is not None:
-            model.load_state_dict(load_model(type(model), type(model.config), self.place.weights / component).state_dict())
+            model.load_state_dict(load_model(type(model), type(model.config), self.workspace.weights / component).state_dict())
 
     def write_lora(self, lora: Lora, **header: str) -> None:
-        file = self.place.output / "loras" / f"{lora.name}.safetensors"
-        save_lora(lora, file, metadata={"family": self.place.family, **header})
+        file = self.workspace.output / "loras" / f"{lora.name}.safetensors"
+        save_lora(lora, file, metadata={"family": self.workspace.family, **header})
 
     def train(self, folder: Path, *, watch: Callable[[int], None] = lambda step: None, observer: Observer | None = None) -> Figures:
         """Train to the last step, from where the run in `folder` was, write the result, and return its figures on held-out data.
@@ -173,7 +173,7 @@ class Objective(Generic[R, M]):
             folder,
             self.device,
             dtype,
-            kept={"dtype": dtype, "start": start},
+            extra_state={"dtype": dtype, "start": start},
             accumulation=recipe.accumulation,
             masters=masters,
             frozen=frozen,
@@ -197,7 +197,7 @@ class Objective(Generic[R, M]):
         return fastest_dtype(recipe.device) if recipe.precision == "fastest" else getattr(torch, recipe.precision)
 
     def _carry_out(self, loop: Loop, watch: Callable[[int], None]) -> Figures:
-        recipe, start = self.recipe, loop.kept["start"]
+        recipe, start = self.recipe, loop.extra_state["start"]
 
         def evaluate() -> Figures:
             with torch.no_grad(), autocast(recipe.device, loop.dtype):

@@ -22,7 +22,7 @@ from aiprod.training.data.prefetcher import Prefetcher
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.loop import step_rng
 from aiprod.training.objectives.backbones import load_backbone, predict
-from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
 from aiprod.training.objectives.prompts import Prompts
 from aiprod.training.objectives.sources import Clips, Source
 from aiprod.training.objectives.trajectories import Teacher, Trajectories
@@ -59,26 +59,26 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
     def __init__(
         self,
         recipe: DistillationRecipe,
-        place: Place,
+        workspace: Workspace,
         source: Source[Clips],
         prompts: Prompts,
         *,
         sigmas: Sequence[float],
         guidance_scale: float,
-        kept: Path,
+        cache: Path,
     ) -> None:
-        super().__init__(recipe, place)
+        super().__init__(recipe, workspace)
         self.source = source
         self.prompts = prompts
         self.sigmas = sigmas
-        self.kept = kept
+        self.cache = cache
         self.prefetcher = self._lessons = Prefetcher(self.draw)
-        self.model = load_backbone(place.weights / recipe.teacher)
+        self.model = load_backbone(workspace.weights / recipe.teacher)
         if recipe.checkpointing:
             recompute_blocks(self.model, offloaded=recipe.offloaded)
         self.model.lora = self.lora = Adapters(self.model, rank=recipe.rank, modules=recipe.modules)
         if recipe.start_from is not None:
-            self.lora.set_lora(read_lora(place.weights / "loras" / f"{recipe.start_from}.safetensors"))
+            self.lora.set_lora(read_lora(workspace.weights / "loras" / f"{recipe.start_from}.safetensors"))
         self.teacher = Teacher(self.model, prompts, sigmas, recipe.pace, guidance_scale, recipe.pinned_share)
 
     def draw(self, step: int) -> tuple[Callable[[], Lesson], random.Random]:
@@ -117,7 +117,7 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
         captions = batch.captions(rng)
         # By its captions too, since a run's clips may change.
         digest = hashlib.sha256(repr((captions, batch.video)).encode()).hexdigest()
-        file = self.kept / f"{name}-{digest[:16]}.safetensors"
+        file = self.cache / f"{name}-{digest[:16]}.safetensors"
 
         def walk_and_read() -> Lesson:
             if not is_cached(file):

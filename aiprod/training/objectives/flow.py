@@ -31,7 +31,7 @@ from aiprod.training.objectives.backbones import (
     generator_of,
     predict,
 )
-from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
 from aiprod.training.objectives.own_steps import learn_steps
 from aiprod.training.objectives.prompts import Prompts
 from aiprod.training.objectives.sources import Clips, Source
@@ -117,9 +117,9 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
     """Trains a backbone or its LoRA by flow matching. `distilled_sigmas` is the schedule for a control with `own_steps`."""
 
     def __init__(
-        self, recipe: FlowRecipe, place: Place, source: Source[Clips], prompts: Prompts, *, distilled_sigmas: Sequence[float] = ()
+        self, recipe: FlowRecipe, workspace: Workspace, source: Source[Clips], prompts: Prompts, *, distilled_sigmas: Sequence[float] = ()
     ) -> None:
-        super().__init__(recipe, place)
+        super().__init__(recipe, workspace)
         self.source = source
         self.prompts = prompts
         self.distilled_sigmas = distilled_sigmas
@@ -127,17 +127,17 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         if recipe.checkpointing:
             recompute_blocks(self.model, offloaded=recipe.offloaded)
         if recipe.control is not None and recipe.control.own_steps:
-            LoraFuser(self.model).fuse([(read_lora(place.weights / "loras" / "distilled.safetensors"), 1.0)])
+            LoraFuser(self.model).fuse([(read_lora(workspace.weights / "loras" / "distilled.safetensors"), 1.0)])
         if (factors := recipe.control or recipe.camera or recipe.merged) is not None:
             self.model.lora = self.lora = Adapters(self.model, rank=factors.rank, modules=factors.modules)
         if (own := recipe.control or recipe.camera) is not None and own.start_from is not None:
-            self.lora.set_lora(read_lora(place.weights / "loras" / f"{own.start_from}.safetensors"))
+            self.lora.set_lora(read_lora(workspace.weights / "loras" / f"{own.start_from}.safetensors"))
         if prompts.learnt is not None:
             self.model.add_module("prompts", prompts.learnt)
         self.prefetcher = self._batches = Prefetcher(self.draw)
         self.upsampler = None
         if recipe.drafts is not None:
-            self.upsampler = load_model(LatentUpsampler, UpsamplerConfig, place.weights / "upsampler").to(self.device)
+            self.upsampler = load_model(LatentUpsampler, UpsamplerConfig, workspace.weights / "upsampler").to(self.device)
 
     def draw(self, step: int) -> NoisedClips:
         """Read a batch, and draw its noise. The CPU does that, so that a run takes the same steps on any device."""
@@ -195,8 +195,8 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
             LoraFuser(self.model.cpu()).fuse([(self.lora.as_lora(recipe.component), 1.0)])
         if self.prompts.learnt is not None:
             del self.model.prompts
-            self.prompts.write(self.place.output)
-        save_model(self.model, self.place.output / recipe.component, dtype=getattr(torch, recipe.stored_as))
+            self.prompts.write(self.workspace.output)
+        save_model(self.model, self.workspace.output / recipe.component, dtype=getattr(torch, recipe.stored_as))
 
     def velocity_error(
         self, batch: Clips, *, noise: Latents, levels: Levels, appended: GuideTokens | None, rng: random.Random, stress: Stress = EVEN

@@ -15,7 +15,7 @@ from torch import Tensor
 
 from aiprod.training.engine.loop import Figures, Observer
 from aiprod.training.engine.ranks import is_first, set_threads
-from aiprod.training.objectives.base import Place
+from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.sources import Pixels, Source
 from aiprod_components.files.written_values import Strict
 from aiprod_components.media.frames import to_unit
@@ -41,14 +41,14 @@ class PreviewObjective:
     The patch around a corner is split into quarters, since at the border of a frame only some of them have pixels to learn from.
     """
 
-    def __init__(self, recipe: PreviewRecipe, place: Place, source: Source[Pixels], *, batches: int) -> None:
+    def __init__(self, recipe: PreviewRecipe, workspace: Workspace, source: Source[Pixels], *, batches: int) -> None:
         self.recipe = recipe
-        self.place = place
+        self.workspace = workspace
         self.source = source
         self.batches = batches
         self.device = torch.device(recipe.device)
         set_threads(recipe.threads)
-        self.vae = load_model(VideoVAE, VideoVAEConfig, place.weights / "vae").to(self.device)
+        self.vae = load_model(VideoVAE, VideoVAEConfig, workspace.weights / "vae").to(self.device)
         self.model = LatentPreview(recipe.model)
 
     @torch.no_grad()
@@ -72,7 +72,7 @@ class PreviewObjective:
         # One by one: MKL's batched LU hangs after `set_num_threads` (pytorch/pytorch#141358).
         solved = [torch.linalg.solve(*quarter) for quarter in zip(squares, products, strict=True)]
         self.model.load_state_dict(self._weights(torch.stack(solved)))
-        save_model(self.model, self.place.output / "preview", dtype=torch.float16)
+        save_model(self.model, self.workspace.output / "preview", dtype=torch.float16)
         seen = (self._seen(clip) for batch in self.source.held_out() for clip in batch)
         errors = [F.mse_loss(self.model(latents), shown).item() for latents, shown in seen]
         return {"held_out": fmean(errors)} if errors else {}

@@ -74,6 +74,6 @@ class Clips(Protocol):
         """Return the latents of what a control shows of the clips."""
         ...
 
-    def sounds(self, rng: random.Random, *, seconds: float, rate: int) -> Samples:
+    def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Samples:
         """Return what is heard from the first frame on."""
         ...

@@ -6,7 +6,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
 from aiprod.training.objectives.sources import Pixels, Source
 from aiprod_components.architectures import make_family
 from aiprod_components.families.model_file import FAMILY
@@ -28,17 +28,17 @@ class TinyDecoderRecipe(BaseRecipe):
 
 
 class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
-    def __init__(self, recipe: TinyDecoderRecipe, place: Place, source: Source[Pixels]) -> None:
-        super().__init__(recipe, place)
+    def __init__(self, recipe: TinyDecoderRecipe, workspace: Workspace, source: Source[Pixels]) -> None:
+        super().__init__(recipe, workspace)
         self.source = source
         self.begin(TinyDecoder(recipe.model), None)
-        self.vae = load_model(VideoVAE, VideoVAEConfig, place.weights / "vae").to(self.device)
+        self.vae = load_model(VideoVAE, VideoVAEConfig, workspace.weights / "vae").to(self.device)
 
     def prepare(self) -> None:
         if self.recipe.start_from is not None:
-            latents = make_family(FAMILY, weights=str(self.place.weights)).tiny_latents
+            latents = make_family(FAMILY, weights=str(self.workspace.weights)).tiny_latents
             assert latents is not None
-            self.model.load_state_dict(read_tiny_decoder(self.place.weights / OWN_FILE, latents).state_dict())
+            self.model.load_state_dict(read_tiny_decoder(self.workspace.weights / OWN_FILE, latents).state_dict())
             return
         assert self.model.leave.bias is not None
         self.model.leave.bias.fill_(GREY)
@@ -54,7 +54,7 @@ class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
         return {"held_out": errors["loss"]} if errors else {}
 
     def finish(self) -> None:
-        write_tiny_decoder(self.model, self.place.output / OWN_FILE)
+        write_tiny_decoder(self.model, self.workspace.output / OWN_FILE)
 
     @torch.no_grad()
     def _encoded(self, pixels: Pixels) -> Tensor:

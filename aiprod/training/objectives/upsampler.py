@@ -10,7 +10,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod.training.objectives.backbones import Latents
-from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
 from aiprod.training.objectives.least_squares import fit_map
 from aiprod.training.objectives.sources import Pair, Source
 from aiprod_components.errors import InvalidRequestError
@@ -32,14 +32,14 @@ class UpsamplerRecipe(BaseRecipe):
 
 
 class UpsamplerObjective(Objective[UpsamplerRecipe, LatentUpsampler]):
-    def __init__(self, recipe: UpsamplerRecipe, place: Place, source: Source[Pair]) -> None:
-        super().__init__(recipe, place)
+    def __init__(self, recipe: UpsamplerRecipe, workspace: Workspace, source: Source[Pair]) -> None:
+        super().__init__(recipe, workspace)
         self.source = source
         self.begin(LatentUpsampler(recipe.model), recipe.start_from)
 
     def prepare(self) -> None:
         if self.recipe.model.linear_map and self.recipe.start_from is None:
-            code = load_model(VideoVAE, VideoVAEConfig, self.place.weights / "vae").linear
+            code = load_model(VideoVAE, VideoVAEConfig, self.workspace.weights / "vae").linear
             if code is None or self.model.steps != (1, 2, 2):
                 message = "model.linear_map is for doubling the sides of a VAE with a linear code; leave it out"
                 raise InvalidRequestError(message, field="model.linear_map")

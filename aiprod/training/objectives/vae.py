@@ -12,7 +12,7 @@ from einops import rearrange
 from pydantic import PositiveInt
 from torch import Tensor
 
-from aiprod.training.objectives.base import BaseRecipe, Objective, Place, mean_figures
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
 from aiprod.training.objectives.least_squares import fit_map, principal_components
 from aiprod.training.objectives.sources import Pixels, Source
 from aiprod_components.media.frames import to_unit
@@ -39,8 +39,8 @@ class VAERecipe(BaseRecipe):
 class VAEObjective(Objective[VAERecipe, VideoVAE]):
     """Trains the VAE. The linear code and the latents' statistics use few batches, so they may come from a more `varied` source."""
 
-    def __init__(self, recipe: VAERecipe, place: Place, source: Source[Pixels], *, varied: Source[Pixels] | None = None) -> None:
-        super().__init__(recipe, place)
+    def __init__(self, recipe: VAERecipe, workspace: Workspace, source: Source[Pixels], *, varied: Source[Pixels] | None = None) -> None:
+        super().__init__(recipe, workspace)
         self.source = source
         self.varied = varied
         self.begin(VideoVAE(recipe.model), recipe.start_from)

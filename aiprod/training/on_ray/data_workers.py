@@ -20,7 +20,7 @@ from aiprod_components.extras import install_command
 T = TypeVar("T")
 R = TypeVar("R")
 
-LARGEST_SHARE = 200  # max clips per task: a task loads its model once, and a lost worker costs one shard
+MAX_SHARD_SIZE = 200  # max clips per task: a task loads its model once, and a lost worker costs one shard
 
 
 @dataclass(frozen=True)
@@ -42,16 +42,16 @@ class DataWorkers:
             raise ConfigError(f"--workers needs Ray Data; install it with: {install_command('train')}") from error
         from ray.exceptions import RayError
 
-        size = min(ceil(len(items) / self.workers), LARGEST_SHARE) if self.runs_model else 1
-        shares = [items[first : first + size] for first in range(0, len(items), size)]
+        size = min(ceil(len(items) / self.workers), MAX_SHARD_SIZE) if self.runs_model else 1
+        shards = [items[first : first + size] for first in range(0, len(items), size)]
         with worker_cluster(self.workers, uses_gpu=False):
             ray.data.DataContext.get_current().enable_progress_bars = False
             logging.getLogger("ray.data").setLevel(logging.ERROR)
             # Without `max_retries`, a shard that kills its worker would be tried for ever. Ray Data takes it until 2.63.
             warnings.filterwarnings("ignore", message="`ray_remote_args` is deprecated")
-            rows = [{"number": number, "share": pickle.dumps(share)} for number, share in enumerate(shares)]
+            rows = [{"number": number, "shard": pickle.dumps(shard)} for number, shard in enumerate(shards)]
             results = ray.data.from_items(rows, override_num_blocks=len(rows)).map(
-                partial(_do_share, work, Path.cwd()),
+                partial(_run_shard, work, Path.cwd()),
                 compute=ray.data.TaskPoolStrategy(size=min(self.workers, len(rows))),
                 num_cpus=1,
                 num_gpus=int(self.runs_model and "GPU" in ray.cluster_resources()),
@@ -61,17 +61,17 @@ class DataWorkers:
                 for row in results.iter_rows():
                     if isinstance(result := pickle.loads(row["result"]), AiprodError):
                         raise result
-                    yield shares[row["number"]], result
+                    yield shards[row["number"]], result
             except RayError as error:
                 cause = str(error).strip().splitlines()[-1]
                 raise UnavailableError(f"a worker has failed ({cause}); repeat the command, which resumes") from error
 
 
-def _do_share(work: Callable[[Any], object], directory: Path, row: dict[str, Any]) -> dict[str, Any]:
+def _run_shard(work: Callable[[Any], object], directory: Path, row: dict[str, Any]) -> dict[str, Any]:
 
     try:
         enter_directory(directory)
-        result = work(pickle.loads(row["share"]))
+        result = work(pickle.loads(row["shard"]))
     except AiprodError as error:
         result = error
     return {"number": row["number"], "result": pickle.dumps(result)}

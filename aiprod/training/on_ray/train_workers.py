@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from ray.train.torch import TorchTrainer
 
 TIMEOUT = 2 * 3600  # seconds that workers wait for each other; long, since the first also makes the samples
-STORY = "workers.jsonl"
+EVENT_LOG = "workers.jsonl"
 
 
 def carry_out_together(run: Run, *, workers: int, watcher: Watcher) -> Path:
@@ -58,7 +58,7 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
     losses, saved = 0, _last_save(folder)
     with (
         worker_cluster(workers, uses_gpu=uses_gpu),
-        _Story(folder / STORY, watcher) as story,
+        _EventReader(folder / EVENT_LOG, watcher) as events,
         TemporaryDirectory(prefix=".ray-", dir=folder, ignore_cleanup_errors=True) as notes,  # Ray's own
         TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True) as meeting,
     ):
@@ -73,10 +73,10 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
                 torch_config=joining(timeout_s=TIMEOUT),
             )
             try:
-                return _fit(trainer, story)
+                return _fit(trainer, events)
             except TrainingFailedError as error:
-                if story.error is not None:
-                    raise story.error from error
+                if events.error is not None:
+                    raise events.error from error
                 losses, saved = (losses + 1 if saved == _last_save(folder) else 1), _last_save(folder)
                 if losses > LOSSES:
                     raise UnavailableError(f"workers were lost {losses} times without a new checkpoint between; {error}") from error
@@ -85,16 +85,16 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
 
 def _train(training: Training, folder: Path, directory: Path) -> None:
     """Run the training inside one worker."""
-    teller = _Teller(folder / STORY, is_heard=is_first())
+    writer = _EventWriter(folder / EVENT_LOG, is_reporting=is_first())
     try:
         enter_directory(directory)
-        training.train_parts(teller)
+        training.train_parts(writer)
     except AiprodError as error:
-        teller.fail(error)
+        writer.fail(error)
         raise
 
 
-def _fit(trainer: "TorchTrainer", story: "_Story") -> None:
+def _fit(trainer: "TorchTrainer", events: "_EventReader") -> None:
     """Show the workers' progress until the run has ended. Ray works in a thread of its own, so that an interrupt ends the
     command as always."""
     ended = Future[Any]()
@@ -108,8 +108,8 @@ def _fit(trainer: "TorchTrainer", story: "_Story") -> None:
     Thread(target=fit, daemon=True).start()
     while not ended.done():
         wait([ended], timeout=0.3)
-        story.tell()
-    story.tell()  # what came since
+        events.tell()
+    events.tell()  # what came since
     ended.result()
 
 
@@ -120,11 +120,11 @@ def _last_save(folder: Path) -> float:
     return max((file.stat().st_mtime for pattern in patterns for file in folder.glob(pattern)), default=0.0)
 
 
-class _Teller:
+class _EventWriter:
     """Implements `Watcher` in a worker. It appends events to a file, since the user's command is another process."""
 
-    def __init__(self, file: Path, *, is_heard: bool) -> None:
-        self._file, self._is_heard = file, is_heard
+    def __init__(self, file: Path, *, is_reporting: bool) -> None:
+        self._file, self._is_reporting = file, is_reporting
 
     def write(self, **record: Any) -> None:
         with self._file.open("a", encoding="utf-8") as file:
@@ -134,17 +134,17 @@ class _Teller:
         self.write(error=type(error).__name__, message=error.message, field=error.field)
 
     def say(self, text: str) -> None:
-        if self._is_heard:
+        if self._is_reporting:
             self.write(said=text)
 
     @contextmanager
     def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
-        if self._is_heard:
+        if self._is_reporting:
             self.write(what=what, total=total)
-        yield lambda done: self.write(done=done) if self._is_heard else None
+        yield lambda done: self.write(done=done) if self._is_reporting else None
 
 
-class _Story:
+class _EventReader:
     """Passes the workers' events on to a watcher. `error` is the run's own error, which a restart would not mend."""
 
     def __init__(self, file: Path, watcher: Watcher) -> None:
@@ -153,7 +153,7 @@ class _Story:
         self._show: Callable[[int], None] = lambda done: None
         self.error: AiprodError | None = None
 
-    def __enter__(self) -> "_Story":
+    def __enter__(self) -> "_EventReader":
         self._file.write_text("")
         return self
 

@@ -29,7 +29,7 @@ CROPS: Mapping[str, tuple[Box, Box]] = {
     "static": (WHOLE, WHOLE),
 }
 STILL = 0.1  # max travel of a still camera during a span, as a fraction of the frame's side
-FEWEST_STILL = 0.25  # this fraction of the calmest spans is used even if their camera moves
+MIN_STILL_FRACTION = 0.25  # this fraction of the calmest spans is used even if their camera moves
 
 
 class CameraMotion(NamedTuple):
@@ -59,9 +59,9 @@ def camera_motion(flow: Float[Tensor, "T 2 H W"]) -> CameraMotion:
     """Add up the optical flow of a clip. Medians leave out what moves by itself."""
     _, _, height, width = flow.shape
     moves = rearrange(flow, "t xy h w -> t (h w) xy") / torch.tensor([width, height])
-    places = torch.cartesian_prod(torch.linspace(-0.5, 0.5, height), torch.linspace(-0.5, 0.5, width)).flip(1)
+    positions = torch.cartesian_prod(torch.linspace(-0.5, 0.5, height), torch.linspace(-0.5, 0.5, width)).flip(1)
     shift = moves.median(dim=1, keepdim=True).values
-    zoom = ((moves - shift) * places).sum(dim=2) / places.square().sum(dim=1)
+    zoom = ((moves - shift) * positions).sum(dim=2) / positions.square().sum(dim=1)
     right, down = shift.sum(dim=(0, 1)).tolist()
     return CameraMotion(right, down, zoom.nanmedian(dim=1).values.sum().item())
 
@@ -69,5 +69,5 @@ def camera_motion(flow: Float[Tensor, "T 2 H W"]) -> CameraMotion:
 def still_spans(spans: Sequence[Span], motion_of: Callable[[Span], CameraMotion]) -> list[Span]:
     """Return the spans whose camera stands still, in their order."""
     distances = [motion_of(span).distance for span in spans]
-    limit = max(STILL, sorted(distances)[int(FEWEST_STILL * len(spans))]) if spans else STILL
+    limit = max(STILL, sorted(distances)[int(MIN_STILL_FRACTION * len(spans))]) if spans else STILL
     return [span for span, distance in zip(spans, distances, strict=True) if distance <= limit]

@@ -17,8 +17,8 @@ from aiprod_components.media.frames import to_unit
 
 # The range of each phase's clips in that ranking, from the easiest (0) to the hardest (1). The ranges follow the specification's
 # split of 100 hours; phases 2 and 3 begin with the hardest ten hours of the phase before.
-SHARES = {"simple": (0.0, 0.3), "compound": (0.2, 0.5), "complex": (0.4, 0.8), "edge_cases": (0.8, 1.0)}
-BEST_SHARE = 0.15
+PHASE_RANGES = {"simple": (0.0, 0.3), "compound": (0.2, 0.5), "complex": (0.4, 0.8), "edge_cases": (0.8, 1.0)}
+BEST_FRACTION = 0.15
 CELLS = 4  # light is measured on a grid with this many cells per side
 
 
@@ -44,7 +44,7 @@ def measure(frames: Frames, decoded: Float[Tensor, "1 3 t H W"]) -> Measures:
 
 def has_folders(folders: Mapping[str, frozenset[str]]) -> bool:
     """Return whether the user has sorted the clips. A single folder with a phase's name may be chance."""
-    return SHARES.keys() <= folders.keys()
+    return PHASE_RANGES.keys() <= folders.keys()
 
 
 def spans_of_phase(
@@ -54,11 +54,11 @@ def spans_of_phase(
     if has_folders(folders) and (own := [span for span in spans if span.digest in folders.get(phase, ())]):
         return own
     measured = torch.tensor([measures(span) for span in spans])
-    if phase in SHARES:
-        order, (begin, end) = _ranks(measured).sum(dim=1).argsort(stable=True), SHARES[phase]
+    if phase in PHASE_RANGES:
+        order, (begin, end) = _ranks(measured).sum(dim=1).argsort(stable=True), PHASE_RANGES[phase]
     else:  # the best clips are those that the VAE reconstructs best, for how much happens in them
         ranks = _ranks(measured)
-        order, (begin, end) = (ranks[:, 2] - ranks[:, :2].mean(dim=1)).argsort(stable=True), (0.0, BEST_SHARE)
+        order, (begin, end) = (ranks[:, 2] - ranks[:, :2].mean(dim=1)).argsort(stable=True), (0.0, BEST_FRACTION)
     first = min(round(begin * len(spans)), len(spans) - 1)
     return [spans[index] for index in sorted(order[first : max(round(end * len(spans)), first + 1)].tolist())]
 

@@ -47,10 +47,10 @@ def check_fits(recipe: ModelRecipe, folder: Path) -> None:
     )
 
 
-def copy_model(folder: Path, weights: Path, *, with_sound: bool, parts: Collection[str] = ()) -> None:
+def copy_model(folder: Path, weights: Path, *, with_audio: bool, parts: Collection[str] = ()) -> None:
     """Copy the networks that a run trains, and the tokenizer. An optional LoRA that is not among its `parts` would go out of date."""
     outdated = {*OPTIONAL_CONTROLS, *CAMERAS}.difference(parts)
-    copied = (part for name, part in PARTS.items() if name not in outdated and (with_sound or not part.is_audio))
+    copied = (part for name, part in PARTS.items() if name not in outdated and (with_audio or not part.is_audio))
     networks = (TEXT_ENCODER, *(part.network for part in copied))
     patterns = (*TOKENIZER_FILES, *(f"{network}.{ending}" for network in networks for ending in ("safetensors", "json")))
     for file in {file for pattern in patterns for file in folder.glob(pattern)}:

@@ -30,10 +30,10 @@ from aiprod_components.models.text.languages import find_language
 from aiprod_components.values import VideoShape
 
 LEFT_OVER = 0.25  # a clip's remainder gets another span only if it is longer than this fraction of one
-MIN_KEPT = 2 / 3  # warn if cropping leaves less than this fraction of a frame
-HELD_OUT_SHARE = 0.1
+MIN_UNCROPPED_FRACTION = 2 / 3  # warn if cropping leaves less than this fraction of a frame
+HELD_OUT_FRACTION = 0.1
 MAX_HELD_OUT = 64  # max clips that are held out
-LANGUAGE_SHARE = 0.1
+LANGUAGE_FRACTION = 0.1
 LANGUAGE_SAMPLE = 1000  # max clips that are sampled to find the captions' languages
 NUMBERED = re.compile(r"^\d+[-_ .]*")
 SHORTENED = "its caption is too long"
@@ -49,7 +49,7 @@ class Span:
     captions: tuple[str, ...]
     start: int
     video: VideoShape
-    has_sound: bool
+    has_audio: bool
 
     @property
     def name(self) -> str:
@@ -87,11 +87,11 @@ class Footage:
         rows = [clip.row for clip in self.clips if clip.bucket is not None and clip.digest not in self.unseen]
         some = rows[:: ceil(len(rows) / LANGUAGE_SAMPLE)]
         counts = Counter(language for row in some for language in _languages_of(row))
-        return sorted(language for language, count in counts.items() if count >= LANGUAGE_SHARE * len(some))
+        return sorted(language for language, count in counts.items() if count >= LANGUAGE_FRACTION * len(some))
 
     @property
-    def has_sound(self) -> bool:
-        return any(span.has_sound for span in self.trained)
+    def has_audio(self) -> bool:
+        return any(span.has_audio for span in self.trained)
 
 
 def _languages_of(row: Row) -> set[str]:
@@ -157,7 +157,7 @@ def warnings_of(footage: Footage) -> list[str]:
 def _is_cropped(clip: Clip) -> bool:
     assert clip.film is not None and clip.bucket is not None
     ratio = clip.film.width / clip.film.height / (clip.bucket.width / clip.bucket.height)
-    return min(ratio, 1 / ratio) < MIN_KEPT
+    return min(ratio, 1 / ratio) < MIN_UNCROPPED_FRACTION
 
 
 def spans_of(clips: Iterable[Clip], *, max_spans: int | None = None) -> list[Span]:
@@ -169,17 +169,17 @@ def spans_of(clips: Iterable[Clip], *, max_spans: int | None = None) -> list[Spa
         frames = _frames_of(clip) if max_spans is None else min(_frames_of(clip), max_spans * length)
         count = ceil(frames / length - LEFT_OVER)
         starts = dict.fromkeys(round(index * (frames - length) / max(count - 1, 1)) for index in range(count))
-        spans += [Span(clip.row.video, clip.digest, clip.row.captions, start, clip.bucket, clip.with_sound) for start in starts]
+        spans += [Span(clip.row.video, clip.digest, clip.row.captions, start, clip.bucket, clip.with_audio) for start in starts]
     return spans
 
 
 def spread(spans: Sequence[Span], maximum: int) -> list[Span]:
     """Return at most so many spans, in their order. Each caption gets a second one only when all have their first."""
-    seen, turns = Counter[tuple[str, ...]](), list[int]()
+    seen, repeats = Counter[tuple[str, ...]](), list[int]()
     for span in spans:
-        turns.append(seen[span.captions])
+        repeats.append(seen[span.captions])
         seen[span.captions] += 1
-    return [spans[index] for index in sorted(sorted(range(len(spans)), key=turns.__getitem__)[:maximum])]
+    return [spans[index] for index in sorted(sorted(range(len(spans)), key=repeats.__getitem__)[:maximum])]
 
 
 def _frames_of(clip: Clip) -> int:
@@ -202,7 +202,7 @@ def _check(place: Path, recipe: ModelRecipe, watcher: Watcher, *, noted: Sequenc
     check_decoded(rows, noted=noted)
     buckets = [each for each in make_buckets(family, largest=video) if (each.width, each.height) == (video.width, video.height)]
     with watcher.counted("checking clips", len(rows)) as watch:
-        clips = check_clips(rows, buckets, facts=default_facts(), sound=recipe.sound, with_images=False, watch=watch)
+        clips = check_clips(rows, buckets, facts=default_facts(), audio=recipe.sound, with_images=False, watch=watch)
     if unfilled := next((row.name for row in rows if any(map(PLACEHOLDER.search, row.captions))), None):
         raise InvalidRequestError(f"the caption of {unfilled} has [trigger], which is for a LoRA; write the word instead", field="caption")
     check_captions(clips)
@@ -226,8 +226,8 @@ def _set_apart(clips: Sequence[Clip], place: str) -> list[Clip]:
             "`aiprod data split`, a short one with --longest 2",
             field="data",
         )
-    count = min(max(round(HELD_OUT_SHARE * len(videos)), 1), MAX_HELD_OUT)
-    heard = [clip for clip in videos if clip.with_sound]
+    count = min(max(round(HELD_OUT_FRACTION * len(videos)), 1), MAX_HELD_OUT)
+    heard = [clip for clip in videos if clip.with_audio]
     candidates = [*(heard[:1] if len(heard) > 1 else ()), *(clip for clip in videos if clip not in (*heard[:1], *heard[-1:]))]
     return candidates[:count]
 

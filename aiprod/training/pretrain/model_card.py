@@ -19,7 +19,7 @@ from aiprod_components.models.text.video_vocabulary import NUM_TERMS
 METADATA = {"license": "other", "pipeline_tag": "text-to-video", "tags": ["text-to-video", "image-to-video", "aiprod"]}
 
 
-def card_of(run: ModelRun, quality: Quality, videos: Sequence[str]) -> str:
+def make_model_card(run: ModelRun, quality: Quality, videos: Sequence[str]) -> str:
     """Return the model card. `videos` are the files that show the recipe's prompts."""
     recipe, size, name = run.recipe, run.recipe.sized, PLACEHOLDER.decode()
     backbone, spans = size.backbone, run.footage.trained

@@ -9,11 +9,11 @@ from typing import Any, Protocol
 import torch
 
 from aiprod.training.engine.loop import Figures, Observer
-from aiprod.training.engine.ranks import count_ranks, from_all_ranks, own_rank, own_share, wait_for_all
+from aiprod.training.engine.ranks import count_ranks, from_all_ranks, own_rank, own_shard, wait_for_all
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.objectives.audio import AudioVAEObjective, VocoderObjective
 from aiprod.training.objectives.audio_stream import AudioStreamObjective
-from aiprod.training.objectives.base import Objective, Place
+from aiprod.training.objectives.base import Objective, Workspace
 from aiprod.training.objectives.distillation import DistillationObjective
 from aiprod.training.objectives.flow import FlowObjective
 from aiprod.training.objectives.preview import PreviewObjective
@@ -39,7 +39,7 @@ from aiprod_components.models.checkpoint import load_model
 
 CAPTION_DROPOUT = 0.1
 CONTROL_DROPOUT = 0.5  # caption dropout for controls: with the whole scene in its caption, one would ignore its reference
-FILLING_SHARE = 0.5  # fraction of the upsampler's crops that may be whole frames, as its inputs are when serving
+WHOLE_FRAME_FRACTION = 0.5  # fraction of the upsampler's crops that may be whole frames, as its inputs are when serving
 FULL_TOKENS = 4  # tokens at full resolution, relative to half resolution
 AUDIO_LATENTS = 32  # latent frames per training example of the audio VAE and the vocoder
 ENCODED_TOGETHER = 1000  # spans between two barriers; with only one at the end, a fast rank would time out
@@ -69,15 +69,15 @@ class PartObjectives:
         self._unseen = spread(footage.held_out, HELD_OUT_SPANS)
         # A trial encodes no more than its steps will see.
         self._seen = spread(footage.trained, sum(recipe.parts[phase].steps * recipe.parts[phase].batch for phase in PHASES))
-        self._audios = AudioStore(cache / "sounds", self._size.audio_vae.sample_rate)
+        self._audio_store = AudioStore(cache / "sounds", self._size.audio_vae.sample_rate)
 
     def count_steps(self, left: Round) -> int:
         """Return the steps of a round. The previews are always fitted whole."""
         return self.recipe.parts[left.part].steps if left.part == "preview" else left.steps
 
-    def objective(self, left: Round, place: Place) -> Trainable:
-        """Return the objective of a round, which goes on with its network if `place.weights` has that."""
-        makers: Mapping[str, Callable[[str, Any, Place], Trainable]] = {
+    def objective(self, left: Round, workspace: Workspace) -> Trainable:
+        """Return the objective of a round, which goes on with its network if `workspace.weights` has that."""
+        makers: Mapping[str, Callable[[str, Any, Workspace], Trainable]] = {
             "vae": self._vae,
             **dict.fromkeys(PHASES, self._phase),
             "upsampler": self._upsampler,
@@ -94,127 +94,129 @@ class PartObjectives:
             **dict.fromkeys(OPTIONAL_CONTROLS, self._control),
             **dict.fromkeys(CAMERAS, self._camera),
         }
-        goes_on = (place.weights / f"{PARTS[left.part].network}.safetensors").is_file()
-        objective = makers[left.part](left.part, recipe_of_round(self.recipe, left, goes_on=goes_on), place)
+        goes_on = (workspace.weights / f"{PARTS[left.part].network}.safetensors").is_file()
+        objective = makers[left.part](left.part, recipe_of_round(self.recipe, left, goes_on=goes_on), workspace)
         if isinstance(objective, Objective):
             objective.prefetch_threads = min(torch.get_num_threads(), PREFETCHED)
         return objective
 
-    def _vae(self, part: str, made: Any, place: Place) -> Trainable:
-        crops = self._crops(part, self._size.vae_crop, seed=made.seed, half_share=0.3)
-        return VAEObjective(made, place, crops, varied=replace(crops, windows_a_span=FITTED_WINDOWS_A_SPAN))
+    def _vae(self, part: str, made: Any, workspace: Workspace) -> Trainable:
+        crops = self._crops(part, self._size.vae_crop, seed=made.seed, half_fraction=0.3)
+        return VAEObjective(made, workspace, crops, varied=replace(crops, windows_a_span=FITTED_WINDOWS_A_SPAN))
 
-    def _phase(self, part: str, made: Any, place: Place) -> Trainable:
+    def _phase(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         trained, rows = self._seen, self.recipe.parts[part].rows
-        full_share = self._size.full_share
-        stores = self._encoded(place, HALF, [*trained, *self._unseen])
-        full = self._subset(part=part, most=self._size.full_spans)
-        self._encoded(place, FULL, full)
+        full_fraction = self._size.full_fraction
+        stores = self._encoded(workspace, HALF, [*trained, *self._unseen])
+        full = self._subset(part=part, limit=self._size.full_spans)
+        self._encoded(workspace, FULL, full)
         own = spans_of_phase(part, trained, folders=self.footage.folders, measures=stores.latents.measures)
         pools = [
-            (Pool(HALF, own, rows=rows), (1 - full_share) * self.recipe.phase_share),
-            (Pool(HALF, trained, rows=rows), (1 - full_share) * (1 - self.recipe.phase_share)),
-            (Pool(FULL, full, rows=max(rows // FULL_TOKENS, 1)), full_share),
+            (Pool(HALF, own, rows=rows), (1 - full_fraction) * self.recipe.phase_share),
+            (Pool(HALF, trained, rows=rows), (1 - full_fraction) * (1 - self.recipe.phase_share)),
+            (Pool(FULL, full, rows=max(rows // FULL_TOKENS, 1)), full_fraction),
         ]
         source = SpanSource(stores, pools, self._unseen, CAPTION_DROPOUT, made.accumulation)
-        return FlowObjective(made, place, source, self._prompts(place, [*trained, *full], learns=part != "refinement"))
+        return FlowObjective(made, workspace, source, self._prompts(workspace, [*trained, *full], learns=part != "refinement"))
 
-    def _upsampler(self, part: str, made: Any, place: Place) -> Trainable:
-        vae = load_model(VideoVAE, VideoVAEConfig, place.weights / "vae").to(self._device)
-        crops = replace(self._crops(part, self._size.upsampler_crop, seed=made.seed), filling_share=FILLING_SHARE)
+    def _upsampler(self, part: str, made: Any, workspace: Workspace) -> Trainable:
+        vae = load_model(VideoVAE, VideoVAEConfig, workspace.weights / "vae").to(self._device)
+        crops = replace(self._crops(part, self._size.upsampler_crop, seed=made.seed), whole_frame_fraction=WHOLE_FRAME_FRACTION)
         source = PairSource(crops, vae, self._device)
-        return UpsamplerObjective(made, place, source)
+        return UpsamplerObjective(made, workspace, source)
 
-    def _refiner(self, part: str, made: Any, place: Place) -> Trainable:
-        spans = self._subset(part=part, most=self._size.full_spans)
-        self._encoded(place, HALF, [*spans, *self._unseen])
-        source = self._source(part, place, FULL, spans, self._unseen)
-        return FlowObjective(made, place, source, self._prompts(place, spans))
+    def _refiner(self, part: str, made: Any, workspace: Workspace) -> Trainable:
+        spans = self._subset(part=part, limit=self._size.full_spans)
+        self._encoded(workspace, HALF, [*spans, *self._unseen])
+        source = self._source(part, workspace, FULL, spans, self._unseen)
+        return FlowObjective(made, workspace, source, self._prompts(workspace, spans))
 
-    def _distilled(self, part: str, made: Any, place: Place) -> Trainable:
+    def _distilled(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         return DistillationObjective(
             made,
-            place,
-            self._source(part, place, HALF, self._seen, self._unseen[: self.recipe.parts[part].steps], dropout=0.0),
-            self._prompts(place, self._seen),
+            workspace,
+            self._source(part, workspace, HALF, self._seen, self._unseen[: self.recipe.parts[part].steps], dropout=0.0),
+            self._prompts(workspace, self._seen),
             sigmas=self._size.model.distilled_sigmas,
             guidance_scale=self._size.model.guidance_scale,
-            kept=place.output.parent / TRAJECTORIES / f"{self.recipe.parts[part].rows}",
+            cache=workspace.output.parent / TRAJECTORIES / f"{self.recipe.parts[part].rows}",
         )
 
-    def _control(self, part: str, made: Any, place: Place) -> Trainable:
-        spans = self._subset(part=part, most=self._size.spans_of(part), moving=True)
+    def _control(self, part: str, made: Any, workspace: Workspace) -> Trainable:
+        spans = self._subset(part=part, limit=self._size.spans_of(part), moving=True)
         unseen = spread(_moving(self._unseen), max(len(spans) // 8, 1))
-        self._encoded(place, part, [*spans, *unseen])
-        source = self._source(part, place, HALF, spans, unseen, dropout=CONTROL_DROPOUT)
-        return FlowObjective(made, place, source, self._prompts(place, spans))
+        self._encoded(workspace, part, [*spans, *unseen])
+        source = self._source(part, workspace, HALF, spans, unseen, dropout=CONTROL_DROPOUT)
+        return FlowObjective(made, workspace, source, self._prompts(workspace, spans))
 
-    def _camera(self, part: str, made: Any, place: Place) -> Trainable:
-        spans = self._subset(part=part, most=self._size.spans_of(part), moving=True)
+    def _camera(self, part: str, made: Any, workspace: Workspace) -> Trainable:
+        spans = self._subset(part=part, limit=self._size.spans_of(part), moving=True)
         unseen = spread(_moving(self._unseen), max(len(spans) // 8, 1))
-        motion_of = self._encoded(place, CAMERA_MOTION, [*spans, *unseen]).latents.camera_motion
+        motion_of = self._encoded(workspace, CAMERA_MOTION, [*spans, *unseen]).latents.camera_motion
         still = still_spans(spans, motion_of)
         return FlowObjective(
-            made, place, self._source(part, place, part, still, still_spans(unseen, motion_of)), self._prompts(place, still)
+            made, workspace, self._source(part, workspace, part, still, still_spans(unseen, motion_of)), self._prompts(workspace, still)
         )
 
-    def _preview(self, part: str, made: Any, place: Place) -> Trainable:
-        crops = self._crops(part, self._size.vae_crop, seed=0, half_share=0.5)
+    def _preview(self, part: str, made: Any, workspace: Workspace) -> Trainable:
+        crops = self._crops(part, self._size.vae_crop, seed=0, half_fraction=0.5)
         source = replace(crops, rows=self.recipe.parts[part].batch, windows_a_span=FITTED_WINDOWS_A_SPAN)
-        return PreviewObjective(made, place, source, batches=self.recipe.parts[part].steps)
+        return PreviewObjective(made, workspace, source, batches=self.recipe.parts[part].steps)
 
-    def _tiny_decoder(self, part: str, made: Any, place: Place) -> Trainable:
-        return TinyDecoderObjective(made, place, self._crops(part, self._size.vae_crop, seed=made.seed, half_share=0.3))
+    def _tiny_decoder(self, part: str, made: Any, workspace: Workspace) -> Trainable:
+        return TinyDecoderObjective(made, workspace, self._crops(part, self._size.vae_crop, seed=made.seed, half_fraction=0.3))
 
-    def _audio_vae(self, part: str, made: Any, place: Place) -> Trainable:
-        return AudioVAEObjective(made, place, self._pieces(part))
+    def _audio_vae(self, part: str, made: Any, workspace: Workspace) -> Trainable:
+        return AudioVAEObjective(made, workspace, self._pieces(part))
 
-    def _vocoder(self, part: str, made: Any, place: Place) -> Trainable:
-        return VocoderObjective(made, place, self._pieces(part))
+    def _vocoder(self, part: str, made: Any, workspace: Workspace) -> Trainable:
+        return VocoderObjective(made, workspace, self._pieces(part))
 
-    def _audio(self, part: str, made: Any, place: Place) -> Trainable:
-        trained, unseen = self._heard(part)
-        source = self._source(part, place, HALF, trained, unseen)
-        return AudioStreamObjective(made, place, source, self._prompts(place, [*trained, *unseen]))
+    def _audio(self, part: str, made: Any, workspace: Workspace) -> Trainable:
+        trained, unseen = self._spans_with_audio(part)
+        source = self._source(part, workspace, HALF, trained, unseen)
+        return AudioStreamObjective(made, workspace, source, self._prompts(workspace, [*trained, *unseen]))
 
-    def _subset(self, *, part: str, most: int, moving: bool = False) -> list[Span]:
+    def _subset(self, *, part: str, limit: int, moving: bool = False) -> list[Span]:
         """Return the spans that are encoded for a part: no more than it will see."""
         settings = self.recipe.parts[part]
-        return spread(_moving(self.footage.trained) if moving else self.footage.trained, min(most, settings.steps * settings.batch))
+        return spread(_moving(self.footage.trained) if moving else self.footage.trained, min(limit, settings.steps * settings.batch))
 
-    def _crops(self, part: str, crop: Crop, *, seed: int, half_share: float = 0.0) -> CropSource:
+    def _crops(self, part: str, crop: Crop, *, seed: int, half_fraction: float = 0.0) -> CropSource:
         trained, rows = self.footage.trained, self.recipe.parts[part].rows
         first = random.Random(seed).randrange(len(trained))
-        return CropSource(self.reader, trained, self.footage.held_out, crop, rows, half_share, first_span=first)
+        return CropSource(self.reader, trained, self.footage.held_out, crop, rows, half_fraction, first_span=first)
 
     def _source(
-        self, part: str, place: Place, view: str, spans: Sequence[Span], unseen: Sequence[Span], *, dropout: float = CAPTION_DROPOUT
+        self, part: str, workspace: Workspace, view: str, spans: Sequence[Span], unseen: Sequence[Span], *, dropout: float = CAPTION_DROPOUT
     ) -> SpanSource:
-        stores = self._encoded(place, view, [*spans, *unseen])
+        stores = self._encoded(workspace, view, [*spans, *unseen])
         return SpanSource(stores, [(Pool(view, spans, rows=self.recipe.parts[part].rows), 1.0)], unseen, dropout)
 
     def _pieces(self, part: str) -> AudioSource:
-        return AudioSource(self._audios, *self._heard(part), AUDIO_LATENTS / self._size.audio_vae.latent_rate, self.recipe.parts[part].rows)
+        return AudioSource(
+            self._audio_store, *self._spans_with_audio(part), AUDIO_LATENTS / self._size.audio_vae.latent_rate, self.recipe.parts[part].rows
+        )
 
-    def _heard(self, part: str) -> tuple[list[Span], list[Span]]:
+    def _spans_with_audio(self, part: str) -> tuple[list[Span], list[Span]]:
         """Return the trained and the held-out spans that have audio."""
-        trained, unseen = ([span for span in spans if span.has_sound] for spans in (self.footage.trained, self.footage.held_out))
+        trained, unseen = ([span for span in spans if span.has_audio] for spans in (self.footage.trained, self.footage.held_out))
         trained = spread(trained, self.recipe.parts[part].steps * self.recipe.parts[part].batch)
         unseen = spread(unseen, HELD_OUT_SPANS)
-        if missing := self._audios.missing(_own_clips([*trained, *unseen])):
+        if missing := self._audio_store.missing(_own_clips([*trained, *unseen])):
             with self._watcher.counted("reading sounds", len(missing)) as watch:
-                self._audios.add(missing, watch=watch, warn=self._watcher.say, threads=torch.get_num_threads())
+                self._audio_store.add(missing, watch=watch, warn=self._watcher.say, threads=torch.get_num_threads())
         wait_for_all()
-        trained, unseen = ([span for span in spans if not self._audios.is_damaged(span)] for spans in (trained, unseen))
+        trained, unseen = ([span for span in spans if not self._audio_store.is_damaged(span)] for spans in (trained, unseen))
         if not trained:
             raise InvalidRequestError("the sound of no trained clip can be decoded; add a clip with sound", field="data")
         return trained, unseen
 
-    def _encoded(self, place: Place, view: str, spans: Sequence[Span]) -> Stores:
+    def _encoded(self, workspace: Workspace, view: str, spans: Sequence[Span]) -> Stores:
         store = LatentStore(
             self._cache / "latents",
             self.reader,
-            weights=place.weights,
+            weights=workspace.weights,
             encoder=self._encoder,
             device=self._device,
             estimators=self.recipe.estimators,
@@ -225,16 +227,16 @@ class PartObjectives:
                 for first in range(0, maximum, ENCODED_TOGETHER):
                     store.add(view, missing[first : first + ENCODED_TOGETHER], watch=lambda done, first=first: watch(first + done))
                     wait_for_all()
-        return Stores(store, self._audios)
+        return Stores(store, self._audio_store)
 
-    def _prompts(self, place: Place, spans: Sequence[Span], *, learns: bool = False) -> StoredPrompts:
+    def _prompts(self, workspace: Workspace, spans: Sequence[Span], *, learns: bool = False) -> StoredPrompts:
         store = StateStore(self._cache / "captions")
         captions = (caption for span in (*spans, *self._unseen) for caption in span.captions)
-        if missing := store.missing(own_share(list(dict.fromkeys(["", *captions])))):
+        if missing := store.missing(own_shard(list(dict.fromkeys(["", *captions])))):
             with self._watcher.counted("encoding captions", len(missing)) as watch:
-                store.add(missing, weights=place.weights, device=self._device, watch=watch)
+                store.add(missing, weights=workspace.weights, device=self._device, watch=watch)
         wait_for_all()
-        return StoredPrompts(store, place.weights, learns=learns, device=self._device)
+        return StoredPrompts(store, workspace.weights, learns=learns, device=self._device)
 
 
 def _own_clips(spans: Sequence[Span]) -> list[Span]:

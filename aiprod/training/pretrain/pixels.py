@@ -24,7 +24,7 @@ from aiprod.training.pretrain.sizes import Crop
 from aiprod_components.byte_cache import ByteCache
 from aiprod_components.media.films import read_film
 
-KEPT_BYTES = 4 * 2**30  # size of the cache of decoded frames
+FRAME_CACHE_BYTES = 4 * 2**30  # size of the cache of decoded frames
 # Crops that are cut from a span before it leaves a full cache. Decoding it takes as long as 50 steps of the VAE on an H100.
 WINDOWS_A_SPAN = 128
 FITTED_WINDOWS_A_SPAN = 16  # the same for least-squares fits, which see few crops
@@ -37,7 +37,7 @@ Frames = UInt8[Tensor, "T H W 3"]
 
 def spans_at_once(pixels: int) -> int:
     """Return how many spans of this size are in use at a time. The rest of the cached frames are those that come next."""
-    return max(KEPT_BYTES // 2 // (3 * pixels), 1)
+    return max(FRAME_CACHE_BYTES // 2 // (3 * pixels), 1)
 
 
 class FrameReader:
@@ -45,7 +45,7 @@ class FrameReader:
     share it."""
 
     def __init__(self, spans: Sequence[Span], *, threads: int = 1) -> None:
-        self._kept = ByteCache[str, Frames](KEPT_BYTES)
+        self._cache = ByteCache[str, Frames](FRAME_CACHE_BYTES)
         self._groups = _group_spans(spans)
         self.threads = min(threads, spans_at_once(max(span.video.pixels for span in spans)))
         self._decoders = ThreadPoolExecutor(self.threads, thread_name_prefix="decoder")
@@ -71,7 +71,7 @@ class FrameReader:
 
     def _find(self, span: Span) -> Frames | Future[dict[str, Frames]]:
         with self._lock:
-            if (known := self._kept.get(span.name)) is not None:
+            if (known := self._cache.get(span.name)) is not None:
                 return known
             first = self._groups[span.name][0].name
             if first not in self._decoding:
@@ -82,19 +82,19 @@ class FrameReader:
         group = self._groups[span.name]
         start = group[0].start
         video = replace(span.video, num_frames=group[-1].start - start + span.video.num_frames)
-        with self._room_for(3 * video.pixels), checked_again_on_failure(span.digest, default_facts()):
+        with self._reserve_memory(3 * video.pixels), checked_again_on_failure(span.digest, default_facts()):
             decoded = _cut_spans(read_film(span.file, video, start=start), group)
             for name, frames in decoded.items():
-                self._kept.put(name, frames, nbytes=frames.nbytes, needed=self._needed)
+                self._cache.put(name, frames, nbytes=frames.nbytes, needed=self._needed)
         with self._lock:
             del self._decoding[group[0].name]
         return decoded
 
     @contextmanager
-    def _room_for(self, nbytes: int) -> Iterator[None]:
+    def _reserve_memory(self, nbytes: int) -> Iterator[None]:
         """Let fewer threads decode long clips: a minute takes 1.8 GB at the specified size."""
         with self._lock:
-            self._lock.wait_for(lambda: not self._bytes_in_work or self._bytes_in_work + nbytes <= KEPT_BYTES // 2)
+            self._lock.wait_for(lambda: not self._bytes_in_work or self._bytes_in_work + nbytes <= FRAME_CACHE_BYTES // 2)
             self._bytes_in_work += nbytes
         try:
             yield
@@ -143,8 +143,8 @@ class CropSource:
     unseen: Sequence[Span]
     crop: Crop
     rows: int
-    half_share: float = 0.0
-    filling_share: float = 0.0
+    half_fraction: float = 0.0
+    whole_frame_fraction: float = 0.0
     windows_a_span: int = WINDOWS_A_SPAN
     first_span: int = 0  # of the first pool, so that each round sees other clips of a large archive
 
@@ -152,7 +152,7 @@ class CropSource:
         is_half, margin, spans = self._choose(number, rng)
         following = self._following(number)
         if following:  # with the rest of the last one's clip
-            self.reader.keep(self._in_turn(number, range(self._pool_size + len(following) + READ_TOGETHER - 1)))
+            self.reader.keep(self._rotated(number, range(self._pool_size + len(following) + READ_TOGETHER - 1)))
         self.reader.decode_ahead([*spans, *following])
         return torch.stack([self._window(span, rng, is_half=is_half, margin=margin) for span in spans])
 
@@ -160,8 +160,8 @@ class CropSource:
         return names_of(self._choose(number, rng)[2])
 
     def _choose(self, number: int, rng: random.Random) -> tuple[bool, int, list[Span]]:
-        is_half = rng.random() < self.half_share
-        margin = 0 if rng.random() < self.filling_share else MARGIN
+        is_half = rng.random() < self.half_fraction
+        margin = 0 if rng.random() < self.whole_frame_fraction else MARGIN
         return is_half, margin, rng.choices(self._pool(number), k=self.rows)
 
     def held_out(self) -> list[Pixels]:
@@ -186,14 +186,14 @@ class CropSource:
 
     def _pool(self, number: int) -> list[Span]:
         """Return the spans from which a batch is cut: all, or as many as stay decoded, which move on with each batch."""
-        return self._shuffled if len(self._shuffled) <= self._pool_size else self._in_turn(number, range(self._pool_size))
+        return self._shuffled if len(self._shuffled) <= self._pool_size else self._rotated(number, range(self._pool_size))
 
     def _following(self, number: int) -> list[Span]:
         """Return the spans that enter the pool next."""
         ahead = min(self.reader.threads, self._pool_size // 2, len(self._shuffled) - self._pool_size)
-        return self._in_turn(number, range(self._pool_size, self._pool_size + ahead))
+        return self._rotated(number, range(self._pool_size, self._pool_size + ahead))
 
-    def _in_turn(self, number: int, places: range) -> list[Span]:
+    def _rotated(self, number: int, places: range) -> list[Span]:
         first = self.first_span + number * self.rows // self.windows_a_span
         return [self._shuffled[(first + place) % len(self._shuffled)] for place in places]
 

@@ -26,13 +26,13 @@ from aiprod.training.engine.starts import (
 )
 from aiprod.training.finetune.dataset import Watcher, check_new_encoding
 from aiprod.training.labels import lack_of_labels
-from aiprod.training.model_upload import CARD
+from aiprod.training.model_upload import MODEL_CARD_FILE
 from aiprod.training.pretrain.checks import check_estimators, check_output, check_report
 from aiprod.training.pretrain.first_weights import check_fits, fields_of_model
 from aiprod.training.pretrain.footage import Footage, check_footage, warnings_of
 from aiprod.training.pretrain.model_folder import ModelFolder
 from aiprod.training.pretrain.parts import GROUPS, PARTS, PHASES, built_on
-from aiprod.training.pretrain.progress import PLACE, Progress, Round
+from aiprod.training.pretrain.progress import PATH_FILE, Progress, Round
 from aiprod.training.pretrain.recipe import ESTIMATORS, SHORTEST_SIDE, ModelRecipe, PartSettings, default_fields, with_wishes
 from aiprod.training.pretrain.text import NAME as TEXT_ENCODER
 from aiprod_components.errors import InvalidRequestError
@@ -116,7 +116,7 @@ def plan_model(
     check_device(recipe.device, gpu_is_elsewhere=True)
     original = None if noted is None else _original_of(folder, noted)
     check_output(Path(recipe.output), progress, former=None if noted is None else Path(noted.output), is_copy=original is not None)
-    if original is not None and "output" not in wishes and Path(recipe.output, CARD).is_file():
+    if original is not None and "output" not in wishes and Path(recipe.output, MODEL_CARD_FILE).is_file():
         raise InvalidRequestError(
             f"{folder} is a copy of {original}, and would change that run's model {recipe.output}; add --output with a new folder, "
             "a copy of the model, or that very one",
@@ -212,7 +212,7 @@ def note_run(run: ModelRun) -> list[str]:
         present = {row["digest"] for row in rows}
         rows += [row | {"reason": GONE} for row in read_noted_clips(run.folder) if row["is_held_out"] and row["digest"] not in present]
     changes = note_start(run.recipe.model_dump(mode="json"), rows, run.folder, steps=steps)
-    write_file(run.folder / PLACE, os.fsencode(run.folder.resolve()))
+    write_file(run.folder / PATH_FILE, os.fsencode(run.folder.resolve()))
     return changes
 
 
@@ -262,9 +262,9 @@ def _noted_in(folder: Path) -> ModelRecipe | None:
 
 def _original_of(folder: Path, noted: ModelRecipe) -> Path | None:
     """Return the run that a folder is a copy of, while that is still there and writes the same model."""
-    if not (folder / PLACE).is_file():
+    if not (folder / PATH_FILE).is_file():
         return None
-    place = Path(os.fsdecode((folder / PLACE).read_bytes()))
+    place = Path(os.fsdecode((folder / PATH_FILE).read_bytes()))
     with suppress(OSError, InvalidRequestError):  # it is gone, or another user's
         if not place.samefile(folder) and read_model(place / RECIPE, ModelRecipe).output == noted.output:
             return place
@@ -291,24 +291,24 @@ def _with_footage(
     recipe: ModelRecipe, wishes: Mapping[str, Any], *, named: Sequence[str], noted: Sequence[Row], watcher: Watcher, fit: Fit
 ) -> tuple[ModelRecipe, Footage]:
     """Check the clips, and suit the recipe to them and to the GPU."""
-    is_asked = wishes.get("sound") is True or any(PARTS[part].is_audio for part in named)
+    is_requested = wishes.get("sound") is True or any(PARTS[part].is_audio for part in named)
     size = recipe.size
     if "time" in wishes and "size" not in wishes:  # the time chooses the size, and smaller clips may do for that
         size = size.model_copy(update={"width": SHORTEST_SIDE, "height": SHORTEST_SIDE})
     footage = check_footage(recipe.model_copy(update={"size": size}), watcher, noted=noted)
-    fitted = fit(_with_audio(recipe, footage, is_asked=is_asked), footage, wishes)
+    fitted = fit(_with_audio(recipe, footage, is_requested=is_requested), footage, wishes)
     if fitted.size != size:
         footage = check_footage(recipe.model_copy(update={"size": fitted.size}), watcher, noted=noted)
     for warning in warnings_of(footage):
         watcher.say(f"warning: {warning}")
-    return _with_audio(fitted, footage, is_asked=is_asked), footage
+    return _with_audio(fitted, footage, is_requested=is_requested), footage
 
 
-def _with_audio(recipe: ModelRecipe, footage: Footage, *, is_asked: bool) -> ModelRecipe:
-    if is_asked and not footage.has_sound:
+def _with_audio(recipe: ModelRecipe, footage: Footage, *, is_requested: bool) -> ModelRecipe:
+    if is_requested and not footage.has_audio:
         cause = "no trained clip has sound" if recipe.sound else "the run has sound=false"
         raise InvalidRequestError(f"sound cannot be trained: {cause}; leave sound and its parts out", field="sound")
-    return recipe.model_copy(update={"sound": footage.has_sound})
+    return recipe.model_copy(update={"sound": footage.has_audio})
 
 
 def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, named: Sequence[str], anew: bool) -> list[str]:
@@ -320,10 +320,10 @@ def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, na
         if (now := getattr(recipe, name)) != (then := getattr(begun, name)):
             raise InvalidRequestError(f"{folder} was begun with {name} {then}, and not {now}; leave it out, or {ANEW}", field=name)
     changed = [part for part in started if anew and part in named]
-    kept = set(started).difference(changed, built_on(changed))
-    if "refiner" in kept:
+    preserved = set(started).difference(changed, built_on(changed))
+    if "refiner" in preserved:
         _check_first_sigma(recipe, begun)
-    for part in sorted(kept & recipe.estimators.keys() & begun.estimators.keys()):
+    for part in sorted(preserved & recipe.estimators.keys() & begun.estimators.keys()):
         _check_estimator(part, then=begun.estimators[part], now=recipe.estimators[part])
     for part in filter(progress.has_ended, started):
         if part not in changed and (field := _contradicted(recipe, begun, part, progress)):

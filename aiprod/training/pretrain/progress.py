@@ -32,11 +32,11 @@ CACHED = ("latents", "captions", "sounds")  # subfolders of the cache
 TRAJECTORIES = "trajectories"  # folder of the teacher's trajectories, beside the distilled part's weights
 NEW_MODEL_CARD = "card"  # folder for a new model card, if the user has edited the model's own
 INSTALLED = "installed.json"  # digests of the files that the run has written into the model's folder
-PLACE = ".place"  # holds the run's path at its last start, by which a copy of the folder is recognized
+PATH_FILE = ".place"  # holds the run's path at its last start, by which a copy of the folder is recognized
 ANEW = "anew.txt"  # lists the parts of the last `--anew`
 UNTRAINED = "text"  # folder of the initial weights: the text encoder, or a whole model
-NAMES = (*PARTS, UNTRAINED, MODEL, CACHE, SET_ASIDE, ANEW, NEW_MODEL_CARD, INSTALLED, PLACE)  # all that a run writes here
-ADAPTING_SHARE = 0.1  # fraction of its steps that a part repeats when a network that it runs with has changed
+NAMES = (*PARTS, UNTRAINED, MODEL, CACHE, SET_ASIDE, ANEW, NEW_MODEL_CARD, INSTALLED, PATH_FILE)  # all that a run writes here
+ADAPTING_FRACTION = 0.1  # fraction of its steps that a part repeats when a network that it runs with has changed
 
 
 class Result(Strict):
@@ -107,7 +107,7 @@ class Progress:
                 continue
             others = [other for other in PARTS[part].runs_with if other in recipe.trained_parts]
             is_stale = any(other in left or results[other].serial > results[part].serial for other in others)
-            if (more := max(steps - results[part].steps, ceil(ADAPTING_SHARE * steps) if is_stale else 0)) > 0:
+            if (more := max(steps - results[part].steps, ceil(ADAPTING_FRACTION * steps) if is_stale else 0)) > 0:
                 number = len(self._ended(part)) + 1
                 left[part] = Round(part, number, more, self._folder_of(part, number))
         return left

@@ -22,7 +22,7 @@ from aiprod_components.values import VideoShape
 
 SIDE = 32  # width and height are multiples of this: stage 1 has half resolution, and a latent covers 16 pixels
 SHORTEST_SIDE = 64
-FEWEST_FRAMES = 17  # min frames: a chunk of a long video begins with nine frames of the one before
+MIN_FRAMES = 17  # min frames: a chunk of a long video begins with nine frames of the one before
 OPTIONAL = tuple(name for name in PARTS if name not in REQUIRED)
 FIRST_SIGMAS = (0.75, 1.25)  # range of the refiner's starting noise level in training, relative to `refinement_sigmas[0]`
 # the recipe's field (and serving arg) that names each part's estimator
@@ -91,9 +91,9 @@ class ModelRecipe(Strict):
                 nearest = max(round(side / SIDE) * SIDE, SHORTEST_SIDE)
                 raise ValueError(f"size.{name} must be a multiple of {SIDE} from {SHORTEST_SIDE} on, got {side}; nearest is {nearest}")
         frames = self.size.num_frames
-        if (frames - 1) % 4 or frames < FEWEST_FRAMES:
-            nearest = max(round((frames - 1) / 4) * 4 + 1, FEWEST_FRAMES)
-            raise ValueError(f"size.num_frames must be 1 + a multiple of 4 from {FEWEST_FRAMES} on, got {frames}; nearest is {nearest}")
+        if (frames - 1) % 4 or frames < MIN_FRAMES:
+            nearest = max(round((frames - 1) / 4) * 4 + 1, MIN_FRAMES)
+            raise ValueError(f"size.num_frames must be 1 + a multiple of 4 from {MIN_FRAMES} on, got {frames}; nearest is {nearest}")
         if self.parts.keys() - OPTIONAL != set(REQUIRED):
             raise ValueError(f"parts must have {', '.join(REQUIRED)}, and may have {', '.join(OPTIONAL)}")
         return self

@@ -18,12 +18,12 @@ from aiprod.training.engine.loop import Observer
 from aiprod.training.engine.ranks import is_first, wait_for_all
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.finetune.estimate import duration
-from aiprod.training.model_upload import CARD
-from aiprod.training.objectives.base import Place
+from aiprod.training.model_upload import MODEL_CARD_FILE
+from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.flow import FlowObjective
 from aiprod.training.pretrain.first_weights import copy_model
 from aiprod.training.pretrain.magnitudes import write_magnitudes
-from aiprod.training.pretrain.model_card import card_of
+from aiprod.training.pretrain.model_card import make_model_card
 from aiprod.training.pretrain.model_folder import ModelFolder, files_in, link_all
 from aiprod.training.pretrain.part_objectives import PartObjectives
 from aiprod.training.pretrain.parts import PARTS, PHASES
@@ -96,21 +96,21 @@ def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
 def _write_model_card(run: ModelRun, quality: Quality, watcher: Watcher) -> None:
     """Write the model card and its samples. If the model's card has been edited, they go into the run's folder instead."""
     videos = make_samples(run)
-    if not is_foreign(run.output / CARD):
+    if not is_foreign(run.output / MODEL_CARD_FILE):
         samples = ModelFolder(run.output, run.progress).replace_samples(videos)
-        write_editable(run.output / CARD, card_of(run, quality, samples))
+        write_editable(run.output / MODEL_CARD_FILE, make_model_card(run, quality, samples))
         return
     folder = run.folder / NEW_MODEL_CARD
     (folder / SAMPLES).mkdir(parents=True, exist_ok=True)
     samples = [f"{SAMPLES}/{number}.mp4" for number in range(len(run.recipe.prompts))]
     for name, video in zip(samples, videos, strict=True):
         write_file(folder / name, video)
-    write_file(folder / CARD, card_of(run, quality, samples))
-    watcher.say(f"{run.output / CARD} and its samples stay as they are; those for the model as it is now are in {folder}")
+    write_file(folder / MODEL_CARD_FILE, make_model_card(run, quality, samples))
+    watcher.say(f"{run.output / MODEL_CARD_FILE} and its samples stay as they are; those for the model as it is now are in {folder}")
 
 
 def _is_finished(output: Path) -> bool:
-    return (output / CARD).is_file()
+    return (output / MODEL_CARD_FILE).is_file()
 
 
 def _first_vae(run: ModelRun) -> Path:
@@ -126,7 +126,7 @@ def _write_first_weights(run: ModelRun) -> None:
     if recipe.weights is None:
         write_untrained(recipe.text_encoder, progress.weights_of(UNTRAINED), seed=recipe.seed)
     else:
-        copy_model(Path(recipe.weights), progress.weights_of(UNTRAINED), with_sound=recipe.sound, parts=recipe.parts)
+        copy_model(Path(recipe.weights), progress.weights_of(UNTRAINED), with_audio=recipe.sound, parts=recipe.parts)
     progress.end(run.folder / UNTRAINED, Result(steps=0, held_out={}))
 
 
@@ -145,7 +145,7 @@ def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher
     recipe, part, folder = run.recipe, left.part, left.folder
     title = PARTS[part].title
     began = reported = time.monotonic()
-    objective = objectives.objective(left, Place(FAMILY, weights=run.progress.model, output=folder / WEIGHTS))
+    objective = objectives.objective(left, Workspace(FAMILY, weights=run.progress.model, output=folder / WEIGHTS))
     if part in PHASES and isinstance(objective, FlowObjective):
         objective.on_checkpoint = PhaseSampler(recipe, objective, folder=folder / SAMPLES).sample_if_due
 

@@ -62,7 +62,7 @@ class PhaseSampler:
 
     def _sample(self, folder: Path) -> None:
         objective = self._objective
-        vae = load_model(VideoVAE, VideoVAEConfig, objective.place.weights / "vae").to(objective.device)
+        vae = load_model(VideoVAE, VideoVAEConfig, objective.workspace.weights / "vae").to(objective.device)
         for number, batch in enumerate(objective.source.held_out()[:SHOWN]):
             rng = random.Random(number)
             captions = batch.captions(rng)

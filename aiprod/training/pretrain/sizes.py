@@ -59,7 +59,7 @@ class Size:
     drafts: Drafts
     rank: int
     trajectories: int
-    full_share: float
+    full_fraction: float
     full_spans: int
     control_spans: int
     camera_spans: int
@@ -120,7 +120,7 @@ TINY = Size(
     drafts=Drafts(blur=0.05, lowest=0.08, highest=0.15),
     rank=32,
     trajectories=96,
-    full_share=0.4,
+    full_fraction=0.4,
     full_spans=2000,
     control_spans=32,
     camera_spans=1000,
@@ -172,7 +172,7 @@ SPECIFIED = Size(
     drafts=Drafts(blur=0.1, lowest=0.7, highest=0.95),
     rank=64,
     trajectories=2000,
-    full_share=0.15,
+    full_fraction=0.15,
     full_spans=8000,
     control_spans=4000,
     camera_spans=4000,

@@ -27,7 +27,7 @@ from aiprod_components.values import VideoShape
 @dataclass(frozen=True)
 class Stores:
     latents: LatentStore
-    sounds: AudioStore
+    audio: AudioStore
 
 
 @dataclass(frozen=True)
@@ -66,9 +66,9 @@ class SpanBatch:
         assert downscale == 1 and self.view == HALF, "controls are kept at the size of stage 1"
         return self._seen_as(name)
 
-    def sounds(self, rng: random.Random, *, seconds: float, rate: int) -> Samples:
-        assert rate == self.stores.sounds.rate
-        return torch.stack([self.stores.sounds.read(span, seconds=seconds) for span in self.spans])
+    def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Samples:
+        assert rate == self.stores.audio.rate
+        return torch.stack([self.stores.audio.read(span, seconds=seconds) for span in self.spans])
 
     @cached_property
     def _encoded(self) -> list[Encoded]:

@@ -35,14 +35,14 @@ class BackgroundReading:
     pattern: str
     cameras: Cameras
     tones: Float[Tensor, "2 3"]  # dark and light as measured; equal for a plain background
-    fault: str | None
+    defect: str | None
 
 
 def distance_to_tones(pixels: Float[Tensor, "... 3"], tones: Float[Tensor, "2 3"]) -> tuple[Tensor, Float[Tensor, "... 3"]]:
     """Return the colour distance to the line between two tones, and the nearest point on it."""
     line = tones[1] - tones[0]
-    share = (((pixels - tones[0]) @ line) / (line @ line).clamp(min=1e-6)).clamp(0, 1)
-    base = tones[0] + share[..., None] * line
+    fraction = (((pixels - tones[0]) @ line) / (line @ line).clamp(min=1e-6)).clamp(0, 1)
+    base = tones[0] + fraction[..., None] * line
     return (pixels - base).norm(dim=-1), base
 
 
@@ -56,29 +56,29 @@ def read_background(pixels: Float[Tensor, "T H W 3"], *, t: Float[Tensor, " T"])
     """Find the background that most pixels belong to, its pattern, and the cameras that explain the pattern's motion."""
     palettes = {name: _palette_tones(name) for name in BACKGROUNDS}
     sample = pixels[:: max(len(pixels) // 8, 1)]
-    shares = {name: (distance_to_tones(sample, tones)[0] < NEAR).float().mean().item() for name, tones in palettes.items()}
-    name = max(shares, key=lambda key: shares[key])
+    fractions = {name: (distance_to_tones(sample, tones)[0] < NEAR).float().mean().item() for name, tones in palettes.items()}
+    name = max(fractions, key=lambda key: fractions[key])
     away, base = distance_to_tones(pixels, palettes[name])
     behind = away < NEAR
     dark, light = palettes[name]
-    share = ((base - dark) @ (light - dark)) / ((light - dark) @ (light - dark))
-    patterned = (share[behind] > 0.5).float().mean().item() > 0.1
-    tones = torch.stack([_middle(pixels[behind & (share < 0.35)], dark), _middle(pixels[behind & (share > 0.65)], light)])
+    fraction = ((base - dark) @ (light - dark)) / ((light - dark) @ (light - dark))
+    patterned = (fraction[behind] > 0.5).float().mean().item() > 0.1
+    tones = torch.stack([_middle(pixels[behind & (fraction < 0.35)], dark), _middle(pixels[behind & (fraction > 0.65)], light)])
     if not patterned:
         tones = torch.stack([_middle(pixels[behind], dark)] * 2)
     off = max((tones[0] - dark).norm().item(), (tones[1] - light).norm().item() if patterned else 0.0)
     anything = tuple((camera, 1.0) for camera in CAMERAS)
-    pattern, cameras, match = _read_pattern(share, behind, t=t) if patterned else ("plain", anything, 1.0)
-    fault = None
-    if shares[name] < 0.35:
-        fault = "no background of this world"
+    pattern, cameras, match = _read_pattern(fraction, behind, t=t) if patterned else ("plain", anything, 1.0)
+    defect = None
+    if fractions[name] < 0.35:
+        defect = "no background of this world"
     elif behind.float().mean(dim=(1, 2)).min() < 0.25:
-        fault = f"a background that is not {name} throughout"
+        defect = f"a background that is not {name} throughout"
     elif off > OFF_TONE:
-        fault = f"a background {off:.0f} colour levels away from {name}"
+        defect = f"a background {off:.0f} colour levels away from {name}"
     elif match < _MATCH:
-        fault = f"a background that follows no pattern and camera (best match {match:.2f})"
-    return BackgroundReading(name, pattern, cameras, tones, fault)
+        defect = f"a background that follows no pattern and camera (best match {match:.2f})"
+    return BackgroundReading(name, pattern, cameras, tones, defect)
 
 
 def _palette_tones(name: str) -> Float[Tensor, "2 3"]:
@@ -90,7 +90,7 @@ def _middle(pixels: Float[Tensor, "N 3"], default: Tensor) -> Tensor:
     return pixels.median(dim=0).values if len(pixels) else default
 
 
-def _read_pattern(share: Float[Tensor, "T H W"], behind: Bool[Tensor, "T H W"], *, t: Tensor) -> tuple[str, Cameras, float]:
+def _read_pattern(fraction: Float[Tensor, "T H W"], behind: Bool[Tensor, "T H W"], *, t: Tensor) -> tuple[str, Cameras, float]:
     """Return the pattern, the cameras that fit it, and the correlation with the predicted fraction of the light tone.
 
     The pattern's offset is read from the first frame, in which no camera has moved yet.
@@ -98,30 +98,30 @@ def _read_pattern(share: Float[Tensor, "T H W"], behind: Bool[Tensor, "T H W"], 
     steps = torch.arange(8) * PATTERN_PERIOD / 8
     offsets = [(x, y) for x in steps.tolist() for y in steps.tolist()]
     still = [(pattern, offset, "static", 1.0) for pattern in PATTERNS[1:] for offset in offsets]
-    pattern, offset, _, _ = max(still, key=lambda guess: _correlation(guess, share[:1, ::2, ::2], behind[:1, ::2, ::2], t=t[:1]))
+    pattern, offset, _, _ = max(still, key=lambda guess: _correlation(guess, fraction[:1, ::2, ::2], behind[:1, ::2, ::2], t=t[:1]))
     fine = [(pattern, (offset[0] + dx / 64, offset[1] + dy / 64), "static", 1.0) for dx in (-1, 0, 1) for dy in (-1, 0, 1)]
-    offset = max(fine, key=lambda guess: _correlation(guess, share[:1], behind[:1], t=t[:1]))[1]
+    offset = max(fine, key=lambda guess: _correlation(guess, fraction[:1], behind[:1], t=t[:1]))[1]
     few = slice(None, None, max(len(t) // 8, 1))
     scores = {}
     for camera in CAMERAS:
         guesses = {(pattern, offset, camera, pace) for pace in (PACES if camera != "static" else (1.0,))}
-        paced = {guess[3]: _correlation(guess, share[few, ::2, ::2], behind[few, ::2, ::2], t=t[few]) for guess in guesses}
+        paced = {guess[3]: _correlation(guess, fraction[few, ::2, ::2], behind[few, ::2, ::2], t=t[few]) for guess in guesses}
         scores[camera] = max((match, pace) for pace, match in paced.items())
     best = max(scores.values())[0]
     return pattern, tuple((camera, pace) for camera, (match, pace) in scores.items() if match > best - 0.03), best
 
 
-def _correlation(guess: tuple[str, tuple[float, float], str, float], share: Tensor, behind: Tensor, *, t: Tensor) -> float:
+def _correlation(guess: tuple[str, tuple[float, float], str, float], fraction: Tensor, behind: Tensor, *, t: Tensor) -> float:
     """Correlate the light tone's fraction, where the background is visible, with the prediction of (pattern, offset, camera,
     pace)."""
     pattern, (off_x, off_y), camera, pace = guess
-    height, width = share.shape[1:]
+    height, width = fraction.shape[1:]
     shift, zoom = camera_path(camera, t, pace=pace)
     y = ((torch.arange(height) + 0.5) / height - 0.5)[:, None]
     x = ((torch.arange(width) + 0.5 - width / 2) / height)[None, :]
     zoom = zoom[:, None, None]
     distance = PATTERN_DISTANCES[pattern](x / zoom - shift[0, :, None, None] - off_x, y / zoom - shift[1, :, None, None] - off_y) * zoom
-    predicted, seen = (0.5 - distance * height).clamp(0, 1)[behind], share[behind]
+    predicted, seen = (0.5 - distance * height).clamp(0, 1)[behind], fraction[behind]
     if len(seen) < 16:
         return 0.0
     predicted, seen = predicted - predicted.mean(), seen - seen.mean()

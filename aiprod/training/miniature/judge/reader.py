@@ -100,7 +100,7 @@ def _fit_motion(track: Track, *, shift: Tensor, zoom: Tensor, frame_rate: float)
     zoom, shift = zoom[seen], shift[:, seen]
     world = torch.stack([x / zoom - shift[0], y / zoom - shift[1], (radius / zoom).log(), angle], dim=-1)
     rest = world - offsets[:, seen]
-    weight = (track.share[seen].square() / track.share[seen].square().sum())[:, None]  # poses of half-hidden things are uncertain
+    weight = (track.fraction[seen].square() / track.fraction[seen].square().sum())[:, None]  # poses of half-hidden things are uncertain
     origin = (rest * weight).sum(dim=1)
     miss = ((rest - origin[:, None]).square() * weight).sum(dim=1)
     symmetry = SYMMETRY[track.shape]
@@ -161,7 +161,7 @@ def _count_missing(track: Track, fit: _MotionFit, explanation: _CameraFit) -> in
     return int(((expected > enough) & ((track.mass < 0.4 * expected) | lost)).sum())
 
 
-def _track_error(track: Track) -> str | None:
+def _track_defect(track: Track) -> str | None:
     """Return why a thing is not drawn cleanly, or None."""
     if track.colour_error > OFF_COLOUR:
         return f"an object {track.colour_error:.0f} colour levels away from {track.colour}"
@@ -170,7 +170,7 @@ def _track_error(track: Track) -> str | None:
     if track.doubt > MAX_DOUBT:
         return f"a {track.shape} that is another shape in {track.doubt:.0%} of the frames"
     hidden = track.hidden.any(dim=2).any(dim=1)
-    plainly, partly = track.misfit[(track.share > 0.4) & ~hidden & (track.mass > 12)], track.misfit[(track.share > 0.5) & hidden]
+    plainly, partly = track.misfit[(track.fraction > 0.4) & ~hidden & (track.mass > 12)], track.misfit[(track.fraction > 0.5) & hidden]
     if len(plainly) + len(partly) < 4:
         return "an object that is hardly ever seen"
     if (len(plainly) and plainly.quantile(0.9) > WORST_MISFIT) or (len(partly) and partly.quantile(0.7) > WORST_HIDDEN_MISFIT):
@@ -178,22 +178,22 @@ def _track_error(track: Track) -> str | None:
     return None
 
 
-def _fit_error(fit: _MotionFit) -> str | None:
+def _fit_defect(fit: _MotionFit) -> str | None:
     if fit.path > OFF_PATH or fit.scale > OFF_SCALE or fit.angle > OFF_ANGLE:
         off = f"{fit.path:.2f} heights, {fit.scale:.2f} log size, {fit.angle:.2f} turns"
         return f"a motion of no kind (nearest {fit.motion}, off by {off})"
     return None
 
 
-def _error(tracks: list[Track], best: _CameraFit, unexplained: Float[Tensor, "T H W"]) -> str | None:
+def _first_defect(tracks: list[Track], best: _CameraFit, unexplained: Float[Tensor, "T H W"]) -> str | None:
     """Return the first reason why the clip is not clean, or None."""
     covered = torch.stack([track.mass for track in tracks]).sum(dim=0).clamp(min=20)
     strange = (unexplained > UNEXPLAINED).sum((1, 2)) / covered
     if strange.quantile(0.9) > MAX_UNEXPLAINED:
         return "pixels of no known colour"
     for track, fit in zip(tracks, best.fits, strict=True):
-        if fault := _track_error(track) or _fit_error(fit):
-            return fault
+        if defect := _track_defect(track) or _fit_defect(fit):
+            return defect
         if missing := _count_missing(track, fit, best):
             return f"a {track.shape} that is absent in {missing} frames"
     return None
@@ -205,8 +205,8 @@ def read_clip(frames: UInt8[Tensor, "T H W 3"], *, frame_rate: float) -> Reading
     t = torch.arange(len(frames)) / frame_rate
     pixels = pool(frames)
     background = read_background(pixels, t=t)
-    nothing = Reading((), background.name, background.pattern, "static", None, background.fault)
-    if background.fault:
+    nothing = Reading((), background.name, background.pattern, "static", None, background.defect)
+    if background.defect:
         return nothing
     masks, unexplained = find_objects(pixels, background)
     if not masks:
@@ -220,9 +220,9 @@ def read_clip(frames: UInt8[Tensor, "T H W 3"], *, frame_rate: float) -> Reading
     def name(option: _CameraFit) -> tuple[ThingReading, ...]:
         return tuple(_read_thing(tracks[index], option.fits[index], frames.shape[1], frames.shape[2]) for index in order)
 
-    under = {option.camera: name(option) for option in options if not any(map(_fit_error, option.fits))}
-    fault = _error(tracks, options[0], unexplained)
-    return Reading(name(options[0]), background.name, background.pattern, options[0].camera, relation, fault, under)
+    under = {option.camera: name(option) for option in options if not any(map(_fit_defect, option.fits))}
+    defect = _first_defect(tracks, options[0], unexplained)
+    return Reading(name(options[0]), background.name, background.pattern, options[0].camera, relation, defect, under)
 
 
 def _read_thing(track: Track, fit: _MotionFit, height: int, width: int) -> ThingReading:

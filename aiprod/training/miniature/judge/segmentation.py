@@ -71,8 +71,8 @@ def _is_blend(colour: Tensor, others: list[Tensor]) -> bool:
 def _mixture(pixels: Tensor, base: Tensor, colour: Tensor) -> tuple[Tensor, Tensor]:
     """Return the fraction of `colour` in mixtures with `base`, and the colour distance that remains."""
     line = colour - base
-    share = (((pixels - base) * line).sum(-1) / (line * line).sum(-1).clamp(min=1.0)).clamp(0, 1)
-    return share, (pixels - base - share[..., None] * line).norm(dim=-1)
+    fraction = (((pixels - base) * line).sum(-1) / (line * line).sum(-1).clamp(min=1.0)).clamp(0, 1)
+    return fraction, (pixels - base - fraction[..., None] * line).norm(dim=-1)
 
 
 def find_objects(pixels: Float[Tensor, "T H W 3"], background: BackgroundReading) -> tuple[list[ObjectMask], Float[Tensor, "T H W"]]:
@@ -82,7 +82,7 @@ def find_objects(pixels: Float[Tensor, "T H W 3"], background: BackgroundReading
     mixtures = [_mixture(pixels, base, colour) for _, colour, _ in colours]
     nothing = torch.zeros_like(away)
     if len(colours) < 2:
-        alphas, unexplained = [share for share, _ in mixtures], mixtures[0][1] if mixtures else away
+        alphas, unexplained = [fraction for fraction, _ in mixtures], mixtures[0][1] if mixtures else away
     else:
         (first, first_rest), (second, second_rest) = mixtures
         between, between_rest = _mixture(pixels, colours[1][1], colours[0][1])

@@ -38,7 +38,7 @@ class Track:
     shape: str
     poses: Float[Tensor, "T 4"]
     mass: Float[Tensor, " T"]  # covered pixels at 64 rows
-    share: Float[Tensor, " T"]  # visible fraction of the object
+    fraction: Float[Tensor, " T"]  # visible fraction of the object
     hidden: Bool[Tensor, "T H W"]
     misfit: Float[Tensor, " T"]  # wrongly covered pixels per covered pixel
     blur: float  # standard deviation in pixels at 64 rows; 0 if it is never fully visible
@@ -75,8 +75,8 @@ def draw(shape: str, poses: Float[Tensor, "N 4"], *, height: int, width: int, bl
 def _polar() -> tuple[Float[Tensor, "R 1"], Float[Tensor, "R A"], Float[Tensor, "R A"]]:
     """Return the radii of rings around a centre, and x and y of the samples on them. Radius 1 is the disc of equal area."""
     rings = ((torch.arange(_RINGS) + 0.5) / _RINGS * _REACH)[:, None]
-    turns = torch.arange(_ANGLES) * 2 * math.pi / _ANGLES
-    return rings, rings * torch.cos(turns), rings * torch.sin(turns)
+    angles = torch.arange(_ANGLES) * 2 * math.pi / _ANGLES
+    return rings, rings * torch.cos(angles), rings * torch.sin(angles)
 
 
 @cache
@@ -238,12 +238,12 @@ def _track(mask: ObjectMask, blob: Tensor, match: ShapeMatch, hidden: Bool[Tenso
         poses[first] = fitted
     poses = _fill_gaps(shape, poses, view, mass)
     seen = ~poses[:, 0].isnan()
-    share = (mass / (shape_area(shape) * (poses[:, 2] * height).square())).nan_to_num(0.0).clamp(0, 1)
+    fraction = (mass / (shape_area(shape) * (poses[:, 2] * height).square())).nan_to_num(0.0).clamp(0, 1)
     sample = (whole & seen).nonzero()[:, 0][:: max(int(whole.sum()) // 6, 1)]
     blur = _estimate_blur(shape, poses[sample], blob[sample]) if len(sample) else 0.0
     wrong = torch.full_like(mass, math.nan)
     wrong[seen] = misfit(shape, poses[seen], View(mask.alpha[seen], view.known[seen], blur or view.blur))
-    return Track(mask.colour, mask.colour_error, shape, poses, mass, share, hidden, wrong, blur, doubt)
+    return Track(mask.colour, mask.colour_error, shape, poses, mass, fraction, hidden, wrong, blur, doubt)
 
 
 def _guess_shape(view: View) -> tuple[str, Float[Tensor, "N 4"]]:

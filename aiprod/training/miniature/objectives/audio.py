@@ -12,7 +12,7 @@ from pydantic import Field, PositiveInt
 from torch import Tensor
 
 from aiprod.training.miniature.dataset import draw_seeds, scenes_of
-from aiprod.training.miniature.workspace import place_in
+from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.audio import render_audio
 from aiprod.training.miniature.world.scenes import Scene, SceneMix
 from aiprod.training.objectives.audio import AudioVAEObjective, AudioVAERecipe, VocoderObjective, VocoderRecipe
@@ -23,7 +23,7 @@ SOUNDING = ("bounces", "moves left", "moves right", "moves up", "moves down")
 QUIETEST = 0.25  # min random gain, so that the VAE learns to encode uploads of any loudness
 
 
-class Audios(Strict):
+class AudioBatch(Strict):
     """Configures a batch of audio clips, each `latents` latent frames long.
 
     `sounding` is the fraction whose scene has an audible motion. `foreign` is the fraction of random noises and tones unlike any
@@ -42,29 +42,29 @@ class Audios(Strict):
 
 
 class RenderedAudioVAERecipe(AudioVAERecipe):
-    sounds: Audios
+    sounds: AudioBatch
 
 
 class RenderedVocoderRecipe(VocoderRecipe):
-    sounds: Audios
+    sounds: AudioBatch
     compression: PositiveInt
 
 
 @dataclass(frozen=True)
 class AudioSource:
-    sounds: Audios
+    sounds: AudioBatch
     seconds: float
     rate: int
 
     def draw(self, number: int, rng: random.Random) -> Samples:
         """Render audio clips, each at a random gain. Foreign ones come first."""
-        audios = self.sounds
-        heard = replace(audios.mix, motions=SOUNDING)
-        mixes = [heard if rng.random() < audios.sounding else audios.mix for _ in range(audios.batch)]
-        scenes = [scenes_of([drawn], mix=mix)[0] for drawn, mix in zip(draw_seeds(rng, audios.batch), mixes, strict=True)]
+        settings = self.sounds
+        heard = replace(settings.mix, motions=SOUNDING)
+        mixes = [heard if rng.random() < settings.sounding else settings.mix for _ in range(settings.batch)]
+        scenes = [scenes_of([drawn], mix=mix)[0] for drawn, mix in zip(draw_seeds(rng, settings.batch), mixes, strict=True)]
         levels = torch.tensor([rng.uniform(QUIETEST, 1) for _ in scenes])
-        rendered = render_audios(scenes, seconds=self.seconds, rate=self.rate) * levels[:, None, None]
-        for row in range(audios.foreign_rows):
+        rendered = render_waveforms(scenes, seconds=self.seconds, rate=self.rate) * levels[:, None, None]
+        for row in range(settings.foreign_rows):
             rendered[row] = foreign_audio(rng, seconds=self.seconds, rate=self.rate)
         return rendered
 
@@ -74,15 +74,15 @@ class AudioSource:
 
 def audio_vae_objective(recipe: RenderedAudioVAERecipe, *, output: Path) -> AudioVAEObjective:
     source = AudioSource(recipe.sounds, recipe.sounds.latents / recipe.model.latent_rate, recipe.model.sample_rate)
-    return AudioVAEObjective(recipe, place_in(output), source, new_rows=recipe.sounds.foreign_rows)
+    return AudioVAEObjective(recipe, workspace_in(output), source, new_rows=recipe.sounds.foreign_rows)
 
 
 def vocoder_objective(recipe: RenderedVocoderRecipe, *, output: Path) -> VocoderObjective:
     seconds = recipe.sounds.latents * recipe.compression * recipe.model.hop / recipe.model.sample_rate
-    return VocoderObjective(recipe, place_in(output), AudioSource(recipe.sounds, seconds, recipe.model.sample_rate))
+    return VocoderObjective(recipe, workspace_in(output), AudioSource(recipe.sounds, seconds, recipe.model.sample_rate))
 
 
-def render_audios(scenes: list[Scene], *, seconds: float, rate: int) -> Float[Tensor, "B 2 N"]:
+def render_waveforms(scenes: list[Scene], *, seconds: float, rate: int) -> Float[Tensor, "B 2 N"]:
     return torch.stack([render_audio(scene, num_samples=round(seconds * rate), sample_rate=rate) for scene in scenes])
 
 
@@ -105,5 +105,5 @@ def foreign_audio(rng: random.Random, *, seconds: float, rate: int, hits: Sequen
 
 
 def _side(rng: random.Random) -> Float[Tensor, "2 1"]:
-    turn = rng.uniform(0, math.pi / 2)
-    return torch.tensor([[math.cos(turn)], [math.sin(turn)]])
+    angle = rng.uniform(0, math.pi / 2)
+    return torch.tensor([[math.cos(angle)], [math.sin(angle)]])

@@ -10,7 +10,7 @@ from pydantic import Field, PositiveInt
 
 from aiprod.training.miniature.latent_cache import digest_of_sampling
 from aiprod.training.miniature.objectives.clips import CachedClips, Captions, ClipSource
-from aiprod.training.miniature.workspace import FAMILY, place_in
+from aiprod.training.miniature.workspace import FAMILY, workspace_in
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod.training.objectives.audio_stream import AudioStreamObjective, AudioStreamRecipe
 from aiprod.training.objectives.distillation import DistillationObjective, DistillationRecipe
@@ -34,7 +34,7 @@ class RenderedFlowRecipe(FlowRecipe):
 
 def flow_objective(recipe: RenderedFlowRecipe, *, output: Path) -> FlowObjective:
     sigmas = make_family(FAMILY, weights=str(output)).sampling.distilled_sigmas
-    return FlowObjective(recipe, place_in(output), recipe.source(output), prompts_in(output, recipe.device), distilled_sigmas=sigmas)
+    return FlowObjective(recipe, workspace_in(output), recipe.source(output), prompts_in(output, recipe.device), distilled_sigmas=sigmas)
 
 
 class RenderedDistillationRecipe(DistillationRecipe):
@@ -55,12 +55,12 @@ def distillation_objective(recipe: RenderedDistillationRecipe, *, output: Path) 
     sampled = (kind, captions, recipe.seed, recipe.held_out, recipe.student_steps, recipe.pace, recipe.pinned_share)
     return DistillationObjective(
         recipe,
-        place_in(output),
+        workspace_in(output),
         source,
         prompts_in(output, recipe.device),
         sigmas=shifted_flow(recipe.student_steps, shift=family.sampling.shift.at(family.grid.tokens_of(kind.video))),
         guidance_scale=family.sampling.guidance.scale,
-        kept=Path(recipe.cache) / f"trajectories_{digest_of_sampling(sampled, weights=output)}",
+        cache=Path(recipe.cache) / f"trajectories_{digest_of_sampling(sampled, weights=output)}",
     )
 
 
@@ -74,7 +74,7 @@ class RenderedAudioStreamRecipe(AudioStreamRecipe):
 def audio_stream_objective(recipe: RenderedAudioStreamRecipe, *, output: Path) -> AudioStreamObjective:
     other_hits = OTHER_HITS if recipe.listening else 0.0
     source = ClipSource(recipe.clips, recipe.captions, Path(recipe.cache), output, recipe.device, recipe.bouncing, other_hits)
-    return AudioStreamObjective(recipe, place_in(output), source, prompts_in(output, recipe.device))
+    return AudioStreamObjective(recipe, workspace_in(output), source, prompts_in(output, recipe.device))
 
 
 def prompts_in(weights: Path, device: str) -> FrozenPrompts:

@@ -18,7 +18,7 @@ from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.loss_weights import Stress
 from aiprod.training.miniature.objectives.backbones import RenderedFlowRecipe, prompts_in
 from aiprod.training.miniature.objectives.clips import GRID, Batch
-from aiprod.training.miniature.workspace import place_in
+from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.render import render
 from aiprod.training.miniature.world.scenes import CAMERAS, PATTERNS
 from aiprod.training.objectives.backbones import Factors
@@ -41,7 +41,7 @@ class CameraRecipe(RenderedFlowRecipe):
 
 class CameraObjective(FlowObjective):
     def __init__(self, recipe: CameraRecipe, *, output: Path) -> None:
-        super().__init__(recipe, place_in(output), recipe.source(output), prompts_in(output, recipe.device))
+        super().__init__(recipe, workspace_in(output), recipe.source(output), prompts_in(output, recipe.device))
         self._things = recipe.things
         self.lora = Adapters(self.model, **recipe.shared.model_dump())
         self.moves = None if recipe.moves is None else Adapters(self.model, **recipe.moves.model_dump(), stack=(len(CAMERAS),))

@@ -12,7 +12,7 @@ from torch import Tensor
 
 from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, scenes_of, stills_of
 from aiprod.training.miniature.latent_cache import ClipSet, open_cache
-from aiprod.training.miniature.objectives.audio import foreign_audio, render_audios
+from aiprod.training.miniature.objectives.audio import foreign_audio, render_waveforms
 from aiprod.training.miniature.world.audio import bounces_in
 from aiprod.training.miniature.world.captions import write_caption
 from aiprod.training.miniature.world.grammar import LANGUAGES
@@ -117,13 +117,13 @@ class Batch:
     def control(self, name: str, *, downscale: int) -> Float[Tensor, "B C T h w"]:
         return self._latents_of(self.kind.cached(control=name, downscale=downscale))
 
-    def sounds(self, rng: random.Random, *, seconds: float, rate: int) -> Samples:
-        sounds = render_audios(self.scenes, seconds=seconds, rate=rate)
+    def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Samples:
+        waveforms = render_waveforms(self.scenes, seconds=seconds, rate=rate)
         for row, scene in enumerate(self.scenes):
             if self.source.other_hits and rng.random() < self.source.other_hits:
                 hits = [time for time, _ in bounces_in(scene, num_frames=self.video.num_frames, frame_rate=self.video.frame_rate)]
-                sounds[row] = foreign_audio(rng, seconds=seconds, rate=rate, hits=hits)
-        return sounds
+                waveforms[row] = foreign_audio(rng, seconds=seconds, rate=rate, hits=hits)
+        return waveforms
 
     def _still(self, frame: int) -> Float[Tensor, "B C 1 H W"]:
         return self.source.encode(stills_of(self.scenes, frames=[frame], size=self.kind.size))

@@ -32,7 +32,7 @@ class BackboneReader:
     def __init__(self, name: str, *, weights: Path, device: torch.device) -> None:
         self._backbone = load_model(HybridBackbone, BackboneConfig, weights / name).to(device)
         self._layers = [module for module in self._backbone.modules() if isinstance(module, CrossAttention)]
-        self._asked = self._collect(weights, device)
+        self._queries = self._collect(weights, device)
 
     def distance(
         self,
@@ -47,8 +47,8 @@ class BackboneReader:
 
         It is scaled so that 1 is the typical distance between different captions.
         """
-        layer, asked = rng.choice(list(zip(self._layers, self._asked, strict=True)))
-        queries = asked[rng.sample(range(len(asked)), QUERIES)].expand(len(embeds), -1, -1)
+        layer, recorded = rng.choice(list(zip(self._layers, self._queries, strict=True)))
+        queries = recorded[rng.sample(range(len(recorded)), QUERIES)].expand(len(embeds), -1, -1)
         with torch.no_grad():
             wanted = layer(queries, self._backbone.text(known), known_mask)
         spread = (wanted - wanted.mean(dim=0)).square().mean()
@@ -57,9 +57,9 @@ class BackboneReader:
     @torch.no_grad()
     def read(self, embeds: Float[Tensor, "B S E"], mask: Bool[Tensor, "B S"], *, queries: int) -> Float[Tensor, "B L A"]:
         """Return each layer's output for a fixed sample of `queries` queries."""
-        text, picked = self._backbone.text(embeds), random.Random(0).sample(range(len(self._asked[0])), queries)
-        pairs = zip(self._layers, self._asked, strict=True)
-        return torch.stack([layer(asked[picked].expand(len(text), -1, -1), text, mask).flatten(1) for layer, asked in pairs], dim=1)
+        text, picked = self._backbone.text(embeds), random.Random(0).sample(range(len(self._queries[0])), queries)
+        pairs = zip(self._layers, self._queries, strict=True)
+        return torch.stack([layer(recorded[picked].expand(len(text), -1, -1), text, mask).flatten(1) for layer, recorded in pairs], dim=1)
 
     @torch.no_grad()
     def _collect(self, weights: Path, device: torch.device) -> list[Float[Tensor, "N W"]]:
@@ -70,10 +70,10 @@ class BackboneReader:
         levels = torch.rand(CLIPS, 1, 1, 1, 1, generator=generator).expand(-1, 1, *latents.shape[2:]).to(device)
         noisy = add_noise(latents, noise=torch.randn(latents.shape, generator=generator).to(device), sigma=levels)
         captions = Captions(english_share=1, dropout=0, attribute_drop=0).write(scenes, random.Random(0))
-        asked: list[Tensor] = []
+        recorded: list[Tensor] = []
 
         def keep(_: nn.Module, given: tuple[Tensor, ...]) -> None:
-            asked.append(rearrange(given[0], "b n w -> (b n) w"))
+            recorded.append(rearrange(given[0], "b n w -> (b n) w"))
 
         hooks = [layer.register_forward_pre_hook(keep) for layer in self._layers]
         self._backbone(
@@ -82,4 +82,4 @@ class BackboneReader:
         )
         for hook in hooks:
             hook.remove()
-        return asked
+        return recorded

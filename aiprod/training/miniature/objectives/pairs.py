@@ -8,7 +8,7 @@ from pydantic import PositiveFloat, PositiveInt, model_validator
 
 from aiprod.training.miniature.dataset import FRAME_RATE
 from aiprod.training.miniature.latent_cache import ClipSet, open_cache
-from aiprod.training.miniature.workspace import place_in
+from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod.training.objectives.sources import Pair
 from aiprod.training.objectives.upsampler import UpsamplerObjective, UpsamplerRecipe
@@ -92,4 +92,4 @@ class PairSource:
 
 
 def upsampler_objective(recipe: DoublingRecipe | ResamplerRecipe, *, output: Path) -> UpsamplerObjective:
-    return UpsamplerObjective(recipe, place_in(output), PairSource(recipe, weights=output))
+    return UpsamplerObjective(recipe, workspace_in(output), PairSource(recipe, weights=output))

@@ -7,7 +7,7 @@ from pathlib import Path
 from pydantic import Field, PositiveInt
 
 from aiprod.training.miniature.dataset import clips_of, crops_of, draw_seeds, scenes_of
-from aiprod.training.miniature.workspace import place_in
+from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod.training.objectives.preview import PreviewObjective, PreviewRecipe
 from aiprod.training.objectives.sources import Pixels
@@ -57,7 +57,7 @@ class CropSource:
 
 
 def vae_objective(recipe: RenderedVAERecipe, *, output: Path) -> VAEObjective:
-    return VAEObjective(recipe, place_in(output), CropSource(recipe))
+    return VAEObjective(recipe, workspace_in(output), CropSource(recipe))
 
 
 class PreviewClips(Strict):
@@ -90,4 +90,4 @@ class PreviewSource:
 
 def preview_objective(recipe: RenderedPreviewRecipe, *, output: Path) -> PreviewObjective:
     source = PreviewSource(recipe)
-    return PreviewObjective(recipe, place_in(output), source, batches=len(source.clips))
+    return PreviewObjective(recipe, workspace_in(output), source, batches=len(source.clips))

@@ -15,7 +15,7 @@ from pydantic import Field, PositiveFloat, PositiveInt
 from torch import Tensor
 
 from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, draw_seeds, scenes_of
-from aiprod.training.miniature.workspace import place_in
+from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.layers import LayeredClip, LayeredWorld
 from aiprod.training.miniature.world.render import Clip, render
 from aiprod.training.miniature.world.scenes import CLIP_SECONDS, Scene, SceneMix
@@ -57,7 +57,7 @@ class RAFTRecipe(BaseRecipe):
 
 class RAFTObjective(Objective[RAFTRecipe, RAFT]):
     def __init__(self, recipe: RAFTRecipe, *, output: Path) -> None:
-        super().__init__(recipe, place_in(output))
+        super().__init__(recipe, workspace_in(output))
         self.begin(RAFT(recipe.model), recipe.start_from)
 
     def loss(self, step: int) -> dict[str, Tensor]:

@@ -13,7 +13,7 @@ from jaxtyping import Float, UInt8
 from pydantic import PositiveFloat, PositiveInt
 from torch import Tensor
 
-from aiprod.training.miniature.workspace import place_in
+from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.objectives.base import BaseRecipe, Objective
 from aiprod_components.models.configs import RewardConfig
 from aiprod_components.models.reward import CELL, STATISTICS, RewardHead, summarize
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 # scene seeds: above those of the denoiser's clips, and below the quality report's
 FIRST_SEED, FIRST_VALIDATION_SEED = 1_000_000, 2_000_000
 CHOICES = 4  # drafts per validation prompt
-MIN_DEFECT, USUAL_FAULT = 0.02, 0.1
+MIN_DEFECT, USUAL_DEFECT = 0.02, 0.1
 COVER_WEIGHT = 30.0
 
 
@@ -47,7 +47,7 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
             open_drafts,
         )
 
-        super().__init__(recipe, place_in(output))
+        super().__init__(recipe, workspace_in(output))
         self.model = RewardHead(recipe.model)
         self.drafts, self.validation = (
             open_drafts(Path(recipe.cache), DraftSet(first, each, recipe.draft_steps), count=each * prompts, weights=output)
@@ -58,7 +58,7 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
     def loss(self, step: int) -> dict[str, Tensor]:
         x, cover, faults = self._batch(step)
         seen = self.model(x)
-        errors = F.smooth_l1_loss(seen.faults.float(), ((faults + MIN_DEFECT) / USUAL_FAULT).log(), reduction="none", beta=0.3)
+        errors = F.smooth_l1_loss(seen.faults.float(), ((faults + MIN_DEFECT) / USUAL_DEFECT).log(), reduction="none", beta=0.3)
         outline, others, covered = errors[:, 0].mean(), errors[:, 1:].mean(), F.mse_loss(seen.cover.float(), cover)
         return {"loss": outline + 2 * others + COVER_WEIGHT * covered, "outline": outline, "others": others, "cover": covered}
 

@@ -19,7 +19,7 @@ from torch import Tensor, nn
 from aiprod.training.miniature.dataset import draw_seeds, scenes_of
 from aiprod.training.miniature.objectives.cross_attention import BackboneReader
 from aiprod.training.miniature.word_meanings import find_meanings
-from aiprod.training.miniature.workspace import place_in
+from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.captions import Caption, write_caption
 from aiprod.training.miniature.world.grammar import LANGUAGES, SLOTS
 from aiprod.training.miniature.world.scenes import Scene, SceneMix
@@ -86,7 +86,7 @@ def answers(captions: list[Caption]) -> Tensor:
 
 class TextObjective(Objective[TextRecipe, SlotReader]):
     def __init__(self, recipe: TextRecipe, *, output: Path) -> None:
-        super().__init__(recipe, place_in(output))
+        super().__init__(recipe, workspace_in(output))
         if recipe.pretrained is not None and output.resolve() == SHIPPED_WEIGHTS.resolve():
             raise InvalidRequestError("pretrained would replace the miniature's text encoder; add --output FOLDER", field="output")
         published = recipe.pretrained and pinned(or_default(recipe.pretrained, part="pretrained"))
@@ -133,7 +133,7 @@ class TextObjective(Objective[TextRecipe, SlotReader]):
         return figures
 
     def finish(self) -> None:
-        save_model(self.model.encoder, self.place.output / "text_encoder", dtype=torch.float16)
+        save_model(self.model.encoder, self.workspace.output / "text_encoder", dtype=torch.float16)
 
     def _captions(self, rng: random.Random) -> list[tuple[Caption, Caption]]:
         """Return captions, each with an English one that says the same."""

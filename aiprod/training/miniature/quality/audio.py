@@ -12,7 +12,7 @@ from torchmetrics.functional.image import structural_similarity_index_measure
 
 from aiprod.training.miniature.dataset import FRAME_RATE
 from aiprod.training.miniature.judge.reader import find_onsets, read_clip
-from aiprod.training.miniature.objectives.audio import SOUNDING, render_audios
+from aiprod.training.miniature.objectives.audio import SOUNDING, render_waveforms
 from aiprod.training.miniature.quality.examiner import NUM_FRAMES, Examiner, Figures, held_out_caption, held_out_scenes
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.media.audio import read_sound
@@ -32,7 +32,7 @@ Moments = tuple[Sequence[float], Sequence[float]]  # times in seconds of the vis
 def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
     """Encode and decode the audio of held-out scenes: SSIM of their log-mel spectrograms."""
     vae, scenes = cast(AudioVAE, examiner.family.load("audio_vae")), held_out_scenes(count, mix=SceneMix(motions=SOUNDING))
-    spectrograms = vae.spectrogram(render_audios(scenes, seconds=SECONDS, rate=vae.config.sample_rate))
+    spectrograms = vae.spectrogram(render_waveforms(scenes, seconds=SECONDS, rate=vae.config.sample_rate))
     with torch.inference_mode():
         again = vae.decode(vae.encode(spectrograms))
     similarity = cast(Tensor, structural_similarity_index_measure(again, spectrograms, data_range=-math.log(SILENCE)))
@@ -48,7 +48,7 @@ def audio_in_time(examiner: Examiner, *, count: int) -> Figures:
         samples = torch.from_numpy(read_sound(Footage(video.data), sample_rate=RATE, start=0.0, seconds=SECONDS))
         made.append((contacts_seen(video), find_onsets(samples, sample_rate=RATE)))
         if index < max(count // 2, 1):
-            samples = render_audios([scene], seconds=SECONDS, rate=RATE)
+            samples = render_waveforms([scene], seconds=SECONDS, rate=RATE)
             audio = InputAudio(encode_audio(Waveform(samples, RATE), container="wav"), SECONDS)
             video = examiner.make({**record, "pipeline": "audio_to_video", "sound": {"sound": audio}})
             given.append((contacts_seen(video), find_onsets(samples[0], sample_rate=RATE)))

@@ -37,4 +37,4 @@ def patterns(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
 def ground_shows(sample: Sample, camera: str) -> bool:
     """Whether the ground has a pattern that moves as under this camera. Stripes do so under two."""
     ground = read_background(pool(sample.frames), t=torch.arange(len(sample.frames)) / FRAME_RATE)
-    return ground.fault is None and ground.pattern != "plain" and camera in dict(ground.cameras)
+    return ground.defect is None and ground.pattern != "plain" and camera in dict(ground.cameras)

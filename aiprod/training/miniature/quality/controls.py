@@ -42,7 +42,7 @@ from aiprod_components.values import Footage, InputImage
 
 OPPOSITE = {"moves left": "moves right", "moves right": "moves left", "moves up": "moves down", "moves down": "moves up"}
 # the motion that the prompt states for each true one; "stays still" also rules out a spin
-TOLD = OPPOSITE | {"orbits": "stays still"}
+PROMPTED_MOTIONS = OPPOSITE | {"orbits": "stays still"}
 STRAIGHT = SceneMix(motions=tuple(OPPOSITE))
 # The control and the scenes of each row of the report.
 ROWS = {
@@ -58,12 +58,12 @@ POSED, TURNED = 1.0, math.radians(10)  # max errors of a pose: position in pixel
 def paths(examiner: Examiner, *, count: int) -> Figures:
     """Measure how far objects stray from a given path with the controls `flow` and `tracks`, and with none."""
     missed = defaultdict[str, list[float]](list)
-    for index, told, truth in _contradicted(count, STRAIGHT):
+    for index, prompted, truth in _contradicted(count, STRAIGHT):
         first = {"image": {"picture": InputImage(png(truth.frames[0, 0]))}}
         videos = {
-            "control `flow`": examiner.ask(told, index, control="flow", **_given(examiner, "flow", truth)).frames,
-            "control `tracks`, with the true first frame": examiner.ask(told, index, tracks=[track_of(truth)], **first).frames,
-            "none": examiner.ask(told, index, pipeline="distilled").frames,
+            "control `flow`": examiner.ask(prompted, index, control="flow", **_given(examiner, "flow", truth)).frames,
+            "control `tracks`, with the true first frame": examiner.ask(prompted, index, tracks=[track_of(truth)], **first).frames,
+            "none": examiner.ask(prompted, index, pipeline="distilled").frames,
         }
         for way, frames in videos.items():
             missed[way].append(distance_from_path(frames, truth))
@@ -75,9 +75,9 @@ def controls(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
     figures, samples = Figures(), list[Sample]()
     for row, (control, mix) in ROWS.items():
         compare, clips = COMPARED[control], list[Figures]()
-        for index, told, truth in _contradicted(count, mix):
-            sample = examiner.ask(told, index, control=control, **_given(examiner, control, truth))
-            rival = _seen_by_stage1(truth.frames)[0] if control == "detail" else examiner.ask(told, index, pipeline="distilled").frames
+        for index, prompted, truth in _contradicted(count, mix):
+            sample = examiner.ask(prompted, index, control=control, **_given(examiner, control, truth))
+            rival = _seen_by_stage1(truth.frames)[0] if control == "detail" else examiner.ask(prompted, index, pipeline="distilled").frames
             clips.append({"followed": compare(sample.frames, truth), "without": compare(rival, truth)})
             samples += [sample] if index == 0 else []
         figures[row] = average(clips)
@@ -87,8 +87,10 @@ def controls(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
 def _contradicted(count: int, mix: SceneMix) -> Iterator[tuple[int, Scene, Clip]]:
     """Yield a seed, the scene that the prompt tells, and the true clip."""
     for index, scene in enumerate(held_out_scenes(count, mix=mix)):
-        told = replace(scene, things=tuple(replace(thing, motion=TOLD.get(thing.motion, thing.motion)) for thing in scene.things))
-        yield index, told, render([scene], num_frames=NUM_FRAMES, height=SIZE, width=SIZE, frame_rate=FRAME_RATE)
+        prompted = replace(
+            scene, things=tuple(replace(thing, motion=PROMPTED_MOTIONS.get(thing.motion, thing.motion)) for thing in scene.things)
+        )
+        yield index, prompted, render([scene], num_frames=NUM_FRAMES, height=SIZE, width=SIZE, frame_rate=FRAME_RATE)
 
 
 def _given(examiner: Examiner, control: str, truth: Clip) -> dict[str, Any]:

@@ -114,7 +114,7 @@ def _trial(examiner: Examiner, caption: Caption, *, seed: int) -> Trial:
     right = [fmean(judge_clip(to_bytes(examiner.vae.decode(draft.video))[0], caption).right.values()) for draft in drafts]
 
     def right_in(chosen: Latents) -> float:
-        return next(share for share, draft in zip(right, drafts, strict=True) if draft.video is chosen.video)
+        return next(fraction for fraction, draft in zip(right, drafts, strict=True) if draft.video is chosen.video)
 
     by_error = examiner.stages["denoiser"].run(ChooseDraft(results["prompt"], drafts, calls["draft"].video), NoProgress())
     return Trial(outcomes, {"any": fmean(right), "by_error": right_in(by_error), "chosen": right_in(results["best"]), "best": max(right)})

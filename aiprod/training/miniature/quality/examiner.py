@@ -118,22 +118,22 @@ def summarize(samples: Sequence[Sample]) -> Figures:
     right, legible = [sample.right for sample in samples], [sample.legible for sample in samples]
     return {
         "clips": len(samples),
-        "attributes_right": _share(seen for clip in right for seen in clip.values()),
-        "attributes_legible": _share(seen for clip in legible for seen in clip.values()),
-        "all_right": _share(all(clip.values()) for clip in right),
-        "by_attribute": _shares(right),
-        "legible_by_attribute": _shares(legible),
+        "attributes_right": _fraction(seen for clip in right for seen in clip.values()),
+        "attributes_legible": _fraction(seen for clip in legible for seen in clip.values()),
+        "all_right": _fraction(all(clip.values()) for clip in right),
+        "by_attribute": _fractions(right),
+        "legible_by_attribute": _fractions(legible),
         "refused": dict(Counter(sample.refused for sample in samples if sample.refused)),
     }
 
 
-def _share(seen: Iterable[bool]) -> float:
+def _fraction(seen: Iterable[bool]) -> float:
     return round(fmean(seen), 4)
 
 
-def _shares(clips: Sequence[Mapping[str, bool]]) -> dict[str, float]:
+def _fractions(clips: Sequence[Mapping[str, bool]]) -> dict[str, float]:
     slots = dict.fromkeys(slot for clip in clips for slot in clip)
-    return {slot: _share(clip[slot] for clip in clips if slot in clip) for slot in slots}
+    return {slot: _fraction(clip[slot] for clip in clips if slot in clip) for slot in slots}
 
 
 def average(clips: Sequence[Mapping[str, float]], **others: Callable[[list[float]], float]) -> Figures:

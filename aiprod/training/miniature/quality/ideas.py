@@ -35,7 +35,7 @@ PHRASINGS, MAX_JUDGED = 24, 3  # per example and language: phrasings that are wr
 WELL_READ, MAX_MISREAD = 0.2, 0.35
 PLAINEST_BONUS = 0.05
 SEEDS = range(3)  # a phrasing within `WELL_READ` is judged with the first seed only
-FEWEST = 3  # min number of prompts per language
+MIN_IDEAS = 3  # min number of prompts per language
 
 
 class Example(NamedTuple):
@@ -101,7 +101,7 @@ class IdeaFinder:
         """Return a language's ideas by their English texts, without the examples that no phrasing brings out."""
         found: dict[str, str] = {}
         for example in (*EXAMPLES, *SPARES):
-            if (example in EXAMPLES or len(found) < FEWEST) and (text := self._phrase(example, language)):
+            if (example in EXAMPLES or len(found) < MIN_IDEAS) and (text := self._phrase(example, language)):
                 found[describe(example).text] = text
         return found
 
@@ -117,9 +117,9 @@ class IdeaFinder:
 
     def _phrase(self, example: Example, language: str) -> str | None:
         texts = list(dict.fromkeys(describe(example, language=language, phrasing=each).text for each in range(PHRASINGS)))
-        shares = {text: share for text, share in zip(texts, self.misread(texts, example), strict=True) if share <= MAX_MISREAD}
-        for text in sorted(shares, key=lambda text: shares[text] - PLAINEST_BONUS * (text == texts[0]))[:MAX_JUDGED]:
-            if all(self.comes_out(text, example, seed=seed) for seed in (SEEDS[:1] if shares[text] <= WELL_READ else SEEDS)):
+        fractions = {text: fraction for text, fraction in zip(texts, self.misread(texts, example), strict=True) if fraction <= MAX_MISREAD}
+        for text in sorted(fractions, key=lambda text: fractions[text] - PLAINEST_BONUS * (text == texts[0]))[:MAX_JUDGED]:
+            if all(self.comes_out(text, example, seed=seed) for seed in (SEEDS[:1] if fractions[text] <= WELL_READ else SEEDS)):
                 return text
         return None
 

@@ -194,7 +194,7 @@ ROWS: dict[str, Callable[[Figures], dict[Any, Figures]]] = {
     "schedulers": lambda figures: _by_steps(figures["schedulers"]),
     "distances": lambda figures: figures,
     "guiders": lambda figures: figures["settings"],
-    "languages": lambda figures: _languages_by_share(figures["languages"]),
+    "languages": lambda figures: _languages_by_score(figures["languages"]),
     "controls": lambda figures: {name: row | CONTROLS[name] for name, row in figures.items()},
     **dict.fromkeys(("reconstruction", "following", "best_of", "paths", "sound", "cameras", "upsamplers", "optical_flow"), dict),
 }
@@ -249,16 +249,19 @@ def _by_steps(figures: Figures) -> dict[tuple[str, str], Figures]:
     return {(name, steps): row for name, rows in figures.items() for steps, row in rows.items()}
 
 
-def _languages_by_share(languages: Figures) -> dict[float, Figures]:
-    shares = sorted({round(language["of_english"], 2) for language in languages.values()}, reverse=True)
+def _languages_by_score(languages: Figures) -> dict[float, Figures]:
+    fractions = sorted({round(language["of_english"], 2) for language in languages.values()}, reverse=True)
     named = {code: f"{language['name']} ({code})" for code, language in languages.items()}
-    return {share: {"languages": ", ".join(named[c] for c in named if round(languages[c]["of_english"], 2) == share)} for share in shares}
+    return {
+        fraction: {"languages": ", ".join(named[c] for c in named if round(languages[c]["of_english"], 2) == fraction)}
+        for fraction in fractions
+    }
 
 
 def _by_attribute(english: Figures) -> str:
     """Write how often each attribute was read in English clips."""
     rows = {"legible": english["legible_by_attribute"], "in clean clips": english["by_attribute"]}
     lines = [["English", *english["by_attribute"]], ["---"] * (1 + len(english["by_attribute"]))]
-    lines += [[name, *(f"{100 * share:.1f} %" for share in shares.values())] for name, shares in rows.items()]
+    lines += [[name, *(f"{100 * fraction:.1f} %" for fraction in fractions.values())] for name, fractions in rows.items()]
     refused = f"\nClips that the judge refused as not clean, in English: {sum(english['refused'].values())}.\n"
     return "".join(f"| {' | '.join(line)} |\n" for line in lines) + refused

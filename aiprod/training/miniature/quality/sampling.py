@@ -48,7 +48,7 @@ GUIDERS = {
     "CFG 6": Guidance(6.0),
     "APG 6": Guidance(6.0, projection=PROJECTION),
 }
-SHARES = ("attributes_legible", "attributes_right", "all_right")
+SCORES = ("attributes_legible", "attributes_right", "all_right")
 
 
 @dataclass(frozen=True)
@@ -100,7 +100,7 @@ class Drafts:
         truth = clips_of(self._scenes, num_frames=NUM_FRAMES, size=DRAFT_SIZE)
         return {
             "network_calls": self.network_calls(setup),
-            **{name: figures[name] for name in SHARES},
+            **{name: figures[name] for name in SCORES},
             "saturation": round(saturation(frames) / saturation(truth), 4),
         }
 

@@ -69,5 +69,5 @@ def _ambience(pattern: str, t: Float[Tensor, " S"]) -> Float[Tensor, " S"]:
 
 def _pan(audio: Float[Tensor, " S"], side: Tensor) -> Float[Tensor, "2 S"]:
     """Pan a sound to the left (side -1) or right (side 1) at equal power."""
-    turn = (side.clamp(-1, 1) + 1) * math.pi / 4
-    return torch.stack([audio * torch.cos(turn), audio * torch.sin(turn)])
+    angle = (side.clamp(-1, 1) + 1) * math.pi / 4
+    return torch.stack([audio * torch.cos(angle), audio * torch.sin(angle)])

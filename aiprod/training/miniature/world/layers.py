@@ -18,7 +18,7 @@ from aiprod.training.miniature.world.textures import SIDE, draw_silhouette, draw
 
 STILL = 0.2  # fraction of clips whose camera does not move
 MAX_THINGS = 3
-Places = Float[Tensor, "H W 2"]  # pixel coordinates: right and down from the middle of the frame
+Positions = Float[Tensor, "H W 2"]  # pixel coordinates: right and down from the middle of the frame
 
 
 @dataclass(frozen=True)
@@ -37,8 +37,8 @@ class _Motion:
     frequencies: Float[Tensor, "2 2"]
     amplitudes: Float[Tensor, "2 2"]
 
-    def at(self, places: Places) -> Places:
-        near = places - self.centre
+    def at(self, positions: Positions) -> Positions:
+        near = positions - self.centre
         return self.shift + near @ self.affine + (near @ self.frequencies + 1).sin() @ self.amplitudes
 
 
@@ -59,10 +59,10 @@ class LayeredWorld:
         for layer in range(1 + rng.randint(0, MAX_THINGS)):
             is_still = layer == 0 and rng.random() < STILL
             motion = _draw_motion(rng, size=size, top_speed=0 if is_still else self._top_speed)
-            places = [pixels]
+            positions = [pixels]
             for _ in range(num_frames - 1):
-                places.insert(0, places[0] + motion.at(places[0]))
-            near = torch.stack(places) - motion.centre
+                positions.insert(0, positions[0] + motion.at(positions[0]))
+            near = torch.stack(positions) - motion.centre
             texture = _sample(rng.choice(self._textures), near, rng, zoom=_log_uniform(rng, 0.7, 2), is_endless=True)
             cover = torch.ones(num_frames, 1, 1, 1)
             if layer > 0:
@@ -77,26 +77,26 @@ def _draw_motion(rng: Random, *, size: int, top_speed: float) -> _Motion:
     """Draw a random motion. Most motion is slow, as in videos. Fast layers also turn, grow and bend more."""
     speed, direction = top_speed * rng.random() ** 2.2, rng.uniform(0, math.tau)
     change = min(speed, 6) * rng.random()
-    grows, turns = (rng.gauss(0, 0.012 * change) for _ in range(2))
+    grows, rotation = (rng.gauss(0, 0.012 * change) for _ in range(2))
     return _Motion(
         centre=torch.tensor([rng.uniform(-size / 2, size / 2) for _ in range(2)]),
         shift=speed * torch.tensor([math.cos(direction), math.sin(direction)]),
-        affine=torch.tensor([[grows, turns], [-turns, grows]]) + _normal(rng, 2, 2) * 0.004 * change,
+        affine=torch.tensor([[grows, rotation], [-rotation, grows]]) + _normal(rng, 2, 2) * 0.004 * change,
         frequencies=_normal(rng, 2, 2) * 0.04,
         amplitudes=_normal(rng, 2, 2) * 0.3 * change * rng.random(),
     )
 
 
-def _sample(image: Tensor, places: Float[Tensor, "T H W 2"], rng: Random, *, zoom: float, is_endless: bool) -> Float[Tensor, "T C H W"]:
+def _sample(image: Tensor, positions: Float[Tensor, "T H W 2"], rng: Random, *, zoom: float, is_endless: bool) -> Float[Tensor, "T C H W"]:
     """Sample an image at these positions, enlarged and turned at random. An endless one is mirrored at its borders, and begins
     anywhere."""
-    turn = rng.choice((rng.uniform(0, math.tau), rng.randrange(4) * math.pi / 2 + rng.gauss(0, 0.03)))  # much of the world is upright
-    cos, sin = math.cos(turn), math.sin(turn)
-    grid = places @ torch.tensor([[cos, sin], [-sin, cos]]) * (2 / SIDE / zoom)
+    angle = rng.choice((rng.uniform(0, math.tau), rng.randrange(4) * math.pi / 2 + rng.gauss(0, 0.03)))  # much of the world is upright
+    cos, sin = math.cos(angle), math.sin(angle)
+    grid = positions @ torch.tensor([[cos, sin], [-sin, cos]]) * (2 / SIDE / zoom)
     if is_endless:
         grid = grid + torch.tensor([rng.uniform(-0.6, 0.6) for _ in range(2)])
     padding = "reflection" if is_endless else "zeros"
-    return F.grid_sample(image.expand(len(places), -1, -1, -1), grid, padding_mode=padding, align_corners=False)
+    return F.grid_sample(image.expand(len(positions), -1, -1, -1), grid, padding_mode=padding, align_corners=False)
 
 
 def _coloured(texture: Float[Tensor, "T 3 H W"], rng: Random) -> Float[Tensor, "T 3 H W"]:

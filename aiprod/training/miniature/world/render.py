@@ -15,10 +15,10 @@ from aiprod_components.miniature.palette import lighter
 
 
 # --- shapes
-def _polygon(sides: int, turn: float, x: Tensor, y: Tensor) -> Tensor:
-    """Return the signed distance to a regular polygon of circumradius 1; `turn` rotates its edge normals."""
+def _polygon(sides: int, rotation: float, x: Tensor, y: Tensor) -> Tensor:
+    """Return the signed distance to a regular polygon of circumradius 1; `rotation` rotates its edge normals."""
     sector = 2 * math.pi / sides
-    angle = torch.remainder(torch.atan2(y, x) - turn + sector / 2, sector) - sector / 2
+    angle = torch.remainder(torch.atan2(y, x) - rotation + sector / 2, sector) - sector / 2
     return torch.hypot(x, y) * torch.cos(angle) - math.cos(sector / 2)
 
 

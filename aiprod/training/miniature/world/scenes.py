@@ -113,8 +113,8 @@ def _spin(t: Tensor, speed: str, phase: float) -> Pose:
 
 
 def _orbit(t: Tensor, speed: str, phase: float) -> Pose:
-    turn = 2 * math.pi * ({"slowly": 0.25, "quickly": 0.5}[speed] * t + phase)
-    return replace(_still(t, speed, phase), x=ORBIT_RADIUS * torch.cos(turn), y=ORBIT_RADIUS * torch.sin(turn))
+    angle = 2 * math.pi * ({"slowly": 0.25, "quickly": 0.5}[speed] * t + phase)
+    return replace(_still(t, speed, phase), x=ORBIT_RADIUS * torch.cos(angle), y=ORBIT_RADIUS * torch.sin(angle))
 
 
 HEADINGS = {"moves left": (-1, 0), "moves right": (1, 0), "moves up": (0, -1), "moves down": (0, 1)}

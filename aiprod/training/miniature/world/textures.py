@@ -34,11 +34,11 @@ def _draw_shape(draw: ImageDraw.ImageDraw, rng: Random, *, x: float, y: float, r
         flat = radius * rng.uniform(0.4, 1)
         draw.ellipse((x - radius, y - flat, x + radius, y + flat), fill=fill)
     elif kind < 0.8:
-        corners = [(rng.uniform(0.5, 1.2) * radius, turn) for turn in sorted(rng.uniform(0, math.tau) for _ in range(rng.randint(3, 8)))]
-        draw.polygon([(x + far * math.cos(turn), y + far * math.sin(turn)) for far, turn in corners], fill=fill)
+        corners = [(rng.uniform(0.5, 1.2) * radius, angle) for angle in sorted(rng.uniform(0, math.tau) for _ in range(rng.randint(3, 8)))]
+        draw.polygon([(x + far * math.cos(angle), y + far * math.sin(angle)) for far, angle in corners], fill=fill)
     else:
-        turn = rng.uniform(0, math.tau)
-        right, down = 2 * radius * math.cos(turn), 2 * radius * math.sin(turn)
+        angle = rng.uniform(0, math.tau)
+        right, down = 2 * radius * math.cos(angle), 2 * radius * math.sin(angle)
         draw.line((x - right, y - down, x + right, y + down), fill=fill, width=max(round(radius * rng.uniform(0.05, 0.4)), 1))
 
 
@@ -67,8 +67,8 @@ def _patches(rng: Random) -> Texture:
 
 def _tiles(rng: Random) -> Texture:
     """Uneven stripes or a grid, as of fences and walls, in which the nearest match may be the wrong one."""
-    places, bent = torch.arange(SIDE), _noise(rng, slope=2.5) * rng.uniform(0, 2)
-    rows, columns = ((at * math.tau / rng.uniform(6, 40) + bent).sin().mul(3).tanh() for at in (places[:, None], places))
+    positions, bent = torch.arange(SIDE), _noise(rng, slope=2.5) * rng.uniform(0, 2)
+    rows, columns = ((at * math.tau / rng.uniform(6, 40) + bent).sin().mul(3).tanh() for at in (positions[:, None], positions))
     return _standardized(rows + rng.choice((0, 1)) * columns + 0.5 * _leaves(rng))
 
 

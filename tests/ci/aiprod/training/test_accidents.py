@@ -148,7 +148,7 @@ def test_a_new_model_outlasts_a_lost_clip_a_bad_batch_a_damaged_checkpoint_and_o
         return {"loss": loss(self, step)["loss"] * (torch.nan if step == 4 else 1)}
 
     monkeypatch.setattr(FlowObjective, "loss", lose_a_clip_and_a_batch)
-    monkeypatch.setattr("aiprod.training.pretrain.pixels.KEPT_BYTES", 0)
+    monkeypatch.setattr("aiprod.training.pretrain.pixels.FRAME_CACHE_BYTES", 0)
     result = run("train", str(folder), "simple.learning_rate=1e-4", "simple.steps=7", "save_every_seconds=100")
     assert "is ready" in result.stderr, result.output
     for said in ("goes on from the checkpoint of step 2", "simple: step 5 is skipped", lost.name, "simple.steps changes from 6 to 7"):

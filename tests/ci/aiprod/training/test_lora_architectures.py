@@ -90,7 +90,7 @@ def test_the_loss_is_the_squared_error_of_the_networks_own_answer(architecture, 
     clean = noise(1, *family.grid.shape_of(VIDEO), seed=2)
     audio = noise(1, family.grid.audio_tokens_of(VIDEO), family.grid.channels, seed=3) if has_audio else None
     heard = cached(tmp_path, latents=audio) if has_audio else None
-    example = Example("clip", "a ball", VIDEO, cached(tmp_path, latents=clean), sound=heard)
+    example = Example("clip", "a ball", VIDEO, cached(tmp_path, latents=clean), audio=heard)
     network = hooks_of(family).network(family, Placement(CPU))
     recipe = tuning_recipe(family, batch=8, given={"first_frame": 0.5})
     flow = Flow(recipe, family, network, [example] * 8, {"a ball": cached(tmp_path, **prompt_for(architecture))})

@@ -11,7 +11,7 @@ import pytest
 import torch
 from einops import rearrange
 
-from aiprod.training.objectives.base import Place
+from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.vae import VAEObjective
 from aiprod.training.pretrain import audio
 from aiprod.training.pretrain.curriculum import Measures, measure, spans_of_phase
@@ -81,7 +81,7 @@ def test_held_out_clips_are_never_trained_and_audio_is_on_both_sides(tmp_path):
     footage = check_footage(recipe_for(tmp_path), Watching())
     trained, held_out = ({span.digest for span in spans} for spans in (footage.trained, footage.held_out))
     assert (len(trained), len(held_out), trained & held_out) == (9, 1, set())
-    assert footage.has_sound and footage.held_out[0].has_sound
+    assert footage.has_audio and footage.held_out[0].has_audio
 
 
 def test_spans_after_a_damage_of_the_audio_are_not_taken_for_silence(tmp_path, monkeypatch):
@@ -103,7 +103,7 @@ def test_two_clips_are_enough_and_one_is_not(tmp_path):
         check_footage(recipe_for(tmp_path), Watching())
     write(tmp_path / "b.mp4", moving(17, colour=90), heard=False)
     footage = check_footage(recipe_for(tmp_path), Watching())
-    assert [span.has_sound for span in (*footage.trained, *footage.held_out)] == [True, False]
+    assert [span.has_audio for span in (*footage.trained, *footage.held_out)] == [True, False]
 
 
 def test_what_is_lost_of_a_clip_is_said(tmp_path):
@@ -167,7 +167,7 @@ def test_a_new_vae_begins_above_the_best_linear_code_of_blocks_on_an_unseen_film
             return films[spans.index(span)]
 
     recipe = RECIPES["vae"](recipe_for("clips", steps=64), "vae")
-    objective = VAEObjective(recipe, Place("aiprod", tmp_path, tmp_path), CropSource(Reader(), spans, [], Crop(9, 64), rows=8))
+    objective = VAEObjective(recipe, Workspace("aiprod", tmp_path, tmp_path), CropSource(Reader(), spans, [], Crop(9, 64), rows=8))
     with torch.no_grad():
         objective.prepare()
         ours = (objective.model.decode(objective.model.encode(unseen)) - unseen)[:, :, 1:].square().mean()

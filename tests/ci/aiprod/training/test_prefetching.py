@@ -45,7 +45,7 @@ def decoded(monkeypatch):
         return np.zeros((video.num_frames, video.height, video.width, 3), np.uint8)
 
     monkeypatch.setattr(pixels, "read_film", read_film)
-    monkeypatch.setattr(pixels, "KEPT_BYTES", (2 * POOL + 1) * 3 * VIDEO.pixels)
+    monkeypatch.setattr(pixels, "FRAME_CACHE_BYTES", (2 * POOL + 1) * 3 * VIDEO.pixels)
     return counts
 
 

@@ -11,7 +11,7 @@ from torch import nn
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.precision import fastest_dtype
 from aiprod.training.objectives.backbones import generator_of, predict
-from aiprod.training.objectives.base import BaseRecipe, Objective, Place, RecipeSchedule
+from aiprod.training.objectives.base import BaseRecipe, Objective, RecipeSchedule, Workspace
 from aiprod_components.errors import DeviceMemoryError, InvalidRequestError
 from aiprod_components.kernels.blocks import modulated
 from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, Context, HybridBackbone
@@ -30,7 +30,7 @@ class Denoising(Objective):
     def __init__(self, *, is_lora=False, **fields):
         schedule = RecipeSchedule(steps=4, learning_rate=1e-2, checkpoint_every_seconds=1e-9)
         recipe = BaseRecipe(component="denoiser", schedule=schedule, accumulation=2, **{"threads": 1, "precision": "float32", **fields})
-        super().__init__(recipe, Place("aiprod", Path(), Path()))
+        super().__init__(recipe, Workspace("aiprod", Path(), Path()))
         self.model = HybridBackbone(CONFIG)
         nn.init.normal_(self.model.leave.weight)
         if recipe.checkpointing:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from aiprod.training.finetune.planner import plan_run
-from aiprod.training.on_ray.train_workers import _Story, _Teller, carry_out_together
+from aiprod.training.on_ray.train_workers import _EventReader, _EventWriter, carry_out_together
 from aiprod_components.errors import AiprodError, CheckpointError, InvalidRequestError
 from tests.support.aiprod.training.runs import QUICK, Quiet
 from tests.support.graph import ENVIRONMENT, SHARED
@@ -69,7 +69,7 @@ def test_an_error_of_the_run_itself_ends_it_at_once(clips: Path, tmp_path: Path)
 
 @pytest.mark.parametrize("error", [InvalidRequestError("lower steps", field="steps"), CheckpointError("vae.safetensors is cut off")])
 def test_only_what_the_user_can_mend_is_an_invalid_request(error: AiprodError, tmp_path: Path) -> None:
-    with _Story(tmp_path / "story", Quiet()) as story:
-        _Teller(tmp_path / "story", is_heard=True).fail(error)
-        story.tell()
-    assert (type(story.error), str(story.error)) == (type(error), str(error))
+    with _EventReader(tmp_path / "story", Quiet()) as events:
+        _EventWriter(tmp_path / "story", is_reporting=True).fail(error)
+        events.tell()
+    assert (type(events.error), str(events.error)) == (type(error), str(error))

@@ -10,7 +10,7 @@ import pytest
 from aiprod.training.miniature.playground_greetings import write_ideas
 from aiprod.training.miniature.playground_samples import FOLDER, SAMPLES
 from aiprod.training.miniature.quality.examiner import Examiner
-from aiprod.training.miniature.quality.ideas import EXAMPLES, FEWEST, MAX_MISREAD, PHRASINGS, SPARES, IdeaFinder, describe, read_ideas
+from aiprod.training.miniature.quality.ideas import EXAMPLES, MAX_MISREAD, MIN_IDEAS, PHRASINGS, SPARES, IdeaFinder, describe, read_ideas
 from aiprod.training.miniature.world.grammar import LANGUAGES
 from aiprod_components.architectures import make_family
 from aiprod_components.local import run_plan
@@ -67,13 +67,13 @@ def test_the_translations_are_those_of_the_shipped_weights(examiner, example):
 @pytest.mark.slow
 def test_a_language_that_is_read_badly_gets_spare_ideas(examiner):
     found = IdeaFinder(examiner).find("am")
-    assert len(found) == FEWEST and found.keys() - set(IDEAS)
+    assert len(found) == MIN_IDEAS and found.keys() - set(IDEAS)
 
 
 def test_every_language_has_some_ideas_in_the_words_of_its_lexicon():
     examples = {describe(each).text: each for each in (*EXAMPLES, *SPARES)}
     assert [describe(each).text for each in EXAMPLES] == IDEAS
-    assert {language for language, ideas in read_ideas().items() if len(ideas) >= FEWEST} == set(LANGUAGES)
+    assert {language for language, ideas in read_ideas().items() if len(ideas) >= MIN_IDEAS} == set(LANGUAGES)
     for language, ideas in read_ideas().items():
         for english, text in ideas.items():
             assert text in (describe(examples[english], language=language, phrasing=each).text for each in range(PHRASINGS)), FIND_AGAIN

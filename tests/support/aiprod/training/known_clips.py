@@ -7,7 +7,7 @@ import torch
 
 from aiprod.training.objectives.audio import AudioVAEObjective, AudioVAERecipe, VocoderObjective, VocoderRecipe
 from aiprod.training.objectives.audio_stream import AudioStreamObjective, AudioStreamRecipe
-from aiprod.training.objectives.base import Place
+from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.distillation import DistillationObjective, DistillationRecipe
 from aiprod.training.objectives.flow import FlowObjective, FlowRecipe
 from aiprod.training.objectives.preview import PreviewObjective, PreviewRecipe
@@ -83,7 +83,7 @@ class KnownClips:
     def control(self, name, *, downscale):
         return self._copied(REFERENCES[..., ::downscale, ::downscale])
 
-    def sounds(self, rng, *, seconds, rate):
+    def waveforms(self, rng, *, seconds, rate):
         return self._copied(tones(seconds))
 
     def _copied(self, rows):
@@ -113,7 +113,7 @@ def settings(component, *, steps=1, learning_rate=1e-2, **fields):
 
 
 def place(folder):
-    return Place(FAMILY, folder, folder)
+    return Workspace(FAMILY, folder, folder)
 
 
 def flow(folder, clips=CLIPS, *, component="denoiser", **fields):
@@ -132,7 +132,7 @@ def distillation(folder, clips=CLIPS, *, kept, **fields):
         FrozenPrompts(folder, device=CPU),
         sigmas=MODEL.distilled_sigmas,
         guidance_scale=MODEL.guidance_scale,
-        kept=kept,
+        cache=kept,
     )
 
 

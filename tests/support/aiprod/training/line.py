@@ -9,7 +9,7 @@ from torch import nn
 
 from aiprod.training.engine.loop import Loop, Loss, Schedule
 from aiprod.training.engine.ranks import is_first, shard
-from aiprod.training.objectives.base import BaseRecipe, Objective, Place, RecipeSchedule
+from aiprod.training.objectives.base import BaseRecipe, Objective, RecipeSchedule, Workspace
 from aiprod_components.errors import InvalidMediaError
 
 
@@ -19,7 +19,7 @@ class Line(Objective):
     def __init__(self, steps=2, *, faults=None, accumulation=1, offloaded=False, learning_rate=2e-2, **schedule):
         wanted = RecipeSchedule(steps=steps, learning_rate=learning_rate, **schedule)
         recipe = BaseRecipe(component="line", schedule=wanted, threads=1, accumulation=accumulation, offloaded=offloaded)
-        super().__init__(recipe.model_copy(update={"precision": "float32"}), Place("line", Path(), Path()))
+        super().__init__(recipe.model_copy(update={"precision": "float32"}), Workspace("line", Path(), Path()))
         self.model = nn.Sequential(nn.Linear(1, 16), nn.SiLU(), nn.Linear(16, 16), nn.SiLU(), nn.Linear(16, 1))
         self.faults = faults or {}
 

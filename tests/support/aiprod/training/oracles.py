@@ -208,6 +208,6 @@ def tuning(folder, error=0.0, *, clean=LATENTS[:1], mask=None, asked=None, audio
     heard = None if audio_error is None else cached(folder, latents=audio)
     recipe = tuning_recipe(family, **wishes)
     weights = None if mask is None else cached(folder, weights=mask)
-    example = Example("clip", "a ball", VIDEO, cached(folder, latents=clean), mask=weights, sound=heard)
+    example = Example("clip", "a ball", VIDEO, cached(folder, latents=clean), mask=weights, audio=heard)
     prompts = {"a ball": cached(folder, embeds=torch.ones(1, 1, 1), mask=torch.ones(1, 1, dtype=torch.bool))}
     return Flow(recipe, family, SimpleNamespace(predict=predict), [example] * recipe.batch, prompts)

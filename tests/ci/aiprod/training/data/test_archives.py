@@ -246,7 +246,7 @@ def test_the_check_notes_defects_and_knows_files_by_their_content(tmp_path):
 def test_rows_for_parts_of_one_file_are_not_trained_with_its_first_frames(table, text, said, tmp_path):
     (tmp_path / "a.mp4").touch()
     (tmp_path / table).write_text(text)
-    assert all(f"by the column {said}" in row.fault for row in read_rows(tmp_path / table))
+    assert all(f"by the column {said}" in row.error for row in read_rows(tmp_path / table))
 
 
 def test_columns_that_are_not_read_are_named_once(tmp_path):

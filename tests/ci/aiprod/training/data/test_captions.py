@@ -112,7 +112,7 @@ KEPT = {
 def test_a_dataset_of_another_trainer_is_read_by_its_folder_and_by_its_table(trainer, folder):
     write(folder, KEPT[trainer])
     for source in (folder, folder / next(iter(KEPT[trainer]))):
-        rows = sorted((row.video.resolve(), row.caption, row.mask, row.fault) for row in read_rows(source))
+        rows = sorted((row.video.resolve(), row.caption, row.mask, row.error) for row in read_rows(source))
         assert rows == [(folder / "a.mp4", "a ball", None, ""), (folder / "b.mp4", "a ring", None, "")]
 
 

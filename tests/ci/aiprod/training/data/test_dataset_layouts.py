@@ -42,13 +42,13 @@ def table(*rows):
 def test_a_cell_gives_the_captions_that_it_means(cell, captions):
     with Path("metadata.csv").open("w", newline="") as file:
         csv.writer(file).writerows([("video", "caption"), ("a.mp4", cell)])
-    assert [(row.captions, row.fault) for row in read("a.mp4", {})] == [(captions, "")]
+    assert [(row.captions, row.error) for row in read("a.mp4", {})] == [(captions, "")]
 
 
 @pytest.mark.parametrize("cell", sorted(MISSING | {"NA", "#N/A", "#NV", "#DIV/0!"}))
 def test_a_missing_value_is_no_caption_and_no_mask(cell):
     (row,) = read("a.mp4", {"metadata.csv": f"video,caption,mask\na.mp4,{cell},{cell}"})
-    assert (row.caption, row.mask, row.fault) == ("", None, "")
+    assert (row.caption, row.mask, row.error) == ("", None, "")
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_a_missing_value_is_no_caption_and_no_mask(cell):
     ],
 )
 def test_a_layout_gives_one_clip_with_its_caption(clip, texts):
-    assert [(row.video, row.captions, row.fault, row.notes) for row in read(clip, texts)] == [(Path(clip), ("one",), "", ())]
+    assert [(row.video, row.captions, row.error, row.notes) for row in read(clip, texts)] == [(Path(clip), ("one",), "", ())]
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_a_layout_gives_one_clip_with_its_caption(clip, texts):
 )
 def test_a_file_without_a_caption_names_the_cause(clip, texts, cause):
     row = read(clip, texts)[0]
-    assert not row.caption and cause in " ".join((row.fault, *row.notes))
+    assert not row.caption and cause in " ".join((row.error, *row.notes))
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,7 @@ def test_a_table_gives_the_masks_and_references_that_its_folder_gives(reference)
     ],
 )
 def test_other_splits_and_regularisation_images_are_left_out(used, left_out):
-    assert [row.name for row in read(f"{used} {left_out}", {}) if row.fault] == left_out.split()
+    assert [row.name for row in read(f"{used} {left_out}", {}) if row.error] == left_out.split()
 
 
 def test_images_without_captions_keep_the_masks_beside_them():
@@ -164,7 +164,7 @@ def test_clips_of_one_name_do_not_share_a_caption_or_a_mask():
 
 def test_a_mask_in_single_frames_is_named_and_gives_no_clips():
     (row,) = read("a.mp4 masks/a/0.png masks/a/1.png", {"a.txt": "one"})
-    assert "masks/a is a folder" in row.fault
+    assert "masks/a is a folder" in row.error
 
 
 def test_a_name_without_an_ending_means_the_video_and_not_its_thumbnail():
@@ -189,7 +189,7 @@ def test_a_list_of_images_without_prompts_has_no_first_frames():
     ],
 )
 def test_footage_in_a_folder_called_masks_stays_clips(media, texts):
-    assert [(row.name, row.mask, row.fault) for row in read(media, texts)] == [(name, None, "") for name in media.split()]
+    assert [(row.name, row.mask, row.error) for row in read(media, texts)] == [(name, None, "") for name in media.split()]
 
 
 def test_the_mask_image_of_another_clip_does_not_make_footage_a_mask():

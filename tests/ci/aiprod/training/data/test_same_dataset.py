@@ -153,18 +153,18 @@ def test_a_video_that_was_generated_among_clips_is_left_out_until_it_gets_a_capt
     run = go_on(RUN)
     assert trained_on(run) == begun and run.clips[-1].reason == GENERATED
     assert f"a-zorb.mp4: {GENERATED}" in aiprod("data", "caption", "clips").stderr
-    assert [row.fault for row in read_rows(Path("clips/a-zorb.mp4"))] == [""]
+    assert [row.error for row in read_rows(Path("clips/a-zorb.mp4"))] == [""]
     Path("clips/a-zorb.txt").write_text("a zorb")
-    assert [row.fault for row in read_rows(Path("clips"))] == [""] * 4
+    assert [row.error for row in read_rows(Path("clips"))] == [""] * 4
 
 
 def test_a_folder_of_generated_videos_is_a_dataset_and_footage_in_the_place_of_one_is_a_clip(home):
     Path("made").mkdir()
     for name in ("a", "b"):
         generate(Path(f"made/{name}.mp4"))
-    assert [row.fault for row in read_rows(Path("made"))] == ["", ""]
+    assert [row.error for row in read_rows(Path("made"))] == ["", ""]
     Path("made/b.mp4").write_bytes(b"footage")
-    assert [row.fault for row in read_rows(Path("made"))] == [GENERATED, ""]
+    assert [row.error for row in read_rows(Path("made"))] == [GENERATED, ""]
 
 
 def test_a_run_among_its_clips_is_no_part_of_them(home):

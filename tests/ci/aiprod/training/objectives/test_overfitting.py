@@ -83,7 +83,7 @@ class Served:
 
 
 def train(objective, name="run"):
-    objective.train(objective.place.output / "runs" / objective.recipe.component / name)
+    objective.train(objective.workspace.output / "runs" / objective.recipe.component / name)
 
 
 def pixel_distance(made, wanted):

@@ -114,7 +114,7 @@ def test_small_gpus_have_the_weights_in_float8_or_in_main_memory(
     shapes = full_shapes()
     monkeypatch.setattr(LTX2Family, "changeable_shapes", lambda family, name: shapes)
     family = family_of(folder_of("2.0"))
-    clips = [Clip(Row("a.mp4", Path("a.mp4")), bucket=family.video, with_sound=True)]
+    clips = [Clip(Row("a.mp4", Path("a.mp4")), bucket=family.video, with_audio=True)]
     recipe = make_recipe({"data": "clips", "model": "ltx2", "device": "cuda", "memory": memory, "layers": "both"}, family)
     if way is None:
         with pytest.raises(AiprodError, match=r"[\d.]+ GB on cuda.* 5 GB.*size.num_frames"):
