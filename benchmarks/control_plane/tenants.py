@@ -31,7 +31,7 @@ from deployments.dispatcher.claim_loop import ClaimLoop
 from deployments.dispatcher.known_stages import Stages
 from deployments.jobs.records import Job
 from deployments.jobs.tenants import Tenant
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 from deployments.storage.stores import Storage, open_storage
 from testbed.servers.postgres import delayed_commits, running_postgres
 
@@ -122,7 +122,7 @@ def _create(run: Run, tenant: str) -> int:
 def _claim(run: Run, owner: str) -> Counter[str]:
     claimed = Counter[str]()
 
-    def begin(job: Job, standing: Standing) -> None:
+    def begin(job: Job, priority: JobPriority) -> None:
         claimed[job.tenant] += run.counts_now()
         if time.monotonic() < run.end:
             loop.free_slot(job)

@@ -63,7 +63,7 @@ def measure(server: OneProcess, body: Video, *, repeats: int) -> dict[str, Any]:
     """Return the medians of some rounds, after a short video has loaded the stages."""
 
     def timed(make: Callable[[Video], Video], asked: Video) -> tuple[float, Video]:
-        server.empty_step_cache()
+        server.empty_result_cache()
         began = sum(os.times()[:4])  # with child processes, which decode uploads
         video = make(asked)
         return sum(os.times()[:4]) - began, video

@@ -22,7 +22,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from benchmarks.measuring import medians, read_options, save
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task import Task
 from deployments.replica.progress import CallProgress
 from testbed.models.tiny_diffusers import wan, wan_transformer
 
@@ -83,11 +83,11 @@ def _overtake(denoiser: Any, long: Any, short: Any) -> float:
     """Return the seconds that a short request does not compute, when it comes just after a long one has begun its third step."""
     thread, progress = StageThread("denoiser"), CallProgress()
     thread.set_threads(1)
-    first = thread.answer(Turn(long, lambda: denoiser, progress=progress))
+    first = thread.answer(Task(long, lambda: denoiser, progress=progress))
     while len(progress.batches) < 2:
         time.sleep(0.01)
     time.sleep(0.05)
-    began, turn = time.perf_counter(), Turn(short, lambda: denoiser, progress=CallProgress())
+    began, turn = time.perf_counter(), Task(short, lambda: denoiser, progress=CallProgress())
     thread.answer(turn).result()
     waited = time.perf_counter() - began - turn.seconds
     first.result()

@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import cache
 
-from deployments.autoscaling.division import PAYBACK_STARTS, Bid, Shares, divide
+from deployments.autoscaling.division import PAYBACK_STARTS, Bid, ReplicaCounts, divide
 from deployments.config.autoscaling import GPUsArgs
 from deployments.telemetry.logs import logger
 
@@ -34,8 +34,8 @@ class Post:
     at: float
     target: int
     ready: int
-    least: int
-    most: int
+    min_replicas: int
+    max_replicas: int
     useful: int
     is_needed: bool
     work: Mapping[float, float] | None
@@ -58,11 +58,11 @@ class Start:
         self._have_started &= posts.keys()
         self._have_started.update(name for name, post in posts.items() if post.ready >= min(post.first, post.target))
 
-    def holds(self, posts: Mapping[str, Post], own: Collection[str], *, now: float, patience: float) -> bool:
+    def holds(self, posts: Mapping[str, Post], own: Collection[str], *, now: float, timeout: float) -> bool:
         """Return whether the `own` deployments must not grow. Where jobs cannot end without a waiting one, that has no time limit."""
         waiting = {name: post for name, post in posts.items() if name not in self._have_started}
         stops_jobs = any(name in own and post.is_needed and not post.ready for name, post in waiting.items())
-        return stops_jobs or (bool(waiting) and now - self._began_at <= patience)
+        return stops_jobs or (bool(waiting) and now - self._began_at <= timeout)
 
 
 class FixedGPUs:
@@ -70,7 +70,7 @@ class FixedGPUs:
 
     def __init__(self, args: GPUsArgs) -> None:
         self.args = args
-        self.shares: Shares = {}
+        self.counts: ReplicaCounts = {}
         self._needed_at: dict[str, float] = {}
         self._served_at: dict[str, float] = {}
         self._tries = Counter[str]()  # GPUs freed for a deployment since it last served
@@ -79,18 +79,18 @@ class FixedGPUs:
 
     def update(self, posts: Mapping[str, Post], start: Start, *, now: float) -> None:
         # Its deployments belong to several models, so one that never starts must not hold the others for ever.
-        is_starting = start.holds(posts, (), now=now, patience=OVERDUE_STARTS * self.args.start_seconds)
+        is_starting = start.holds(posts, (), now=now, timeout=OVERDUE_STARTS * self.args.start_seconds)
         posts = {name: posts[name] for name in self.args.deployments if name in posts}
-        before = {name: self.shares.get(name, post.target) for name, post in posts.items()}
+        before = {name: self.counts.get(name, post.target) for name, post in posts.items()}
         bids = {name: self._bid(name, post, before[name], now) for name, post in posts.items()}
         gpus = self._usable(bids, now)
         if gpus < self.args.count:  # replicas that wait for a node would compete for a freed GPU
-            bids = {name: replace(bid, most=max(bid.ready, bid.least)) for name, bid in bids.items()}
+            bids = {name: replace(bid, max_replicas=max(bid.ready, bid.min_replicas)) for name, bid in bids.items()}
         is_incomplete = len(posts) < len(self.args.deployments)  # the others may be about to start on theirs
         if is_starting or is_incomplete:
-            gpus = min(gpus, sum(bid.cards * before[name] for name, bid in bids.items()))
-        self.shares = divide(gpus, bids, before, start=self.args.start_seconds)
-        for name, count in self.shares.items():
+            gpus = min(gpus, sum(bid.gpus * before[name] for name, bid in bids.items()))
+        self.counts = divide(gpus, bids, before, start=self.args.start_seconds)
+        for name, count in self.counts.items():
             if count != before[name]:
                 message = "deployment %s goes from %d to %d replicas: %.0f s of work are due"
                 log.info(message, name, before[name], count, bids[name].seconds)
@@ -104,10 +104,10 @@ class FixedGPUs:
         work = post.work or {}
         due = sum(seconds * payback / max(horizon, payback) for horizon, seconds in work.items())
         bid = Bid(
-            cards=self.args.deployments[name],
+            gpus=self.args.deployments[name],
             ready=post.ready,
-            least=max(post.least, 0 if is_idle else 1),
-            most=post.most,
+            min_replicas=max(post.min_replicas, 0 if is_idle else 1),
+            max_replicas=post.max_replicas,
             useful=post.useful,
             seconds=due,
             deferred=sum(work.values()) - due,
@@ -135,10 +135,10 @@ class FixedGPUs:
             waited = now - max(self._served_at[name], self._doubted_until)
             if waited > timeout * BACKOFF ** self._tries[name]:
                 overdue.append(name)
-        if overdue and any(bid.ready > bid.least for bid in bids.values()):
+        if overdue and any(bid.ready > bid.min_replicas for bid in bids.values()):
             log.warning("deployment %s has no replica: others free a card", ", ".join(overdue))
             self._tries.update(overdue)
-            self._proven = min(sum(bid.cards * bid.ready for bid in bids.values()), self.args.count)
+            self._proven = min(sum(bid.gpus * bid.ready for bid in bids.values()), self.args.count)
             self._doubted_until = now + timeout
         return self._proven if now < self._doubted_until else self.args.count
 
@@ -148,7 +148,7 @@ class Board:
 
     def __init__(self) -> None:
         self._posts: dict[str, Post] = {}
-        self._cards: dict[str, FixedGPUs] = {}  # by their args as text
+        self._fixed_gpus: dict[str, FixedGPUs] = {}  # by their args as text
         self._asked_at: dict[str, float] = {}
         self._start = Start()
 
@@ -159,28 +159,28 @@ class Board:
         self._posts |= posts
         self._start.note(self._posts, now=now)
         self._asked_at = {key: at for key, at in self._asked_at.items() if at >= since}
-        self._cards = {key: self._cards[key] for key in self._asked_at}
+        self._fixed_gpus = {key: self._fixed_gpus[key] for key in self._asked_at}
 
-    def divide(self, args: GPUsArgs, *, now: float) -> Shares:
+    def divide(self, args: GPUsArgs, *, now: float) -> ReplicaCounts:
         """Divide a set of GPUs by the latest posts."""
         key = json.dumps(args.model_dump(), sort_keys=True)
         self._asked_at[key] = now
-        self._cards.setdefault(key, FixedGPUs(args)).update(self._posts, self._start, now=now)
-        return self._cards[key].shares
+        self._fixed_gpus.setdefault(key, FixedGPUs(args)).update(self._posts, self._start, now=now)
+        return self._fixed_gpus[key].counts
 
     def holds(self, own: Collection[str], *, now: float) -> bool:
         """Return whether an application's deployments must not grow, because first replicas are still starting."""
-        return self._start.holds(self._posts, own, now=now, patience=HOLD_SECONDS)
+        return self._start.holds(self._posts, own, now=now, timeout=HOLD_SECONDS)
 
     @property
     def maxima(self) -> dict[str, int]:
-        return {name: post.most for name, post in self._posts.items()}
+        return {name: post.max_replicas for name, post in self._posts.items()}
 
     @property
-    def shares(self) -> Shares:
+    def counts(self) -> ReplicaCounts:
         """The replicas of the deployments on fixed GPUs. After a change of config, the new ones."""
-        keys = sorted(self._cards, key=self._asked_at.__getitem__)
-        return {name: count for key in keys for name, count in self._cards[key].shares.items()}
+        keys = sorted(self._fixed_gpus, key=self._asked_at.__getitem__)
+        return {name: count for key in keys for name, count in self._fixed_gpus[key].counts.items()}
 
 
 @cache

@@ -15,89 +15,89 @@ from dataclasses import dataclass, replace
 # A move must pay off within this many replica start times: one to start, and as long again at work.
 PAYBACK_STARTS = 2
 
-Shares = dict[str, int]  # replicas by deployment
+ReplicaCounts = dict[str, int]  # replicas by deployment
 
 
 @dataclass(frozen=True)
 class Bid:
     """Describes a deployment's demand for GPUs.
 
-    gpus      the GPUs that one replica takes
-    ready     its replicas that serve
-    least     the replicas that it keeps
-    most      the replicas that it may have
-    useful    the replicas that its jobs and their other stages can keep busy
-    seconds   of work that is due
-    deferred  seconds of work that batches need later
-    is_idle   whether no job has needed it of late
+    gpus          the GPUs that one replica takes
+    ready         its replicas that are serving
+    min_replicas  the replicas that it always has
+    max_replicas  the replicas that it may have
+    useful        the replicas that its jobs and their other stages can keep busy
+    seconds       seconds of work that is due
+    deferred      seconds of work that batches need later
+    is_idle       whether no job has needed it recently
     """
 
-    cards: int
+    gpus: int
     ready: int
-    least: int
-    most: int
+    min_replicas: int
+    max_replicas: int
     useful: int
     seconds: float
     deferred: float = 0.0
     is_idle: bool = False
 
 
-def divide(gpus: int, bids: Mapping[str, Bid], shares: Shares, *, start: float) -> Shares:
+def divide(gpus: int, bids: Mapping[str, Bid], counts: ReplicaCounts, *, start: float) -> ReplicaCounts:
     """Return the next replica counts, given the current ones. A replica takes `start` seconds to start."""
     due = _Division(gpus, bids, start)
-    shares = due.fill(due.bound(shares))
-    shares = due.balance(shares, givers=bids.keys())
+    counts = due.fill(due.bound(counts))
+    counts = due.balance(counts, givers=bids.keys())
     whole = {name: replace(bid, seconds=bid.seconds + bid.deferred) for name, bid in bids.items()}
     idle = [name for name, bid in bids.items() if bid.is_idle]
-    return due.fill(_Division(gpus, whole, start).balance(shares, givers=idle))
+    return due.fill(_Division(gpus, whole, start).balance(counts, givers=idle))
 
 
 @dataclass(frozen=True)
 class _Division:
-    cards: int
+    gpus: int
     bids: Mapping[str, Bid]
     start: float
 
-    def bound(self, shares: Shares) -> Shares:
+    def bound(self, counts: ReplicaCounts) -> ReplicaCounts:
         """Bring each replica count within its limits, at the cost of the deployments that need a GPU least."""
         bounded = {
-            name: min(max(shares[name], bid.least), bid.most)  # `most` wins, as in Serve
+            name: min(max(counts[name], bid.min_replicas), bid.max_replicas)  # `max_replicas` wins, as in Serve
             for name, bid in self.bids.items()
         }
-        return self._make_room(bounded, self.bids.keys())
+        return self._free_gpus(bounded, self.bids.keys())
 
-    def fill(self, shares: Shares) -> Shares:
+    def fill(self, counts: ReplicaCounts) -> ReplicaCounts:
         """Hand out the empty GPUs: by work, and evenly where there is none."""
-        shares = dict(shares)
+        counts = dict(counts)
 
         def has_room(name: str) -> bool:
             bid = self.bids[name]
-            return shares[name] < bid.most and bid.cards <= self._free(shares)
+            return counts[name] < bid.max_replicas and bid.gpus <= self._free(counts)
 
         def rank(name: str) -> tuple[float, int]:
-            lag = self._lag(name, shares[name]) if self.bids[name].ready else 0.0
-            return lag, -shares[name]
+            lag = self._lag(name, counts[name]) if self.bids[name].ready else 0.0
+            return lag, -counts[name]
 
-        while takers := list(filter(has_room, shares)):
-            shares[max(takers, key=rank)] += 1
-        return shares
+        while takers := list(filter(has_room, counts)):
+            counts[max(takers, key=rank)] += 1
+        return counts
 
-    def balance(self, shares: Shares, *, givers: Collection[str]) -> Shares:
+    def balance(self, counts: ReplicaCounts, *, givers: Collection[str]) -> ReplicaCounts:
         """Make the moves that pay. Each shortens a longer wait than it causes, so they end."""
-        while (moved := self._move(shares, givers)) is not None:
-            shares = moved
-        return shares
+        while (moved := self._move(counts, givers)) is not None:
+            counts = moved
+        return counts
 
-    def _move(self, shares: Shares, givers: Collection[str]) -> Shares | None:
+    def _move(self, counts: ReplicaCounts, givers: Collection[str]) -> ReplicaCounts | None:
         """Add a replica where that pays most. None: it pays nowhere."""
-        lags = {name: self._lag(name, count) for name, count in shares.items()}
+        lags = {name: self._lag(name, count) for name, count in counts.items()}
         for taker in sorted(lags, key=lags.__getitem__, reverse=True):
-            if not self._repays(taker, shares[taker] + 1):
+            if not self._repays(taker, counts[taker] + 1):
                 continue
             others = [name for name in givers if name != taker]
-            wanted = shares | {taker: shares[taker] + 1}
+            wanted = counts | {taker: counts[taker] + 1}
             # The margin keeps a GPU from going back and forth between two busy deployments.
-            moved = self._make_room(wanted, others, within=lags[taker] - self.start)
+            moved = self._free_gpus(wanted, others, within=lags[taker] - self.start)
             if self._free(moved) >= 0:
                 return moved
         return None
@@ -106,26 +106,26 @@ class _Division:
         bid = self.bids[name]
         if not bid.ready:  # one that fails to start would draw all GPUs with its growing queue
             return False
-        has_work = replicas <= min(bid.useful, bid.most)
+        has_work = replicas <= min(bid.useful, bid.max_replicas)
         return has_work and self._finish(name, replicas) >= PAYBACK_STARTS * self.start
 
-    def _make_room(
+    def _free_gpus(
         self,
-        shares: Shares,
+        counts: ReplicaCounts,
         givers: Collection[str],
         *,
         within: float | None = None,
-    ) -> Shares:
+    ) -> ReplicaCounts:
         """Take replicas until the GPUs suffice, from givers that still finish `within` seconds."""
-        shares = dict(shares)
-        while self._free(shares) < 0:
-            able = [name for name in givers if shares[name] > self.bids[name].least]
-            lags = {name: self._lag(name, shares[name] - 1) for name in able}
-            giver = min(able, key=lambda name: (lags[name], -shares[name]), default=None)
+        counts = dict(counts)
+        while self._free(counts) < 0:
+            able = [name for name in givers if counts[name] > self.bids[name].min_replicas]
+            lags = {name: self._lag(name, counts[name] - 1) for name in able}
+            giver = min(able, key=lambda name: (lags[name], -counts[name]), default=None)
             if giver is None or (within is not None and lags[giver] >= within):
                 break
-            shares[giver] -= 1
-        return shares
+            counts[giver] -= 1
+        return counts
 
     def _lag(self, name: str, replicas: int) -> float:
         """Return when this many replicas finish, or 0 if more of them would not help."""
@@ -137,5 +137,5 @@ class _Division:
         starting = max(replicas - bid.ready, 0)
         return (bid.seconds + starting * self.start) / replicas if replicas else math.inf
 
-    def _free(self, shares: Shares) -> int:
-        return self.cards - sum(self.bids[name].cards * count for name, count in shares.items())
+    def _free(self, counts: ReplicaCounts) -> int:
+        return self.gpus - sum(self.bids[name].gpus * count for name, count in counts.items())

@@ -106,8 +106,8 @@ def _post(context: AutoscalingContext, work: LiveWork | None, *, useful: float) 
         at=context.current_time or 0.0,
         target=context.target_num_replicas,
         ready=context.current_num_replicas,
-        least=context.capacity_adjusted_min_replicas,
-        most=context.capacity_adjusted_max_replicas,
+        min_replicas=context.capacity_adjusted_min_replicas,
+        max_replicas=context.capacity_adjusted_max_replicas,
         useful=math.ceil(useful - EDGE),
         is_needed=bool(seconds) or context.total_num_requests > 0,
         work=None if work is None else seconds,
@@ -165,13 +165,13 @@ class WorkPolicy:
     def _decide(self, contexts: Contexts, work: LiveWork | None) -> dict[str, tuple[int, float]]:
         """Return the replicas and the need of each deployment that is not left to Serve."""
         stages = {name: self._stage(context) for name, context in contexts.items()}
-        shares = self._divide_gpus(contexts, stages, work)
+        counts = self._divide_gpus(contexts, stages, work)
         if work is None:
-            return {name: (count, 0.0) for name, count in shares.items()}
+            return {name: (count, 0.0) for name, count in counts.items()}
         if the_board().holds([_full_name(each) for each in contexts.values()], now=_now(contexts)):
             stages = {name: replace(each, max_replicas=max(each.replicas, each.min_replicas, 1)) for name, each in stages.items()}
-        stages |= {name: Stage(count, count, count) for name, count in shares.items()}
-        neighbours = the_board().maxima | the_board().shares
+        stages |= {name: Stage(count, count, count) for name, count in counts.items()}
+        neighbours = the_board().maxima | the_board().counts
         return replicas_for(work, stages, horizon=self._args.horizon_seconds, neighbours=neighbours)
 
     def _divide_gpus(
@@ -188,10 +188,10 @@ class WorkPolicy:
         names = {_full_name(context): name for name, context in contexts.items()}
         posts = {full: _post(contexts[name], work, useful=useful[name]) for full, name in names.items()}
         board.post(posts, now=now)
-        shares: dict[str, int] = {}
+        counts: dict[str, int] = {}
         for gpus in self._args.cards:
-            shares |= board.divide(gpus, now=now)
-        return {name: shares[full] for full, name in names.items() if full in shares}
+            counts |= board.divide(gpus, now=now)
+        return {name: counts[full] for full, name in names.items() if full in counts}
 
     def _stage(self, context: AutoscalingContext) -> Stage:
         now = context.current_time or 0.0

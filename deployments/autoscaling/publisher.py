@@ -12,7 +12,7 @@ from deployments.jobs.work import Task, from_text
 from deployments.scheduling.policy import family_of
 
 LEARNED_AT_ONCE = 200  # completed jobs read at once; a new dispatcher learns stage speeds from this many
-SHARE = 0.9  # aim to finish a batch within this fraction of the time to its deadline; the rest covers wrong estimates
+DEADLINE_FRACTION = 0.9  # aim to finish a batch within this fraction of the time to its deadline; the rest covers wrong estimates
 NO_HOSTS: Mapping[str, str] = {}
 
 
@@ -55,7 +55,7 @@ class LiveWorkPublisher:
     def _live_work(self) -> Mapping[str, LiveWork]:
         new, started = self._jobs.read()
         unread = self._jobs.unread() if any(job.deadline is not None for job in (*new, *started)) else {}
-        horizons: dict[float | None, float] = {deadline: max(SHARE * rest.seconds, 0.0) for deadline, rest in unread.items()}
+        horizons: dict[float | None, float] = {deadline: max(DEADLINE_FRACTION * rest.seconds, 0.0) for deadline, rest in unread.items()}
         needs: dict[tuple[str, float | None], list[tuple[float, Mapping[str, float]]]] = defaultdict(list)
         for alike in (*new, *_estimate_unread(new, started, unread)):
             for family, tasks in _by_family(from_text(alike.family, alike.work)).items():

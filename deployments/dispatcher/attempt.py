@@ -11,7 +11,7 @@ from aiprod_components.errors import NotReadyError
 from aiprod_components.plan import split_place
 from deployments.dispatcher.job_run import JobRun
 from deployments.jobs.records import Claim, Job, StepReceipt
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 
 
 class State(Enum):
@@ -25,10 +25,10 @@ class State(Enum):
 class Attempt:
     """Holds one attempt at a job. `run` is set once the job is planned. Before that, `asked` names the stage that it waits for."""
 
-    def __init__(self, job: Job, standing: Standing, work: Callable[["Attempt"], Coroutine[Any, Any, None]]) -> None:
+    def __init__(self, job: Job, priority: JobPriority, work: Callable[["Attempt"], Coroutine[Any, Any, None]]) -> None:
         self.job, self.claim = job, Claim.of(job)
         self.run: JobRun | None = None
-        self.standing = standing
+        self.priority = priority
         self.workers_lost = job.workers_lost
         self.failed_tries = job.workers_lost  # includes this attempt's tries that do not count
         self.state = State.WORKING

@@ -15,7 +15,7 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.errors import AiprodError
 from aiprod_components.values import InputImage
 from deployments.jobs.records import Job, Verdict
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 from deployments.storage.artifacts import ArtifactStore, preview_key
 from deployments.storage.threads import in_store_thread
 
@@ -24,10 +24,10 @@ class CheckedPreviews:
     """Checks one preview of a job at a time, and skips those that come meanwhile. `on_shown` is called for each that has passed."""
 
     def __init__(
-        self, job: Job, standing: Standing, artifacts: ArtifactStore, moderator: DeploymentHandle, on_shown: Callable[[], None]
+        self, job: Job, priority: JobPriority, artifacts: ArtifactStore, moderator: DeploymentHandle, on_shown: Callable[[], None]
     ) -> None:
         self._job = job
-        self._standing = standing
+        self._standing = priority
         self._artifacts = artifacts
         self._moderator = moderator
         self._on_shown = on_shown

@@ -16,8 +16,8 @@ from deployments.failures import is_transient
 from deployments.jobs.db.notifications import QUEUED, SURE_SECONDS, Listener
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import Job
-from deployments.scheduling.job_priority import JobClass, Standing
-from deployments.scheduling.queue import Slots, Turn
+from deployments.scheduling.job_priority import JobClass, JobPriority
+from deployments.scheduling.queue import Slots, TenantTurn
 from deployments.server_events import QueuePaused, send_event
 from deployments.storage.stores import Storage
 from deployments.telemetry.logs import logger
@@ -40,12 +40,12 @@ class ClaimLoop:
         limits: QueueArgs,
         *,
         stages: Callable[[], Stages],
-        begin: Callable[[Job, Standing], None],
+        begin: Callable[[Job, JobPriority], None],
         notice_batches: Callable[[], None],
     ) -> None:
         self.config = DispatcherConfig()
         self.listener = Listener(storage.database, QUEUED, lambda payload: self.expect_jobs())
-        self.under_way: dict[asyncio.Task[bool], Turn] = {}
+        self.under_way: dict[asyncio.Task[bool], TenantTurn] = {}
         self._owner = owner
         self._jobs = storage.jobs
         self._limits = limits
@@ -111,7 +111,7 @@ class ClaimLoop:
         for task in self.under_way:
             task.cancel()
 
-    async def _look(self, slots: Slots, *, without: set[str]) -> list[Turn]:
+    async def _look(self, slots: Slots, *, without: set[str]) -> list[TenantTurn]:
         self._may_find_jobs = False  # before the look, during which a job may come
         self._looked_at = time.monotonic()
         try:
@@ -128,7 +128,7 @@ class ClaimLoop:
             send_event(QueuePaused())
         return look.turns
 
-    def _start(self, turn: Turn) -> asyncio.Task[bool]:
+    def _start(self, turn: TenantTurn) -> asyncio.Task[bool]:
         """Reserve the slots for one tenant's claims, and start to claim its jobs."""
         self._taken[turn.job_class].update(turn.families)
         task = asyncio.create_task(self._claim(turn))
@@ -136,7 +136,7 @@ class ClaimLoop:
         task.add_done_callback(self.under_way.pop)
         return task
 
-    async def _claim(self, turn: Turn) -> bool:
+    async def _claim(self, turn: TenantTurn) -> bool:
         """Claim and begin one tenant's jobs, and return whether there were any."""
         lease_seconds = self.config.lease_seconds
         missing = self._stages().missing
@@ -150,7 +150,7 @@ class ClaimLoop:
         self._may_find_jobs |= bool(unused)
         for job in jobs:
             head_start = job.priority * self._limits.seconds_per_priority
-            self._begin(job, Standing(job.tenant, turn.weight, job.job_class, head_start))
+            self._begin(job, JobPriority(job.tenant, turn.weight, job.job_class, head_start))
         if jobs and self._may_find_jobs:  # a look may have gone on without this tenant
             self._woken.set()
         return bool(jobs)

@@ -40,7 +40,7 @@ from deployments.messages.activity import Activity, SentStep
 from deployments.messages.orders import Report, Wanted
 from deployments.replica.signature import check_provenance
 from deployments.results.reports import take_reports
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 from deployments.start_retries import patiently
 from deployments.storage.stores import Storage, check_shared_storage, open_storage
 from deployments.storage.threads import in_store_thread
@@ -233,8 +233,8 @@ class Dispatcher(Stoppable):
         await self._claims.fill_slots()
         await self._claims.wait(POLL_SECONDS)
 
-    def _begin(self, job: Job, standing: Standing) -> None:
-        attempt = self._attempts[Claim.of(job)] = Attempt(job, standing, self._worker.work)
+    def _begin(self, job: Job, priority: JobPriority) -> None:
+        attempt = self._attempts[Claim.of(job)] = Attempt(job, priority, self._worker.work)
         attempt.task.add_done_callback(lambda task: self._leave(attempt.claim))
         if job.job_class is JobClass.BATCH:
             self._feeder.wake()

@@ -19,13 +19,13 @@ from deployments.dispatcher.stage_load import StepTimer
 from deployments.jobs.records import Claim, Job, StepReceipt
 from deployments.jobs.spans import attempt_of
 from deployments.messages.envelope import Sealed
-from deployments.messages.orders import ForJob, KeptStep, Order, Publish, Published, Report
+from deployments.messages.orders import CachedStep, ForJob, Order, Publish, Published, Report
 from deployments.messages.receipts import applied_loras
-from deployments.results.index import Kept
+from deployments.results.index import CachedResult
 from deployments.results.job_results import JobResults
 from deployments.results.reports import record_reports, shape_in
 from deployments.scheduling.batch_gates import BatchGates
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.routing import Demand
 from deployments.storage.artifacts import file_key, video_prefix
 from deployments.storage.stores import Storage
@@ -36,12 +36,12 @@ class JobRun:
     """Runs one attempt at a job. Holds no tensors. The dispatcher writes its progress and receipts (step timings) into the job's row."""
 
     def __init__(
-        self, results: JobResults, standing: Standing, *, args: ApiArgs, storage: Storage, handles: Mapping[str, DeploymentHandle]
+        self, results: JobResults, priority: JobPriority, *, args: ApiArgs, storage: Storage, handles: Mapping[str, DeploymentHandle]
     ) -> None:
         self.job = job = results.job
         self.plan = plan = results.plan
         self._results = results
-        self._standing = standing
+        self._standing = priority
         self._args, self._storage, self._handles = args, storage, handles
         self.prefix = video_prefix(job.id, job.attempt)
         self.receipts: list[StepReceipt] = list(job.receipts)
@@ -55,7 +55,7 @@ class JobRun:
         self._costs = {step.name: call_cost(step.call, works[step.name]) for step in plan.steps}
         self._began_at = time.monotonic()
         self._previews: dict[str, int] = {}
-        self._begun, self._ended, self._kept = set[str](), set[str](), set[str]()
+        self._begun, self._ended, self._cached = set[str](), set[str](), set[str]()
         self._sent: set[str] = set()
         self._carriers: dict[str, str] = {}  # for each step, the first consumer of its result, which forwards its unsent reports
         self.unrecorded: list[Report] = []  # final reports of steps that arrived with the last result
@@ -84,7 +84,7 @@ class JobRun:
             publish=to,
             family=job.family if step.other is None else step.other.name,
             traceparent=self._traceparent,
-            standing=self._standing,
+            priority=self._standing,
             is_repeated=self._tries > 1 or job.attempt > 1 or job.workers_lost > 0,
             is_watched=self.is_watched,
             dispatcher=self.dispatcher,
@@ -104,7 +104,7 @@ class JobRun:
         """Return what a shared process ranks the whole job by."""
         if self.job.is_streamed:
             return 0.0, 0.0  # a viewer waits for the next part, so each call counts alone
-        unfinished = steps_to_run(self.plan, kept=self._ended | self._kept)
+        unfinished = steps_to_run(self.plan, cached=self._ended | self._cached)
         other_cost = sum(self._costs[other.name] for other in unfinished if other.name != step.name)
         return time.monotonic() - self._began_at, other_cost
 
@@ -137,7 +137,7 @@ class JobRun:
         self._begun.add(step)
         if has_ended:
             self._ended.add(step)
-        work = sum(self._work[name] for name in self._ended | self._kept) + (self._work[step] * done / total if total else 0)
+        work = sum(self._work[name] for name in self._ended | self._cached) + (self._work[step] * done / total if total else 0)
         self.progress = {
             "percent": max(int(99 * work / sum(self._work.values())), self.progress.get("percent", 0)),
             "step": step,
@@ -153,9 +153,9 @@ class JobRun:
 
     def active_stages(self) -> tuple[list[str], list[str]]:
         """The stages that compute for the job, and those in whose queue it waits, by `place`. A step says late that it has begun."""
-        there = self._ended | self._kept
+        there = self._ended | self._cached
         running = [step.place for step in self.plan.steps if step.name in self._begun - self._ended]
-        waiting = [step for step in steps_to_run(self.plan, kept=self._kept) if step.name not in self._begun]
+        waiting = [step for step in steps_to_run(self.plan, cached=self._cached) if step.name not in self._begun]
         return running, [step.place for step in waiting if there.issuperset((*step.inputs, *step.after))]
 
     def was_bystander(self, error: Exception) -> bool:
@@ -169,7 +169,7 @@ class JobRun:
         """The stages that were called and have not said that they began, by `place`."""
         return [step.place for step in self.plan.steps if step.name in self._sent - self._begun]
 
-    def pin(self) -> dict[str, Kept] | None:
+    def pin(self) -> dict[str, CachedResult] | None:
         """Store the job's weights in its row, and return the steps whose results are cached. None: the claim is lost.
 
         Raises UnavailableError when the database or the store is away.
@@ -193,24 +193,24 @@ class JobRun:
                 record_reports(self.unrecorded, self._storage)
         return job
 
-    async def walk(self, kept: dict[str, Kept]) -> dict[str, Any]:
+    async def walk(self, cached: dict[str, CachedResult]) -> dict[str, Any]:
         """Run all steps but those that are cached, and return the job's output. Raises ModerationError, and what `run_plan` raises."""
         self._tries += 1
         self._is_to_blame = False
         self._left.clear()
-        finished = kept.pop(self.plan.output, None)
+        finished = cached.pop(self.plan.output, None)
         if finished is not None and self._output is None and self._args.provenance is None:  # a signed video names its own job
             try:
                 self._output = await in_store_thread(self._copy_video, finished)
             except MissingArtifactError:  # it was removed a moment ago
                 await in_store_thread(self._results.forget, finished.location)
-        needless = self._results.needless_parts(kept, has_video=self._output is not None)
-        kept = {name: found for name, found in kept.items() if name not in needless}
-        there: dict[str, KeptStep | Sealed] = dict.fromkeys(needless, Sealed.of("", receipts=()))
-        there |= {name: KeptStep(found.location) for name, found in kept.items()}
+        needless = self._results.needless_parts(cached, has_video=self._output is not None)
+        cached = {name: found for name, found in cached.items() if name not in needless}
+        there: dict[str, CachedStep | Sealed] = dict.fromkeys(needless, Sealed.of("", receipts=()))
+        there |= {name: CachedStep(found.location) for name, found in cached.items()}
         if (output := self._output) is not None:
             there[self.plan.output] = Sealed.of(Published(output["prefix"], output["files"], output["frames_digest"]), receipts=())
-        self._kept, self._begun, self._ended = set(there), set(), set()
+        self._cached, self._begun, self._ended = set(there), set(), set()
         try:
             await self._call(there)
         except MissingArtifactError as error:
@@ -222,11 +222,11 @@ class JobRun:
             if self._is_to_blame:  # the replica that it has broken has refused another of its calls
                 raise UnavailableError(error.message) from error
             raise
-        self._add_cache_hits(kept if output is None else {})
+        self._add_cache_hits(cached if output is None else {})
         assert self._output is not None, "the plan's output was taken"
         return self._output
 
-    async def _call(self, kept: Mapping[str, KeptStep | Sealed]) -> None:
+    async def _call(self, cached: Mapping[str, CachedStep | Sealed]) -> None:
         places = {step.name: step.place for step in self.plan.steps}
 
         def send(step: Step) -> Order:
@@ -234,7 +234,7 @@ class JobRun:
             self.times.note_sent(step.name, step.place, [places[name] for name in step.inputs])
             return self.order(step)
 
-        self._carriers = {source: step.name for step in reversed(steps_to_run(self.plan, kept=kept)) for source in step.inputs}
+        self._carriers = {source: step.name for step in reversed(steps_to_run(self.plan, cached=cached)) for source in step.inputs}
         for name in (self.plan.output, *(step.name for step in self.plan.steps if step.is_aside)):
             self._carriers.pop(name, None)  # `_take` gets their reports
         if self._args.checks_frames:
@@ -243,7 +243,7 @@ class JobRun:
             )
         try:
             admit = admit_at_once if self.gates is None else partial(self.gates.enter, self._standing)
-            await run_plan(self.plan, handles=self._handles, order=send, kept=kept, ended=self._end, take=self._take, admit=admit)
+            await run_plan(self.plan, handles=self._handles, order=send, cached=cached, ended=self._end, take=self._take, admit=admit)
         finally:
             self._sent.clear()
             self.times.end_all()
@@ -265,18 +265,18 @@ class JobRun:
         elif sealed.kind is StreamPart and (step.place == MODERATOR or not self._args.checks_frames):
             await in_store_thread(self._results.add_part, sealed.open())
 
-    def _copy_video(self, kept: Kept) -> dict[str, Any]:
+    def _copy_video(self, cached: CachedResult) -> dict[str, Any]:
         """Copy the files of another job's video, which is the same; the video itself last."""
-        names = sorted(kept.meta["files"], key="video".__eq__) if kept.location != self.prefix else []
+        names = sorted(cached.meta["files"], key="video".__eq__) if cached.location != self.prefix else []
         for name in names:
-            self._storage.artifacts.copy(file_key(kept.location, name), file_key(self.prefix, name))
-        self._add_cache_hits({self.plan.output: kept})
-        return {**kept.meta, "prefix": self.prefix}
+            self._storage.artifacts.copy(file_key(cached.location, name), file_key(self.prefix, name))
+        self._add_cache_hits({self.plan.output: cached})
+        return {**cached.meta, "prefix": self.prefix}
 
-    def _add_cache_hits(self, kept: Mapping[str, Kept]) -> None:
+    def _add_cache_hits(self, cached: Mapping[str, CachedResult]) -> None:
         """Add receipts of steps that nobody ran for this job, each in its place of the plan."""
         calls = {step.name: step.call for step in self.plan.steps}
-        for name in (step for step in calls if step in kept):
+        for name in (step for step in calls if step in cached):
             hit: StepReceipt = {
                 "step": name,
                 "stage": calls[name].stage,
@@ -291,9 +291,9 @@ class JobRun:
                 hit["loras"] = loras
             if left_out := calls[name].left_out:
                 hit["left_out"] = left_out
-            if text := kept[name].meta.get("text"):
+            if text := cached[name].meta.get("text"):
                 hit["text"] = text
-            if warning := kept[name].meta.get("warning"):
+            if warning := cached[name].meta.get("warning"):
                 hit["warning"] = warning
             self.hits.append(hit)
         places = {name: place for place, name in enumerate(calls)}

@@ -26,7 +26,7 @@ from deployments.dispatcher.attempt import Attempt, State
 from deployments.dispatcher.job_planner import plan_job
 from deployments.dispatcher.job_run import JobRun
 from deployments.dispatcher.known_stages import KnownStages
-from deployments.dispatcher.known_weights import KnownWeights, asked_stage
+from deployments.dispatcher.known_weights import KnownWeights, stage_to_ask
 from deployments.dispatcher.retry_rules import retry_after
 from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.failures import Failure, failure_of, is_transient
@@ -36,7 +36,7 @@ from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import Claim, Job
 from deployments.jobs.spans import claim_fields, record_assigning
 from deployments.messages.weights import Weights
-from deployments.results.index import Kept
+from deployments.results.index import CachedResult
 from deployments.results.reports import take_reports
 from deployments.scheduling.batch_gates import BatchGates
 from deployments.scheduling.job_priority import JobClass
@@ -116,8 +116,8 @@ class JobWorker:
             async with attempt.calling():
                 if (prepared := await self._prepare(attempt, uploads)) is None:
                     return True
-                run, kept = prepared
-                output = await run.walk(kept)
+                run, cached = prepared
+                output = await run.walk(cached)
             for report in run.unrecorded:
                 self._telemetry.reported(report)
             await self._settle(attempt, partial(run.finish, output))
@@ -132,7 +132,7 @@ class JobWorker:
                 await self._fail(attempt, code="internal", message="the server failed on this job; its log says why under the job's id")
         return True
 
-    async def _prepare(self, attempt: Attempt, uploads: ExitStack) -> tuple[JobRun, dict[str, Kept]] | None:
+    async def _prepare(self, attempt: Attempt, uploads: ExitStack) -> tuple[JobRun, dict[str, CachedResult]] | None:
         """Plan the job and find which results are cached. `uploads` reserves the memory for its media. None: the claim is lost."""
         job, began = attempt.job, time.time()
         if attempt.run is None:
@@ -143,11 +143,11 @@ class JobWorker:
             uploads.close()  # what an earlier try has counted
             count = uploads.enter_context(self._rooms[job.job_class].hold(job.tenant))
             plan = partial(plan_job, job, weights, args=self._args, families=self._families, storage=self._storage, count=count)
-            attempt.run = JobRun(await in_store_thread(plan), attempt.standing, args=self._args, storage=self._storage, handles=handles)
+            attempt.run = JobRun(await in_store_thread(plan), attempt.priority, args=self._args, storage=self._storage, handles=handles)
             attempt.run.dispatcher = self._replica
             attempt.run.gates = self._gates if job.job_class is JobClass.BATCH else None
             record_assigning(job, began)
-        return None if (kept := await in_store_thread(attempt.run.pin)) is None else (attempt.run, kept)
+        return None if (cached := await in_store_thread(attempt.run.pin)) is None else (attempt.run, cached)
 
     async def _fail(self, attempt: Attempt, *, code: str, message: str) -> None:
         await self._settle(attempt, partial(self._storage.jobs.fail, attempt.claim, {"code": code, "message": message}, attempt.receipts))
@@ -228,7 +228,7 @@ class JobWorker:
         return {**handles, **self._moderator}, weights
 
     async def _fetch_weights(self, attempt: Attempt, family: str, handles: Mapping[str, DeploymentHandle]) -> Weights:
-        attempt.asked = f"{family}.{asked_stage(handles)}"
+        attempt.asked = f"{family}.{stage_to_ask(handles)}"
         try:
             return await self._weights[family].fetch(handles)
         finally:

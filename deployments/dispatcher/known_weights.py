@@ -25,7 +25,7 @@ REFUSAL_SECONDS = 10.0
 LONG_AGO = float("-inf")
 
 
-def asked_stage(stages: Container[str]) -> str:
+def stage_to_ask(stages: Container[str]) -> str:
     """Return the stage to ask for the fingerprint, one with capacity to spare. A model on remote servers has only one stage."""
     return "engine" if "engine" in stages else "text_encoder"
 
@@ -42,7 +42,7 @@ class KnownWeights:
     async def fetch(self, handles: Mapping[str, DeploymentHandle]) -> Weights:
         """Ask the sources again whose answers are too old, and return the weights of all stages."""
         if time.monotonic() - self._asked_at > FAMILY_SECONDS:
-            self._fingerprint = await handles[asked_stage(handles)].fingerprint.remote(self._family)
+            self._fingerprint = await handles[stage_to_ask(handles)].fingerprint.remote(self._family)
             self._asked_at = time.monotonic()
         self.update(await self._head.get(max_age=PUBLISHED_SECONDS))
         return self.of_family(self._fingerprint)

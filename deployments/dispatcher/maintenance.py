@@ -23,7 +23,7 @@ from deployments.telemetry.logs import logger
 REAP_SECONDS, SWEEP_SECONDS, DELIVERY_SECONDS, CLEARING_SECONDS, PUBLISHING_SECONDS = 2.0, 30.0, 1.0, 3600.0, 1.0
 # Pause after publishing: this multiple of the time it took, up to seconds well below autoscaling's `stale_seconds`.
 PUBLISHING_PAUSES, LONGEST_PAUSE = 30, 6.0
-DELIVERIES_KEPT_SECONDS = 7 * 86_400.0
+DELIVERY_RETENTION_SECONDS = 7 * 86_400.0
 
 log = logger(__name__)
 
@@ -87,7 +87,7 @@ class Maintenance:
     def _sweep(self) -> None:
         self._storage.database.check_identity()
         self._eraser.sweep(max_bytes=self._args.cache.max_bytes)  # first: on a full disk it frees space for the others' writes
-        self._storage.database.run_deletion(self._storage.outbox.purge, DELIVERIES_KEPT_SECONDS)
+        self._storage.database.run_deletion(self._storage.outbox.purge, DELIVERY_RETENTION_SECONDS)
         self._storage.database.run_deletion(self._storage.ended.purge, self._args.analytics.kept_days)
         self._storage.database.run_deletion(self._storage.acts.purge, self._args.analytics.kept_days)
         self.empty_database_log()

@@ -19,7 +19,7 @@ from aiprod_components.values import Upload
 from deployments import ray_internals
 from deployments.config.defaults import API, MODERATOR
 from deployments.messages.envelope import Sealed
-from deployments.messages.orders import KeptStep, Order
+from deployments.messages.orders import CachedStep, Order
 
 REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedError, ReplicaUnavailableError)
 NODE_ENDED = "node was terminated expectedly"  # Ray has no other sign of a node that got SIGTERM
@@ -42,14 +42,14 @@ async def run_plan(
     *,
     handles: Mapping[str, DeploymentHandle],
     order: Callable[[Step], Order] = plain_order,
-    kept: Mapping[str, KeptStep | Sealed] | None = None,
+    cached: Mapping[str, CachedStep | Sealed] | None = None,
     ended: Callable[[Step], None] = lambda step: None,
     take: Callable[[Step, Sealed], Awaitable[None]] | None = None,
     admit: Callable[[str, float], Awaitable[Callable[[], None]]] = admit_at_once,
 ) -> Sealed:
     """Run a plan on Ray Serve, whose router chooses a replica for each call.
 
-    `handles` are the stages, keyed by the `place` of their steps. `kept` are the steps whose results are already stored.
+    `handles` are the stages, keyed by the `place` of their steps. `cached` are the steps whose results are already stored.
     `order` is called when a step's inputs are ready and it is sent. Each step waits for `admit` first.
     `ended` is called when a step's call has ended, perhaps with its stage's error.
     `take` gets the results of the output step and of the side steps, before any step that waits for them begins. If it raises, the plan
@@ -59,15 +59,15 @@ async def run_plan(
     Raises NotReadyError when a stage is full or not deployed, or its node was drained.
     When it ends early, its caller's cancellation included, it first waits until all stages have stopped.
     """
-    results: dict[str, Any] = dict(kept or {})
-    unsent, refused = steps_to_run(plan, kept=results.keys()), list[Step]()
+    results: dict[str, Any] = dict(cached or {})
+    unsent, refused = steps_to_run(plan, cached=results.keys()), list[Step]()
     calls: dict[asyncio.Task[BaseException | None], tuple[Step, Any]] = {}
     lost = list[str]()
     try:
         while unsent or refused or calls:
             # No input whose replica was lost: Serve's router would take that for an outage of the next one, and resend for ever.
             for step in [step for step in unsent if results.keys() >= {*step.inputs, *step.after}]:
-                if not _has_room(step, beside=(sent for sent, _ in calls.values())):
+                if not _can_send(step, beside=(sent for sent, _ in calls.values())):
                     continue
                 unsent.remove(step)
                 place = _deployment_of(step, plan)
@@ -104,16 +104,16 @@ async def run_plan(
         raise cause from error
 
 
-def steps_to_run(plan: Plan, *, kept: Iterable[str]) -> list[Step]:
+def steps_to_run(plan: Plan, *, cached: Iterable[str]) -> list[Step]:
     """Return the steps that the plan's output and its steps aside need, given the results that are cached."""
-    there, needed = set(kept), {plan.output, *(step.name for step in plan.steps if step.is_aside)}
+    there, needed = set(cached), {plan.output, *(step.name for step in plan.steps if step.is_aside)}
     for step in reversed(plan.steps):
         if step.name in needed and step.name not in there:
             needed.update(step.inputs)
     return [step for step in plan.steps if step.name in needed and step.name not in there]
 
 
-def _has_room(step: Step, *, beside: Iterable[Step]) -> bool:
+def _can_send(step: Step, *, beside: Iterable[Step]) -> bool:
     """Return whether a step may be sent now. Each call carries its own copy of its uploads."""
     if not (own := _upload_bytes(step)):
         return True

@@ -50,7 +50,7 @@ class DispatcherTelemetry:
         whose = {"family": report.job.family, "stage": report.stage}
         self._registry.observe(metric_table.STAGE_SECONDS, receipt["run_seconds"], **whose)
         self._registry.observe(metric_table.HOST_SECONDS, receipt.get("host_seconds", 0.0), **whose)
-        if report.job.standing.job_class is JobClass.INTERACTIVE:  # the call of a batch is meant to wait, and an alert reads this
+        if report.job.priority.job_class is JobClass.INTERACTIVE:  # the call of a batch is meant to wait, and an alert reads this
             self._registry.observe(metric_table.STAGE_WAIT, receipt["queued_seconds"], **whose)
         self._registry.add(metric_table.GPU_SECONDS, receipt["run_seconds"] * receipt["gpus"], **whose)
         for size in report.batches:
@@ -66,7 +66,7 @@ class DispatcherTelemetry:
         `hits` are the receipts of the steps whose results were cached.
         """
         outcome = _outcome(job, now, is_lost=is_lost)
-        job_spans.record_attempt(job, began, outcome, kept=[receipt["step"] for receipt in hits])
+        job_spans.record_attempt(job, began, outcome, cached=[receipt["step"] for receipt in hits])
         self._registry.add(metric_table.ATTEMPTS, family=job.family, outcome=outcome)
         if outcome == LOST:
             self._registry.add(metric_table.LEASE_LOSSES, reason="taken")

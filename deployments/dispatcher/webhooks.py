@@ -49,10 +49,10 @@ class Deliverer:
 
         Never raises: errors are logged, and the events are due again when their lease ends.
         """
-        if (room := MAX_CONCURRENT - len(self._deliveries)) <= 0:
+        if (free_slots := MAX_CONCURRENT - len(self._deliveries)) <= 0:
             return 0
         try:
-            due = await in_database_thread(self._outbox.claim_deliveries, room, LEASE_SECONDS)
+            due = await in_database_thread(self._outbox.claim_deliveries, free_slots, LEASE_SECONDS)
         except Exception:
             log.exception("webhooks that are due cannot be read")
             return 0

@@ -18,7 +18,7 @@ from ray.serve.handle import DeploymentHandle
 from deployments import ray_internals
 from deployments.config.defaults import API
 
-LOOK_SECONDS = 2.0  # interval between lookups of a deployment that does not exist yet
+POLL_SECONDS = 2.0  # interval between lookups of a deployment that does not exist yet
 
 
 def connected(handle: DeploymentHandle) -> DeploymentHandle:
@@ -47,5 +47,5 @@ class Peer:
                 self._found.set_result(connected(own))
                 return
             except (RayError, RayServeException, KeyError):  # KeyError: no such deployment
-                time.sleep(LOOK_SECONDS)
+                time.sleep(POLL_SECONDS)
         self._found.set_exception(RayServeException("this process is in no cluster"))

@@ -29,7 +29,7 @@ from deployments.scheduling.job_priority import JobClass
 
 HOURS = 24  # the period that a quota covers
 QUOTA_RETRY_SECONDS = 120  # the longest `Retry-After` of the API; the quota itself takes hours
-UNCOUNTED_SHARE = 0.01  # fraction of the queue's free capacity that a process may fill before it counts again
+UNCOUNTED_FRACTION = 0.01  # fraction of the queue's free capacity that a process may fill before it counts again
 UNCOUNTED_SECONDS = 10.0
 INITIAL: dict[str, Any] = {"status": QUEUED, "attempt": 0, "lost": 0, "begun": False, "progress": {}, "stages": [], "version": 1}
 
@@ -53,10 +53,10 @@ QUOTA = select(Clock(), select(tenants.c.max_cost_per_day).where(tenants.c.tenan
 ADD_JOB = insert(jobs).returning(*JOB)
 
 
-class QueueRoom:
+class QueueCapacity:
     """Enforces the limit on all tenants' queued jobs in one process, without a lock in the database.
 
-    The queue can exceed it by UNCOUNTED_SHARE for each process, and by the jobs that are being
+    The queue can exceed it by UNCOUNTED_FRACTION for each process, and by the jobs that are being
     committed during a count: one for each other tenant.
     """
 
@@ -72,15 +72,15 @@ class QueueRoom:
             if self._allowance > 0 and time.monotonic() < self._valid_until:
                 self._allowance -= 1
                 return
-        room = self._limit - connection.scalars(COUNT_ALL).one()
+        free = self._limit - connection.scalars(COUNT_ALL).one()
         with self._lock:
-            self._allowance = int(room * UNCOUNTED_SHARE)
+            self._allowance = int(free * UNCOUNTED_FRACTION)
             self._valid_until = time.monotonic() + UNCOUNTED_SECONDS
-        if room <= 0:
+        if free <= 0:
             raise QueueFullError(f"queue limit reached: {self._limit} videos are waiting; try again when some have started")
 
 
-def admit(connection: Connection, job: NewJob, *, limits: QueueArgs, room: QueueRoom) -> tuple[Job, bool]:
+def admit(connection: Connection, job: NewJob, *, limits: QueueArgs, capacity: QueueCapacity) -> tuple[Job, bool]:
     """Create a job. Return it, and whether it existed before. Raises IdempotencyError, QueueFullError or QuotaError."""
     own = ADD_TO_TENANT(connection, {"tenant": job.tenant}).one()
     if job.idempotency_key is not None and (known := find_by_key(connection, job.tenant, job.idempotency_key, job.body_hash)) is not None:
@@ -92,7 +92,7 @@ def admit(connection: Connection, job: NewJob, *, limits: QueueArgs, room: Queue
             raise QueueFullError(
                 f"queue limit reached: {maximum} of your videos are waiting; try again when one has started, or cancel one"
             )
-        room.take(connection)
+        capacity.take(connection)
     created_at = own.last_created_at
     max_cost = limits.max_cost_per_day if own.max_cost_per_day is None else own.max_cost_per_day
     _check_spent(connection, job.tenant, job.cost, hour=_hour(created_at), max_cost=max_cost)

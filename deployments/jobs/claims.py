@@ -56,7 +56,7 @@ from deployments.jobs.tables import (
 from deployments.jobs.transitions import apply, change
 from deployments.jobs.work import mark_of
 from deployments.scheduling.job_priority import JobClass
-from deployments.scheduling.queue import Account, Candidate, ClassQueue, Slots, Turn
+from deployments.scheduling.queue import Account, Candidate, ClassQueue, Slots, TenantTurn
 
 AT_ONCE = 16  # max jobs that a dispatcher claims per poll
 FRONT = 1000  # jobs that are listed from the front of a long queue
@@ -138,7 +138,7 @@ def read_queues(
 
 def claim_turn(
     connection: Connection,
-    turn: Turn,
+    turn: TenantTurn,
     *,
     owner: str,
     lease_seconds: float,
@@ -158,7 +158,7 @@ def claim_turn(
     return claimed
 
 
-def _charge_account(connection: Connection, turn: Turn, cost: float) -> None:
+def _charge_account(connection: Connection, turn: TenantTurn, cost: float) -> None:
     account = {"tenant": turn.tenant, "job_class": turn.job_class.value, "virtual_time": turn.virtual_time}
     CHARGE(connection, {**account, "start": turn.start_tag, "charge": cost / turn.weight})
 

@@ -4,12 +4,12 @@ from dataclasses import dataclass
 from typing import Any, Literal, NotRequired, TypedDict
 
 from deployments.scheduling.job_priority import JobClass
-from deployments.scheduling.queue import Turn
+from deployments.scheduling.queue import TenantTurn
 
 QUEUED, IN_PROGRESS, COMPLETED, FAILED, CANCELLED = "queued", "in_progress", "completed", "failed", "cancelled"
 LIVE = (QUEUED, IN_PROGRESS)
 FINAL = (COMPLETED, FAILED, CANCELLED)
-KEPT_SECONDS = 7 * 86_400.0  # max retention of failed and cancelled jobs
+MAX_RETENTION_SECONDS = 7 * 86_400.0  # max retention of failed and cancelled jobs
 
 
 class Verdict(TypedDict):
@@ -214,10 +214,10 @@ class Claim:
 
 
 @dataclass(frozen=True)
-class Look:
+class QueuePoll:
     """Holds one poll of the queue: what to claim, and whether other jobs will still wait, a batch is live, and the queue is paused."""
 
-    turns: list[Turn]
+    turns: list[TenantTurn]
     leaves_jobs: bool
     has_batches: bool
     is_paused: bool

@@ -54,8 +54,8 @@ def record_assigning(job: Job, started: float) -> None:
         record(Span(span_names.ASSIGN, parent.child(), parent, started, time.time(), {span_names.JOB_ID: job.id}))
 
 
-def record_attempt(job: Job, started: float, outcome: str, *, kept: Sequence[str] = (), by: str | None = None) -> None:
-    """Record an attempt that has ended. `kept` are the steps whose results were in the result cache."""
+def record_attempt(job: Job, started: float, outcome: str, *, cached: Sequence[str] = (), by: str | None = None) -> None:
+    """Record an attempt that has ended. `cached` are the steps whose results were in the result cache."""
     context, parent = attempt_of(job), job_context(job.traceparent, job.id)
     if context is None or not is_recorded(context):
         return
@@ -63,7 +63,7 @@ def record_attempt(job: Job, started: float, outcome: str, *, kept: Sequence[str
         span_names.JOB_ID: job.id,
         span_names.ATTEMPT_NUMBER: job.attempt,
         span_names.OUTCOME: outcome,
-        span_names.KEPT_STEPS: list(kept),
+        span_names.KEPT_STEPS: list(cached),
         span_names.DISPATCHER: by or job.owner,
     }
     error = None if outcome in (COMPLETED, CANCELLED) else outcome

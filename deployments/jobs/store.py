@@ -10,7 +10,7 @@ from aiprod_components.errors import ConflictError
 from deployments.config.settings import QueueArgs
 from deployments.jobs import claims as claiming
 from deployments.jobs import retries
-from deployments.jobs.admission import QueueRoom, admit, check_quota, find_by_key, refund
+from deployments.jobs.admission import QueueCapacity, admit, check_quota, find_by_key, refund
 from deployments.jobs.db import notifications
 from deployments.jobs.db.announcer import Announcer
 from deployments.jobs.db.clock import Clock
@@ -22,22 +22,22 @@ from deployments.jobs.records import (
     FAILED,
     FINAL,
     IN_PROGRESS,
-    KEPT_SECONDS,
     LIVE,
+    MAX_RETENTION_SECONDS,
     QUEUED,
     Changes,
     Claim,
     Holds,
     Job,
-    Look,
     NewJob,
+    QueuePoll,
     StepReceipt,
 )
 from deployments.jobs.tables import is_claimed, is_paused, is_queued, jobs
 from deployments.jobs.tenants import HELD_TENANTS
 from deployments.jobs.transitions import HELD, JOB, WAITING, apply, change, end, ending, named
 from deployments.scheduling.job_priority import JobClass
-from deployments.scheduling.queue import Slots, Turn, choose_turns
+from deployments.scheduling.queue import Slots, TenantTurn, choose_turns
 
 shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # as `Job.shown_status`
 MAX_PARAMETERS = 10_000  # per statement; SQLite allows 32,766
@@ -72,10 +72,10 @@ class JobStore:
     def __init__(self, database: Database, limits: QueueArgs, *, retention_hours: float | None = None) -> None:
         self._database = database
         self._limits = limits
-        self._room = QueueRoom(limits.max_queued_of_all)
+        self._capacity = QueueCapacity(limits.max_queued_of_all)
         self._to_dispatchers = Announcer(database, notifications.QUEUED)
         self._to_watchers = Announcer(database, notifications.CHANGED)
-        self._kept_seconds = None if retention_hours is None else min(retention_hours * 3600, KEPT_SECONDS)
+        self._kept_seconds = None if retention_hours is None else min(retention_hours * 3600, MAX_RETENTION_SECONDS)
 
     def create(self, job: NewJob) -> tuple[Job, bool]:
         """Create a job. Return it, and whether its idempotency key had created it before.
@@ -83,7 +83,7 @@ class JobStore:
         Raises IdempotencyError, QueueFullError or QuotaError.
         """
         with self._database.write() as connection:
-            admitted = admit(connection, job, limits=self._limits, room=self._room)
+            admitted = admit(connection, job, limits=self._limits, capacity=self._capacity)
         self._to_dispatchers.announce([""])
         return admitted
 
@@ -166,7 +166,7 @@ class JobStore:
         with self._database.read() as connection:
             return Holds(bool(connection.scalar(IS_PAUSED)), frozenset(connection.scalars(HELD_TENANTS)))
 
-    def look(self, slots: Slots, missing: frozenset[str], without: Collection[str] = (), most: int = claiming.AT_ONCE) -> Look:
+    def look(self, slots: Slots, missing: frozenset[str], without: Collection[str] = (), max_jobs: int = claiming.AT_ONCE) -> QueuePoll:
         """Choose whose jobs get the free slots: none that needs a `missing` FAMILY.STAGE, and no tenant in `without`."""
         with self._database.read() as connection:
             queues = claiming.read_queues(connection, slots, missing=missing, without=without, limits=self._limits)
@@ -174,12 +174,12 @@ class JobStore:
             if not queue.length and queue.virtual_time < queue.last_finish_tag:
                 with self._database.write(lasts=False) as connection:
                     claiming.end_busy_period(connection, job_class, queue.last_finish_tag)
-        turns = choose_turns(queues.by_class, slots, most=most)
+        turns = choose_turns(queues.by_class, slots, max_jobs=max_jobs)
         waiting = sum(queue.length for queue in queues.by_class.values())
         chosen = sum(len(turn.families) for turn in turns)
-        return Look(turns, leaves_jobs=waiting > chosen, has_batches=queues.has_batches, is_paused=queues.is_paused)
+        return QueuePoll(turns, leaves_jobs=waiting > chosen, has_batches=queues.has_batches, is_paused=queues.is_paused)
 
-    def claim_turn(self, turn: Turn, owner: str, lease_seconds: float, missing: frozenset[str]) -> list[Job]:
+    def claim_turn(self, turn: TenantTurn, owner: str, lease_seconds: float, missing: frozenset[str]) -> list[Job]:
         """Claim one tenant's chosen jobs, as far as they are still queued. `owner` must end them, or renew their leases in time."""
         with self._database.write(lasts=False) as connection:
             return claiming.claim_turn(connection, turn, owner=owner, lease_seconds=lease_seconds, missing=missing, limits=self._limits)
@@ -188,7 +188,7 @@ class JobStore:
         """Claim the next interactive job of these families, or return None."""
         slots = {JobClass.INTERACTIVE: dict.fromkeys(families, 1)}
         fruitless: set[str] = set()
-        while turns := self.look(slots, missing, fruitless, most=1).turns:
+        while turns := self.look(slots, missing, fruitless, max_jobs=1).turns:
             if claimed := self.claim_turn(turns[0], owner, lease_seconds, missing):
                 return claimed[0]
             fruitless.add(turns[0].tenant)

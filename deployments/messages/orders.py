@@ -9,7 +9,7 @@ from aiprod_components.plan import Call
 from aiprod_components.values import Finding
 from deployments.config.settings import ProvenanceArgs
 from deployments.jobs.records import Claim, StepReceipt
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.routing import Demand
 from deployments.storage.artifacts import step_key
 
@@ -56,7 +56,7 @@ class ForJob:
     publish: Publish | None = None
     family: str = ""
     traceparent: str | None = None
-    standing: Standing = field(default_factory=Standing)
+    priority: JobPriority = field(default_factory=JobPriority)
     is_repeated: bool = False
     is_watched: bool = False
     dispatcher: str = ""
@@ -90,7 +90,7 @@ class Order:
 
 
 @dataclass(frozen=True)
-class KeptStep:
+class CachedStep:
     """Points to an input that was computed earlier and is in the artifact store."""
 
     location: str

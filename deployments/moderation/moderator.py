@@ -19,7 +19,7 @@ from deployments.messages.envelope import Sealed
 from deployments.messages.orders import Order, Published
 from deployments.moderation.scorers import Item, Scores, make_scorer
 from deployments.scheduling.gate import Gate
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 from deployments.storage.artifacts import ArtifactStore, file_key
 from deployments.telemetry.setup import start
 
@@ -48,9 +48,9 @@ class Moderator(Stoppable):
         for scorer in self._scorers.values():
             scorer.check_health()
 
-    async def check_preview(self, preview: InputImage, standing: Standing) -> Verdict:
+    async def check_preview(self, preview: InputImage, priority: JobPriority) -> Verdict:
         """Return the verdict on a preview, which is no step of a plan. Raises ModeratorError."""
-        return await self._check(self._frames(preview), standing, step=None)
+        return await self._check(self._frames(preview), priority, step=None)
 
     async def run(self, order: Order, /, **inputs: Sealed) -> Sealed:
         """Return the file that was checked, with the verdict in its receipt. Raises ModeratorError where there is no verdict."""
@@ -59,9 +59,9 @@ class Moderator(Stoppable):
         file = call.file if isinstance(call, CheckFrames) else ""
         items = self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file)
         if order.job is None:
-            verdict = await self._check(items, Standing(), step=None)
+            verdict = await self._check(items, JobPriority(), step=None)
         else:
-            verdict = await self._check(items, order.job.standing, step=(order.job.claim.id, order.step))
+            verdict = await self._check(items, order.job.priority, step=(order.job.claim.id, order.step))
         receipt: StepReceipt = {
             "step": order.step,
             "stage": MODERATOR,
@@ -76,14 +76,14 @@ class Moderator(Stoppable):
         }
         return Sealed.of(file, receipts=(receipt,))
 
-    async def _check(self, items: Items, standing: Standing, *, step: tuple[str, str] | None) -> Verdict:
+    async def _check(self, items: Items, priority: JobPriority, *, step: tuple[str, str] | None) -> Verdict:
         """Score items until one is refused. They are decoded one at a time. `step` has its job's id and its name."""
         checked = 0
         highest: dict[str, float] = {}
         while (named := await asyncio.to_thread(next, items, None)) is not None:
             name, item = named
             key = None if step is None else (step, checked, await asyncio.to_thread(_digest, item))
-            result = await self._score(item, standing, key=key)
+            result = await self._score(item, priority, key=key)
             scores = {label: score for label, score in result.category_scores.items() if score is not None}
             highest |= {label: max(round(score, 4), highest.get(label, 0.0)) for label, score in scores.items()}
             checked += 1
@@ -93,7 +93,7 @@ class Moderator(Stoppable):
             raise ModeratorError("the moderator found no frame to check, and nothing is shown unchecked; try again")
         return {"flagged": False, "subject": None, "categories": [], "scores": highest, "checked": checked}
 
-    async def _score(self, item: Item, standing: Standing, *, key: Hashable | None) -> Scores:
+    async def _score(self, item: Item, priority: JobPriority, *, key: Hashable | None) -> Scores:
         """Score an item at its job's priority, unless an earlier try of that job has.
 
         If each try began anew, a video with more frames than a rate limit allows would never pass.
@@ -101,7 +101,7 @@ class Moderator(Stoppable):
         if key in self._remembered:
             return self._remembered[key]
         kind = "text" if isinstance(item, str) else "pictures"
-        async with self._gates[kind].turn(standing):
+        async with self._gates[kind].turn(priority):
             scores = await self._scorers[kind].score(item)
         if key is not None:
             self._remembered[key] = scores

@@ -11,7 +11,7 @@ from deployments.config.settings import FamilyArgs, SharedArgs
 from deployments.fast_imports import lasting_objects
 from deployments.head.stoppable import Stoppable
 from deployments.messages.envelope import Sealed
-from deployments.messages.orders import KeptStep, Order
+from deployments.messages.orders import CachedStep, Order
 
 if TYPE_CHECKING:
     from deployments.replica import replica
@@ -22,7 +22,7 @@ R = TypeVar("R", bound="replica.Replica")
 class _Deployed(Stoppable, Generic[R]):
     _replica: R
 
-    async def run(self, order: Order, /, **inputs: Sealed | KeptStep) -> Sealed:
+    async def run(self, order: Order, /, **inputs: Sealed | CachedStep) -> Sealed:
         return await self._replica.run(order, **inputs)
 
     async def fingerprint(self, family: str | None = None) -> str:

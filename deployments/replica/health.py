@@ -12,7 +12,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-LOOK_SECONDS = 1.0  # max interval between checks for a hung thread
+POLL_SECONDS = 1.0  # max interval between checks for a hung thread
 
 
 class State(Enum):
@@ -26,16 +26,16 @@ class State(Enum):
 class Health:
     """Holds the state of the replica `name`. A broken replica stays broken.
 
-    `faults` are probes that return what is broken, or None. They run for each call and each step, so they must only read a value.
-    `look_for_hang` is called every `period` seconds while there is work, since Serve checks no replica that it updates.
+    `probes` are functions that return what is broken, or None. They run for each call and each step, so they must only read a value.
+    `check_for_hang` is called every `period` seconds while there is work, since Serve checks no replica that it updates.
     `refuse_work` is called once, in any thread, with the reason why the replica is broken.
     """
 
-    def __init__(self, name: str, *, look_for_hang: Callable[[], None], refuse_work: Callable[[str], None]) -> None:
-        self.faults = list[Callable[[], str | None]]()
-        self.period = LOOK_SECONDS
+    def __init__(self, name: str, *, check_for_hang: Callable[[], None], refuse_work: Callable[[str], None]) -> None:
+        self.probes = list[Callable[[], str | None]]()
+        self.period = POLL_SECONDS
         self._name = name
-        self._look_for_hang = look_for_hang
+        self._check_for_hang = check_for_hang
         self._refuse_work = refuse_work
         self._lock = threading.Lock()
         self._reason: str | None = None
@@ -52,7 +52,7 @@ class Health:
 
     def find_error(self) -> str | None:
         """Return why the replica is broken, or None. Call it from any thread."""
-        if self._reason is None and (error := next(filter(None, (find() for find in self.faults)), None)):
+        if self._reason is None and (error := next(filter(None, (find() for find in self.probes)), None)):
             self.break_down(f"is broken: {error}")
         return self._reason
 
@@ -117,4 +117,4 @@ class Health:
     def _look(self) -> None:
         self._set_timer()
         if self.find_error() is None:
-            self._look_for_hang()
+            self._check_for_hang()

@@ -20,14 +20,14 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 
-def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *, thread: StageThread, card: GPU) -> None:
+def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *, thread: StageThread, gpu: GPU) -> None:
     """Load each stage with the weights that `config` names, so that the family's are not loaded first."""
     config = config or StageConfig()
     granted = thread.submit(torch.get_num_threads).result()  # Ray sets as many as the replica has CPUs
-    thread.submit(_use_threads, max(granted, _configured_threads(config, card)))
+    thread.submit(_use_threads, max(granted, _configured_threads(config, gpu)))
     for stage in stages:
         with reporting_progress():
-            patiently(partial(_load, stage, config.weights, thread=thread, card=card))
+            patiently(partial(_load, stage, config.weights, thread=thread, gpu=gpu))
     thread.submit(_use_threads, granted).result()
 
 
@@ -43,14 +43,14 @@ def _use_threads(count: int) -> None:
         torch.set_num_threads(count)
 
 
-def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, card: GPU) -> None:
+def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, gpu: GPU) -> None:
     log.info("stage %s/%s is loading", stage.family.name, stage.name)
     shown_name = f"{stage.family.name}/{stage.name}"
     send_event(StageState(shown_name, is_ready=False))
     prepared = stage.prepare(weights)
-    card.add(stage.place, lambda: stage.stage)
+    gpu.add(stage.place, lambda: stage.stage)
     # In the stage's own thread, since another would start a second OpenMP pool.
-    loaded = thread.submit(card.load, stage.place, partial(stage.load, prepared, weights))
+    loaded = thread.submit(gpu.load, stage.place, partial(stage.load, prepared, weights))
     _ = prepared.fingerprint, stage.family.fingerprint  # now, or a first hashing would hold up the replica's health checks
     if is_out_of_memory(error := loaded.exception()):
         raise load_error(stage.family, stage.name) from error

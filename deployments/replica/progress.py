@@ -9,7 +9,7 @@ from aiprod_components.errors import CancelledError
 from aiprod_components.stages.base import Preview
 
 REPORT_SECONDS = 0.5  # min interval between two reports of one call
-SHARE, MAX_SECONDS = 0.1, 5.0  # an unwatched call reports after this fraction of its work so far, or these seconds at most
+REPORT_FRACTION, MAX_SECONDS = 0.1, 5.0  # an unwatched call reports after this fraction of its work so far, or these seconds at most
 MAX_MARKS = 8  # max spans of steps in a call's trace
 
 
@@ -40,7 +40,7 @@ class CallProgress:
         self._first = 1  # the first step of the next mark
         self.batches: list[int] = []
         self.ranks: list[int] = []
-        self.share_left = 1.0  # fraction of its steps still to run
+        self.fraction_left = 1.0  # fraction of its steps still to run
 
     def stop(self) -> None:
         """End the call after its current step."""
@@ -66,7 +66,7 @@ class CallProgress:
     def advance(self, done: int, total: int) -> None:
         self._count()
         if total:
-            self.share_left = 1 - done / total
+            self.fraction_left = 1 - done / total
         is_new = not self.marks or self.marks[-1][1] != done  # what waits for another server says the same again and again
         if total and is_new and done * MAX_MARKS // total > (done - 1) * MAX_MARKS // total:
             self.marks.append((self._first, done, total, time.time()))
@@ -81,4 +81,4 @@ class CallProgress:
         """Whether the next step will be reported."""
         if self.is_watched:
             return self._report is not None and time.monotonic() - self._reported_at >= REPORT_SECONDS
-        return self.worked() - self._reported_work >= min(max(REPORT_SECONDS, SHARE * self._reported_work), MAX_SECONDS)
+        return self.worked() - self._reported_work >= min(max(REPORT_SECONDS, REPORT_FRACTION * self._reported_work), MAX_SECONDS)

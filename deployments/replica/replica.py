@@ -28,17 +28,17 @@ from deployments.head.cluster import RAY, Cluster
 from deployments.head.own_replica import deployment_options, replica_id
 from deployments.jobs.spans import claim_fields
 from deployments.messages.envelope import Sealed
-from deployments.messages.orders import KeptStep, Order
+from deployments.messages.orders import CachedStep, Order
 from deployments.messages.weights import StageWeights
 from deployments.replica.execution.call_run import CallRun, Inputs, Resources
 from deployments.replica.execution.cpu_threads import yield_to_later_stages
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.replica.execution.suspects import Isolation
-from deployments.replica.gpu.device import granted_device, granted_host_share, granted_room, has_neighbours
+from deployments.replica.gpu.device import granted_device, granted_ram_fraction, granted_vae_memory, has_neighbours
 from deployments.replica.gpu.lost_device import describe_loss, is_device_lost
 from deployments.replica.gpu.out_of_memory import call_error
 from deployments.replica.gpu.residency import GPU
-from deployments.replica.health import LOOK_SECONDS, State
+from deployments.replica.health import POLL_SECONDS, State
 from deployments.replica.loader import load_stages
 from deployments.replica.preset_prompts import PresetPrompts
 from deployments.replica.rank_actors import ranks_here
@@ -72,28 +72,28 @@ class Replica:
         self._name, self._replica = name, replica_id()
         device, ranks = granted_device(), ranks_here()
         count = 1 if ranks is None else ranks.count
-        host_share = min(count * granted_host_share(device), 1.0)  # no other rank moves weights
-        self._gpu = GPU(device, has_neighbours=has_neighbours(), host_share=host_share)
+        ram_fraction = min(count * granted_ram_fraction(device), 1.0)  # no other rank moves weights
+        self._gpu = GPU(device, has_neighbours=has_neighbours(), ram_fraction=ram_fraction)
         self._thread = StageThread(name, self._gpu, ranks=count)
         self._gpus = 0 if device.type == "cpu" else count
-        self._usual_batch = self._thread.sizes.most = MAX_TOGETHER if self._gpus == 1 else 1
+        self._usual_batch = self._thread.sizes.max_size = MAX_TOGETHER if self._gpus == 1 else 1
         if not self._gpus:
             keep_freed_memory()
-        room = partial(granted_room, process=stages, device=device, ranks=count)
+        room = partial(granted_vae_memory, process=stages, device=device, ranks=count)
         self._stages = [
             SwappableStage(family, stage, device=device, ranks=own, room=room(family, stage))
             for (family, stage), own in zip(stages, self._ranks_by_stage(stages, ranks), strict=True)
         ]
         self._presets = {stage: PresetPrompts(stage) for stage in self._stages}
         configured = _read_user_config(self._config)
-        load_stages(self._stages, configured, thread=self._thread, card=self._gpu)
+        load_stages(self._stages, configured, thread=self._thread, gpu=self._gpu)
         # Only after loading, which at a low CPU priority would time out on a busy machine.
         if not self._gpus and configured is not None and configured.threads == "auto":
             self._thread.submit(yield_to_later_stages, [stage.name for stage in self._stages])
         self._steps = _Count()
         self._resources = Resources(self._replica, self._gpus, self._thread, cluster.peer(DISPATCHER), self._presets, self._steps.add)
         self._health = self._thread.health
-        self._health.faults += [partial(getattr, stage, "failure") for stage in self._stages]
+        self._health.probes += [partial(getattr, stage, "failure") for stage in self._stages]
         self._isolation = Isolation()
         self._calls: set[CallRun] = set()
         self._last_loras = frozenset[str]()
@@ -113,7 +113,7 @@ class Replica:
             raise NotReadyError(f"this process does not serve {name or 'stages'} of {family} yet; try again")
         return found[0]
 
-    async def run(self, order: Order, /, **inputs: Sealed | KeptStep) -> Sealed:
+    async def run(self, order: Order, /, **inputs: Sealed | CachedStep) -> Sealed:
         """Answer a call; its inputs are keyed by their steps. When cancelled, return only once the stage has stopped working for it."""
         job = order.job
         stage = self._find(order.family if job is None else job.family, order.call.stage)
@@ -195,11 +195,11 @@ class Replica:
         if error := min_ranks_error(config.min_ranks, stage=self._name, ranks=subgroups.count):
             raise ConfigError(f"stage {self._name}: user_config.{error}")
         subgroups.min_ranks = config.min_ranks or subgroups.count
-        self._thread.sizes.most = config.batch or self._usual_batch
+        self._thread.sizes.max_size = config.batch or self._usual_batch
         self._thread.watchdog.config = config
         self._thread.host.limit(config.host_bytes)
         self._thread.set_threads(config.threads)
-        self._health.period = min(LOOK_SECONDS, config.hung_seconds / 2)
+        self._health.period = min(POLL_SECONDS, config.hung_seconds / 2)
 
     async def apply_config(self, config: StageConfig) -> None:
         """Do the work that a config asks for: encode its new prompts, one between two steps."""

@@ -9,13 +9,13 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import replace
 
+from aiprod_components.byte_cache import ByteCache
 from aiprod_components.errors import MissingArtifactError, UnavailableError
 from aiprod_components.tensors import PromptEmbeds
 from deployments.messages.envelope import LARGE_BYTES, Sealed
-from deployments.messages.orders import ForJob, KeptStep
+from deployments.messages.orders import CachedStep, ForJob
 from deployments.messages.step_file import KINDS, from_bytes, to_bytes
 from deployments.replica.execution.host_threads import plain_threads
-from deployments.replica.result_memory import ResultMemory
 from deployments.storage.artifacts import ArtifactStore
 from deployments.telemetry.logs import logger
 
@@ -27,6 +27,8 @@ HAND_OVER_SECONDS = 0.025
 FILE_SECONDS, BYTES_A_SECOND = 0.002, 1e9  # estimated cost of writing, indexing and later removing a result
 WRITERS = 4  # threads that write results: a bucket takes tens of milliseconds for each
 MAX_UNWRITTEN_BYTES = 500_000_000  # total size of the results that may wait for a slow store
+MEMORY_BYTES = 128_000_000  # size of the cache in RAM (`ResultMemory`)
+ENTRY_BYTES = 2_000  # its overhead per entry: the key, the envelope and Python's own objects
 
 Content = Callable[[], bytes | memoryview]  # makes a file, in the thread that writes it
 
@@ -36,7 +38,7 @@ def is_worth_keeping(sealed: Sealed, *, seconds: float, is_needed: bool = False)
     return sealed.kind.__name__ in KINDS and (is_needed or seconds > FILE_SECONDS + sealed.nbytes / BYTES_A_SECOND)
 
 
-class StepCache:
+class ResultCache:
     """Writes results in background threads, since only a later attempt or request may need them."""
 
     def __init__(self) -> None:
@@ -52,7 +54,7 @@ class StepCache:
             self._stores[url] = ArtifactStore(url)
         return self._stores[url]
 
-    def fetch(self, source: Sealed | KeptStep, job: ForJob | None) -> Sealed:
+    def fetch(self, source: Sealed | CachedStep, job: ForJob | None) -> Sealed:
         """Return an input, from the cache if it was finished before. Raises MissingArtifactError when it is not there any more."""
         if isinstance(source, Sealed):
             return source
@@ -127,3 +129,16 @@ class StepCache:
             log.warning("%s could not be written: %s", key, error.__cause__)
             return False
         return True
+
+
+class ResultMemory:
+    """Holds the latest results in RAM, up to `max_bytes`, and evicts the least recently used."""
+
+    def __init__(self, max_bytes: int = MEMORY_BYTES) -> None:
+        self._results = ByteCache[str, Sealed](max_bytes)
+
+    def get(self, location: str) -> Sealed | None:
+        return self._results.get(location)
+
+    def put(self, location: str, sealed: Sealed) -> None:
+        self._results.put(location, sealed, nbytes=ENTRY_BYTES + sealed.nbytes)

@@ -8,16 +8,16 @@ from aiprod_components.tensors import TensorTree
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import ForJob
 from deployments.messages.step_file import to_bytes
-from deployments.replica.result_cache import StepCache
+from deployments.replica.result_cache import ResultCache
 from deployments.storage.artifacts import state_key
 
 SECONDS = 10.0  # seconds of work between checkpoints, and so the most that a crash loses
 
 
-class KeptState:
+class SamplerCheckpoint:
     """Reads and writes one call's checkpoint. It is stored beside the call's result, and has the same owners."""
 
-    def __init__(self, job: ForJob, cache: StepCache) -> None:
+    def __init__(self, job: ForJob, cache: ResultCache) -> None:
         self._artifacts, self._key, self._cache = job.artifacts, state_key(job.scope, job.identity), cache
         self._is_there = job.is_repeated
         self._draft, self._written_at = job.draft, 0.0

@@ -55,7 +55,7 @@ class Key(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Kept:
+class CachedResult:
     """Holds a stored result's location, and the bytes that it counts in the result cache: none if it is in a job's folder."""
 
     location: str
@@ -117,14 +117,14 @@ class ResultIndex:
         self._database = database
         self._leftovers = Leftovers(database)
 
-    def own(self, claim: Claim, roles: Mapping[Key, Role]) -> dict[Key, Kept]:
+    def own(self, claim: Claim, roles: Mapping[Key, Role]) -> dict[Key, CachedResult]:
         """Make a job an owner of results. Return all of its results that exist, those of earlier attempts too."""
         rows = [{"job": claim.id, "attempt": claim.attempt, "role": role.value, **key._asdict()} for key, role in roles.items()]
         with self._database.write(lasts=False) as connection:
             OWN(connection, rows)
-            found = {Key(*row[:2]): Kept(*row[2:]) for row in connection.execute(FIND, {"owner": claim.id})}
+            found = {Key(*row[:2]): CachedResult(*row[2:]) for row in connection.execute(FIND, {"owner": claim.id})}
             if found:
-                connection.execute(USE, {"locations": [kept.location for kept in found.values()]})
+                connection.execute(USE, {"locations": [cached.location for cached in found.values()]})
         return found
 
     def inherit(self, job: str, *, source: str) -> None:
@@ -146,7 +146,7 @@ class ResultIndex:
                 connection.execute(STOP_BEQUEATHING, _named(keys))
                 connection.execute(DISINHERIT, _named(keys))
 
-    def record(self, results: Mapping[Key, Kept]) -> None:
+    def record(self, results: Mapping[Key, CachedResult]) -> None:
         """Add results whose files are in the store. Each replaces an earlier result of the same step."""
         if rows := [{**key._asdict(), **vars(results[key])} for key in sorted(results)]:
             with self._database.write(lasts=False) as connection:

@@ -10,8 +10,8 @@ from deployments.config.settings import ApiArgs
 from deployments.jobs.records import STREAM_BROKEN, Claim, Job
 from deployments.messages.orders import ForDraft
 from deployments.messages.weights import Weights
-from deployments.results.index import STEPS, Kept, Key, ResultIndex, Role, tenant_scope
-from deployments.results.seen import samples_anew
+from deployments.results.index import STEPS, CachedResult, Key, ResultIndex, Role, tenant_scope
+from deployments.results.seen import needs_sampling
 from deployments.storage.artifacts import part_key, step_key
 from deployments.storage.stores import Storage
 
@@ -84,7 +84,7 @@ class JobResults:
             return ForDraft(lasts=step.name in self._lasting, paused=state)
         return ForDraft(begun=state if self._has_paused_state else None)
 
-    def find(self, *, is_repeated: bool) -> dict[str, Kept] | None:
+    def find(self, *, is_repeated: bool) -> dict[str, CachedResult] | None:
         """Own the plan's results, and return those that exist by their steps. None: the claim is lost.
 
         Adds a warning to the job where frames that its client has must be made again.
@@ -113,43 +113,43 @@ class JobResults:
             self._warn(OTHER_STREAM, **{STREAM_BROKEN: True})
         return found
 
-    def _compare_with_store(self, indexed: Mapping[str, Kept]) -> dict[str, Kept]:
+    def _compare_with_store(self, indexed: Mapping[str, CachedResult]) -> dict[str, CachedResult]:
         """Return the results whose files are there: a report may be late or lost, and so may a file."""
-        found: dict[str, Kept] = {}
+        found: dict[str, CachedResult] = {}
         for name, key in self.keys.items():
             location = self._parts.get(name) or step_key(*key)
             if name == self.plan.output and name in indexed:  # a folder; copying it tells whether it is there
                 found[name] = indexed[name]
             elif stat := self._storage.artifacts.stat(location):
-                found[name] = indexed.get(name) or Kept(location, stat.size, {})
+                found[name] = indexed.get(name) or CachedResult(location, stat.size, {})
         self._index.record({self.keys[name]: found[name] for name in found.keys() - indexed.keys() - self._parts.keys()})
         return found
 
-    def _of_draft(self, found: Mapping[str, Kept]) -> dict[str, Kept]:
+    def _of_draft(self, found: Mapping[str, CachedResult]) -> dict[str, CachedResult]:
         """Return what a draft may take: with a later result it would skip the steps that finishing needs."""
         assert self._sampled is not None
         usable = set(self._lasting)
         if isinstance(self._sampled.call, Pause) and not self._has_paused_state:
             usable.remove(self._sampled.name)
-        return {name: kept for name, kept in found.items() if name in usable}
+        return {name: cached for name, cached in found.items() if name in usable}
 
-    def _goes_on_from_draft(self, found: Mapping[str, Kept]) -> bool:
+    def _goes_on_from_draft(self, found: Mapping[str, CachedResult]) -> bool:
         assert self._sampled is not None
         has_its_weights = self._paused in self._index.inherited(self.job.id)
         return has_its_weights and (self._sampled.name in found or self._has_paused_state)
 
-    def _goes_on_from_source(self, found: Mapping[str, Kept]) -> bool:
+    def _goes_on_from_source(self, found: Mapping[str, CachedResult]) -> bool:
         has_its_weights = self._index.inherited(self.job.id) >= {self.keys[name] for name in self._source_chunks}
-        return has_its_weights and not samples_anew(self.plan, self._source_chunks, kept=found)
+        return has_its_weights and not needs_sampling(self.plan, self._source_chunks, cached=found)
 
-    def _continues_stream(self, found: Mapping[str, Kept], owned: Collection[Key]) -> bool:
+    def _continues_stream(self, found: Mapping[str, CachedResult], owned: Collection[Key]) -> bool:
         """Return whether the parts that are stored are this plan's, and their latents are still there."""
         stored = found.keys() & self._parts.keys()
         indexed = {key for key in owned if key.scope == self.job.id}
         are_this_plans = {self.keys[name] for name in stored} <= indexed <= set(self.keys.values())
-        return are_this_plans and not samples_anew(self.plan, stored, kept=found.keys() - stored)
+        return are_this_plans and not needs_sampling(self.plan, stored, cached=found.keys() - stored)
 
-    def _leave_source(self, found: Mapping[str, Kept], warning: str) -> None:
+    def _leave_source(self, found: Mapping[str, CachedResult], warning: str) -> None:
         """Warn that the source's results are made again, and keep later jobs from taking these for the source's own."""
         absent = {key for name, key in self.keys.items() if name not in found}
         if self._paused is not None and not self._has_paused_state:
@@ -163,7 +163,7 @@ class JobResults:
             shown = {**self.job.shown, **flags, "warnings": [*warnings, warning]}
             self.job = self._storage.jobs.amend(self._claim, shown) or self.job
 
-    def needless_parts(self, found: Mapping[str, Kept], *, has_video: bool) -> set[str]:
+    def needless_parts(self, found: Mapping[str, CachedResult], *, has_video: bool) -> set[str]:
         """Return the steps and checks of parts that are stored, or of no use: the stream is broken, or the video is there before it."""
         needless = found.keys() & self._parts.keys()
         if self.job.is_stream_broken or (has_video and not needless):
@@ -178,7 +178,7 @@ class JobResults:
         with storage.database.write():
             if not storage.jobs.report(self._claim):
                 return
-            self._index.record({self.keys[name]: Kept(location, 0, {})})
+            self._index.record({self.keys[name]: CachedResult(location, 0, {})})
         if storage.artifacts.stat(location) is None:
             storage.artifacts.put(location, part.added, media_type="video/mp4")
         storage.jobs.report(self._claim)  # a new version of the row wakes the stream's clients

@@ -6,22 +6,22 @@ from typing import Any
 
 from deployments.jobs.records import COMPLETED, IN_PROGRESS, StepReceipt
 from deployments.messages.orders import Report
-from deployments.results.index import Kept, Key, ResultIndex
+from deployments.results.index import CachedResult, Key, ResultIndex
 from deployments.storage.artifacts import job_folder, video_prefix
 from deployments.storage.stores import Storage
 
 
 def record_reports(reports: Iterable[Report], storage: Storage) -> None:
     """Index the results that stages have written."""
-    results: dict[Key, Kept] = {}
+    results: dict[Key, CachedResult] = {}
     for report in reports:
         job = report.job
         if report.kept_bytes:
             written = {name: text for name in ("text", "warning") if (text := (report.receipt or {}).get(name))}
-            results[_key_of(report)] = Kept(job.location, report.kept_bytes, written)
+            results[_key_of(report)] = CachedResult(job.location, report.kept_bytes, written)
         is_signed = job.publish is not None and job.publish.provenance is not None
         if report.published is not None and not is_signed:  # a signed video names its job, so it answers no other request
-            results[_key_of(report)] = Kept(report.published.prefix, 0, asdict(report.published) | shape_in([report.receipt]))
+            results[_key_of(report)] = CachedResult(report.published.prefix, 0, asdict(report.published) | shape_in([report.receipt]))
     ResultIndex(storage.database).record(results)
 
 

@@ -26,11 +26,11 @@ def source_chunks(plan: Plan, request: VideoRequest, family: Family) -> tuple[st
     return tuple(cast(Ref[Any], clip).step for clip in (*video.clips[:count], *heard[:count]))
 
 
-def samples_anew(plan: Plan, names: Iterable[str], *, kept: Container[str]) -> bool:
+def needs_sampling(plan: Plan, names: Iterable[str], *, cached: Container[str]) -> bool:
     """Return whether computing these steps from the stored results would run a sampler."""
     needed = set(names)
     for step in reversed(plan.steps):
-        if step.name in needed and step.name not in kept:
+        if step.name in needed and step.name not in cached:
             if isinstance(step.call, Denoise | Refine):
                 return True
             needed.update(step.inputs)

@@ -9,9 +9,9 @@ from collections import defaultdict
 from collections.abc import Callable
 
 from deployments.scheduling.gate import Gate
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 
-LOOK_SECONDS = 1.0  # interval between checks for new replicas
+POLL_SECONDS = 1.0  # interval between checks for new replicas
 
 
 class BatchGates:
@@ -29,18 +29,18 @@ class BatchGates:
         self._size_of = size_of
         self._gates = defaultdict[str, Gate](lambda: Gate(0))
 
-    async def enter(self, standing: Standing, place: str, cost: float) -> Callable[[], None]:
+    async def enter(self, priority: JobPriority, place: str, cost: float) -> Callable[[], None]:
         """Wait until a call may be sent. Return the function to call when it has ended."""
         gate = self._gates[self._host_of(place) or place]
         gate.resize(self._size_of(place))
         following = asyncio.create_task(self._follow_size(gate, place))
         try:
-            await gate.enter(standing, cost=cost)
+            await gate.enter(priority, cost=cost)
         finally:
             following.cancel()
         return gate.leave
 
     async def _follow_size(self, gate: Gate, place: str) -> None:
         while True:
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
             gate.resize(self._size_of(place))

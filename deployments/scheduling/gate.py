@@ -6,14 +6,14 @@ from collections.abc import AsyncIterator, Hashable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.policy import charge, choose
 from deployments.scheduling.state import Device, History
 
 
 @dataclass(frozen=True, eq=False)
 class _Waiter:
-    standing: Standing
+    priority: JobPriority
     since: float
     expected: float
     size: int
@@ -35,17 +35,17 @@ class Gate:
         self._history = History()
 
     @asynccontextmanager
-    async def turn(self, standing: Standing, *, cost: float = 1.0) -> AsyncIterator[None]:
+    async def turn(self, priority: JobPriority, *, cost: float = 1.0) -> AsyncIterator[None]:
         """Hold a slot for the duration of the `async with` block. `cost` is positive, in any unit that all callers use."""
-        await self.enter(standing, cost=cost)
+        await self.enter(priority, cost=cost)
         try:
             yield
         finally:
             self.leave()
 
-    async def enter(self, standing: Standing, *, cost: float = 1.0, size: int = 1) -> None:
+    async def enter(self, priority: JobPriority, *, cost: float = 1.0, size: int = 1) -> None:
         """Wait for a slot, and hold it until `leave`."""
-        waiter = _Waiter(standing, time.monotonic(), cost, size)
+        waiter = _Waiter(priority, time.monotonic(), cost, size)
         self._waiters.append(waiter)
         self._admit()
         try:

@@ -12,7 +12,7 @@ class JobClass(IntEnum):
 
 
 @dataclass(frozen=True)
-class Standing:
+class JobPriority:
     """Holds a job's tenant, that tenant's fair-share weight, and the job's class.
 
     Priority is a head start: among its tenant's jobs, the job counts as having waited `head_start` seconds longer.

@@ -23,7 +23,7 @@ from deployments.scheduling.state import Account, Device, History, Round, Served
 SLICE_SECONDS = 0.5  # a tenant is preempted only when this far ahead: a switch moves sampler states and changes LoRAs
 LINGER_SECONDS = 1.0  # how long a shared GPU idles for a job's next call, which is on its way
 TIMEOUT_SECONDS = 30.0
-PATIENCE_MOVES = 10  # throughput beats fairness for this many swap durations, so weight swaps take about 10% of the time at most
+UNFAIR_SWAPS = 10  # throughput beats fairness for this many swap durations, so weight swaps take about 10% of the time at most
 
 W = TypeVar("W", bound=Waiting)
 
@@ -39,8 +39,8 @@ def choose(
 
     The list is empty while the device should wait for a call that is on its way.
     """
-    first_class = min(call.standing.job_class for call in calls)
-    calls = [call for call in calls if call.standing.job_class == first_class]
+    first_class = min(call.priority.job_class for call in calls)
+    calls = [call for call in calls if call.priority.job_class == first_class]
     after = level_leads(calls, history)
     if any(call.place in device.unloaded for call in calls):
         calls, after = _choose_in_round(calls, after, device, now=now)
@@ -58,18 +58,18 @@ def choose(
 
 def rank(calls: Sequence[W], history: History, *, now: float) -> list[W]:
     """Sort calls whose weights are loaded by class, tenant and urgency."""
-    by_urgency = sorted(calls, key=lambda call: -_urgency(call, call.standing.head_start, now))
+    by_urgency = sorted(calls, key=lambda call: -_urgency(call, call.priority.head_start, now))
     return _sort_by_account(by_urgency, history)
 
 
 def charge(history: History, call: Waiting, *, seconds: float, now: float) -> History:
     """Return the history after this many seconds of work for a call."""
-    lead = _lead_of(call, history) + seconds / call.standing.weight
+    lead = _lead_of(call, history) + seconds / call.priority.weight
     return History(
         leads={**history.leads, _account_of(call): lead},
         worked_at={**history.worked_at, call.place: now},
         round=Round(history.round.family, history.round.jobs | {call.job}),
-        last=Served(call.job, call.standing.job_class, now),
+        last=Served(call.job, call.priority.job_class, now),
     )
 
 
@@ -82,7 +82,7 @@ def _rank_on(device: Device, calls: Sequence[W], history: History, *, now: float
         return rank(calls, history, now=now)
 
     def urgencies(call: W) -> tuple[float, float]:
-        head_start = call.standing.head_start
+        head_start = call.priority.head_start
         own = _urgency(call, head_start, now)
         of_job = _urgency(device.jobs.get(call.job, call), head_start, now)
         if call.place.rpartition(".")[2] in SAMPLING:
@@ -102,7 +102,7 @@ def _urgency(work: Waiting | WholeJob, head_start: float, now: float) -> float:
 
 def _sort_by_account(calls: list[W], history: History) -> list[W]:
     """Sort by class and tenant, and keep the order within each. No priority counts here."""
-    if all(call.standing is calls[0].standing for call in calls):
+    if all(call.priority is calls[0].priority for call in calls):
         return calls  # as in the capacity planner, which asks millions of times
     leads = dict[Account, float]()
     oldest = dict[Account, float]()
@@ -110,13 +110,13 @@ def _sort_by_account(calls: list[W], history: History) -> list[W]:
         account = _account_of(call)
         lead = _lead_of(call, history)
         if history.last is not None and call.job == history.last.job:
-            lead -= SLICE_SECONDS / call.standing.weight
+            lead -= SLICE_SECONDS / call.priority.weight
         leads[account] = min(lead, leads.get(account, math.inf))
         oldest[account] = min(call.since, oldest.get(account, math.inf))
 
     def order(call: W) -> tuple[int, float, float, str]:
         account = _account_of(call)
-        return call.standing.job_class, leads[account], oldest[account], call.standing.tenant
+        return call.priority.job_class, leads[account], oldest[account], call.priority.tenant
 
     return sorted(calls, key=order)
 
@@ -129,7 +129,7 @@ def level_leads(calls: Sequence[Waiting], history: History) -> History:
     minimum = min(_lead_of(call, history) for call in calls)
     leads = dict[Account, float]()
     for (job_class, tenant), lead in history.leads.items():
-        if job_class != calls[0].standing.job_class:
+        if job_class != calls[0].priority.job_class:
             leads[job_class, tenant] = lead
         elif lead > minimum:
             leads[job_class, tenant] = lead - minimum
@@ -149,7 +149,7 @@ def _choose_in_round(
     """
     calls = _drop_outranked(calls, now=now)
     if not any(_is_in_round(call, history, device) for call in calls):
-        by_age = sorted(calls, key=lambda call: call.since - call.standing.head_start)
+        by_age = sorted(calls, key=lambda call: call.since - call.priority.head_start)
         opener = _sort_by_account(by_age, history)[0]
         history = replace(history, round=Round(family_of(opener.place), frozenset({opener.job})))
     calls = [call for call in calls if _is_in_round(call, history, device)]
@@ -160,10 +160,10 @@ def _choose_in_round(
 
 def _drop_outranked(calls: list[W], *, now: float) -> list[W]:
     """Put a priority before loaded weights, unless another tenant would wait for the exchange."""
-    if len({call.standing.tenant for call in calls}) > 1:
+    if len({call.priority.tenant for call in calls}) > 1:
         return calls
-    highest = max(call.standing.head_start for call in calls)
-    return [call for call in calls if now - call.since + call.standing.head_start >= highest]
+    highest = max(call.priority.head_start for call in calls)
+    return [call for call in calls if now - call.since + call.priority.head_start >= highest]
 
 
 def _is_in_round(call: Waiting, history: History, device: Device) -> bool:
@@ -171,7 +171,7 @@ def _is_in_round(call: Waiting, history: History, device: Device) -> bool:
     if family_of(call.place) != history.round.family:
         return False
     has_room = len(history.round.jobs) < device.jobs_per_round
-    is_ahead = _lead_of(call, history) * call.standing.weight > _timeout(device)
+    is_ahead = _lead_of(call, history) * call.priority.weight > _timeout(device)
     return call.job in history.round.jobs or (has_room and not is_ahead)
 
 
@@ -211,19 +211,19 @@ def _lingers(call: Waiting, last: Served | None, device: Device, *, changes_fami
         seconds += device.move_seconds  # waiting longer would cost more than the exchange
     if now - last.at >= seconds:
         return False
-    if call.standing.job_class == last.job_class:
+    if call.priority.job_class == last.job_class:
         return changes_family
-    return call.standing.job_class > last.job_class
+    return call.priority.job_class > last.job_class
 
 
 def _timeout(device: Device) -> float:
     """Return the seconds for which throughput may go before fairness."""
-    return max(TIMEOUT_SECONDS, PATIENCE_MOVES * device.move_seconds)
+    return max(TIMEOUT_SECONDS, UNFAIR_SWAPS * device.move_seconds)
 
 
 def _lead_over(call: Waiting, other: Waiting, history: History) -> float:
     """Return the seconds of work by which a call's tenant is ahead of another's."""
-    return (_lead_of(call, history) - _lead_of(other, history)) * call.standing.weight
+    return (_lead_of(call, history) - _lead_of(other, history)) * call.priority.weight
 
 
 def _lead_of(call: Waiting, history: History) -> float:
@@ -231,7 +231,7 @@ def _lead_of(call: Waiting, history: History) -> float:
 
 
 def _account_of(call: Waiting) -> Account:
-    return call.standing.job_class, call.standing.tenant
+    return call.priority.job_class, call.priority.tenant
 
 
 def family_of(place: str) -> str:

@@ -51,8 +51,8 @@ class ClassQueue:
 
 
 @dataclass(frozen=True)
-class Turn:
-    """Describes one tenant's claims: its next job for each entry of `families`."""
+class TenantTurn:
+    """Describes a tenant's turn in fair queueing: its next job for each entry of `families`."""
 
     tenant: str
     weight: float
@@ -63,18 +63,18 @@ class Turn:
     virtual_time: float = 0.0  # once these jobs are claimed
 
 
-def choose_turns(queues: Mapping[JobClass, ClassQueue], slots: Slots, *, most: int) -> list[Turn]:
-    """Divide free slots among the tenants, for at most `most` jobs.
+def choose_turns(queues: Mapping[JobClass, ClassQueue], slots: Slots, *, max_jobs: int) -> list[TenantTurn]:
+    """Divide free slots among the tenants, for at most `max_jobs` jobs.
 
     A class gets jobs of a family only while the classes before it have a slot of that family left.
     """
-    turns: list[Turn] = []
+    turns: list[TenantTurn] = []
     open_families = {family for free in slots.values() for family in free}
     for job_class in JobClass:
         own_slots = slots.get(job_class, {})
         free = Counter({family: own_slots.get(family, 0) for family in open_families})
         started = Counter(turn.tenant for turn in turns for _ in turn.families)
-        turns += _fill(job_class, queues[job_class], free=free, started=started, most=most)
+        turns += _fill(job_class, queues[job_class], free=free, started=started, max_jobs=max_jobs)
         open_families = set(+free)
     return turns
 
@@ -85,17 +85,17 @@ def _fill(
     *,
     free: Counter[str],
     started: Counter[str],
-    most: int,
-) -> list[Turn]:
+    max_jobs: int,
+) -> list[TenantTurn]:
     """Return the turns of one class. Take their jobs off `free`, and add them to `started`."""
     waiting = {account: sorted(jobs) for account, jobs in queue.candidates.items()}
     tags = {account: max(account.finish_tag, queue.virtual_time) for account in waiting}
-    turns: dict[Account, Turn] = {}
+    turns: dict[Account, TenantTurn] = {}
     left = queue.length
-    while started.total() < most and (heads := _next_jobs(waiting, free=free, started=started)):
+    while started.total() < max_jobs and (heads := _next_jobs(waiting, free=free, started=started)):
         account = min(heads, key=lambda each: (tags[each], heads[each].created_at, each.tenant))
         job = heads[account]
-        turn = turns.get(account) or Turn(account.tenant, account.weight, job_class, tags[account])
+        turn = turns.get(account) or TenantTurn(account.tenant, account.weight, job_class, tags[account])
         virtual_time = tags[account] if job.cost else turn.virtual_time
         turns[account] = replace(
             turn,
@@ -108,8 +108,8 @@ def _fill(
         free[job.family] -= 1
         started[account.tenant] += 1
         left -= 1
-    has_room = bool(+free) and started.total() < most
-    if left or not has_room:
+    can_claim_more = bool(+free) and started.total() < max_jobs
+    if left or not can_claim_more:
         return [_behind_others(turn, turns.values()) for turn in turns.values()]
     # A busy period ends, and all start equally. Else a tenant that had used an idle machine
     # would later wait behind another's whole backlog.
@@ -117,7 +117,7 @@ def _fill(
     return [replace(turn, virtual_time=end) for turn in turns.values()]
 
 
-def _behind_others(turn: Turn, turns: Iterable[Turn]) -> Turn:
+def _behind_others(turn: TenantTurn, turns: Iterable[TenantTurn]) -> TenantTurn:
     """Keep a turn's virtual time from passing the others, which may commit later and would lose their share."""
     starts = [other.start_tag for other in turns if other is not turn]
     return replace(turn, virtual_time=min([turn.virtual_time, *starts]))

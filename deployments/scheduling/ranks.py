@@ -56,8 +56,8 @@ def assign_ranks(calls: Sequence[R], history: History, *, count: int, now: float
 
     `calls` includes those that are computing. Ranks stay idle while the rest of their new subgroup ends its steps.
     """
-    first_class = min(call.standing.job_class for call in calls)
-    first = [call for call in calls if call.standing.job_class == first_class]
+    first_class = min(call.priority.job_class for call in calls)
+    first = [call for call in calls if call.priority.job_class == first_class]
     history = level_leads(first, history)
     busy = {number for call in calls if call.is_computing for number in call.ranks}
     placed = _place(divide_ranks(first, history, count=count, now=now), busy, count=count)
@@ -66,24 +66,24 @@ def assign_ranks(calls: Sequence[R], history: History, *, count: int, now: float
 
 def divide_ranks(calls: Sequence[R], history: History, *, count: int, now: float) -> list[tuple[R, int]]:
     """Return how many ranks each call of one class should have. Those that must wait are left out."""
-    tenants = dict[str, list[_Share[R]]]()
+    tenants = dict[str, list[_Allocation[R]]]()
     for call in rank(calls, history, now=now):
         sizes = [size for size in subgroup_sizes(count) if size >= min(call.min_ranks, count)]
-        tenants.setdefault(call.standing.tenant, []).append(_Share(call, sizes, _needed(call, sizes, now=now)))
-    asking = [sorted(shares, key=_by_deadline) for shares in tenants.values()]
+        tenants.setdefault(call.priority.tenant, []).append(_Allocation(call, sizes, _needed(call, sizes, now=now)))
+    asking = [sorted(allocations, key=_by_deadline) for allocations in tenants.values()]
     spare = count
     while spare and asking:
-        shares = min(asking, key=_served)
-        if (share := _next_to_grow(shares, spare)) is None:
-            asking.remove(shares)
+        allocations = min(asking, key=_served)
+        if (allocation := _next_to_grow(allocations, spare)) is None:
+            asking.remove(allocations)
         else:
-            spare -= share.growth
-            share.size += share.growth
-    return [(share.call, share.size) for shares in tenants.values() for share in shares if share.size]
+            spare -= allocation.growth
+            allocation.size += allocation.growth
+    return [(allocation.call, allocation.size) for allocations in tenants.values() for allocation in allocations if allocation.size]
 
 
 @dataclass(eq=False)
-class _Share(Generic[R]):
+class _Allocation(Generic[R]):
     """The ranks that a call has been given so far. `needed` meet its deadline; None: no number does."""
 
     call: R
@@ -105,26 +105,26 @@ def _needed(call: RankedCall, sizes: Sequence[int], *, now: float) -> int | None
     return next((size for size in sizes if rank_seconds / size <= PACE * left), sizes[-1])
 
 
-def _by_deadline(share: _Share[R]) -> tuple[bool, bool, float]:
+def _by_deadline(allocation: _Allocation[R]) -> tuple[bool, bool, float]:
     """Put a lost deadline behind those that can be met, or it would make them late as well."""
-    return math.isinf(share.call.due), share.needed is None, share.call.due
+    return math.isinf(allocation.call.due), allocation.needed is None, allocation.call.due
 
 
-def _served(shares: Sequence[_Share[R]]) -> tuple[float, float]:
+def _served(allocations: Sequence[_Allocation[R]]) -> tuple[float, float]:
     """Return a tenant's ranks for its weight, and what decides between equal ones.
 
     Tenants without a rank stay in the policy's order. For the others that order would move videos at every step.
     """
-    held = sum(share.size for share in shares)
-    oldest = min(share.call.since for share in shares) if held else 0.0
-    return held / shares[0].call.standing.weight, oldest
+    held = sum(allocation.size for allocation in allocations)
+    oldest = min(allocation.call.since for allocation in allocations) if held else 0.0
+    return held / allocations[0].call.priority.weight, oldest
 
 
-def _next_to_grow(shares: Sequence[_Share[R]], spare: int) -> _Share[R] | None:
+def _next_to_grow(allocations: Sequence[_Allocation[R]], spare: int) -> _Allocation[R] | None:
     """Return the share of a tenant that gets more of the spare ranks, or None if none can."""
-    fitting = [share for share in shares if 0 < share.growth <= spare]
-    lacking = (share for share in fitting if share.size < (share.needed or share.sizes[-1]))
-    return next(lacking, None) or min(fitting, key=lambda share: share.size, default=None)
+    fitting = [allocation for allocation in allocations if 0 < allocation.growth <= spare]
+    lacking = (allocation for allocation in fitting if allocation.size < (allocation.needed or allocation.sizes[-1]))
+    return next(lacking, None) or min(fitting, key=lambda allocation: allocation.size, default=None)
 
 
 def _place(sized: Sequence[tuple[R, int]], busy: set[int], *, count: int) -> list[tuple[R, range]]:

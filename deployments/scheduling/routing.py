@@ -56,5 +56,5 @@ def divide_replicas(replicas: Sequence[T], *, caller: int, callers: int) -> tupl
     Callers that choose at the same moment do not see each other's calls. So each begins with its own share,
     and goes through the others' shares from the end that their owners reach last.
     """
-    shares = [list(replicas[(caller + distance) % callers :: callers]) for distance in range(callers)]
-    return shares[0], [replica for share in shares[1:] for replica in reversed(share)]
+    shards = [list(replicas[(caller + distance) % callers :: callers]) for distance in range(callers)]
+    return shards[0], [replica for shard in shards[1:] for replica in reversed(shard)]

@@ -4,7 +4,7 @@ from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 
 JOBS_PER_ROUND = 8
 
@@ -15,7 +15,7 @@ class Waiting(Protocol):
     """A call that waits to begin, or for its next sampler step."""
 
     @property
-    def standing(self) -> Standing: ...
+    def priority(self) -> JobPriority: ...
 
     @property
     def job(self) -> Hashable: ...

@@ -103,7 +103,7 @@ class OneProcess:
             cluster.shutdown()
         return self.client.get(f"/v1/videos/{video['id']}").json()
 
-    def empty_step_cache(self) -> None:
+    def empty_result_cache(self) -> None:
         """Forget all results, whole videos too, except those that a draft needs or a queued job has inherited."""
         storage = self.api.storage
         owners = result_owners.c

@@ -19,7 +19,7 @@ def check_finishing(replicas: Replicas, folder: Path, body: dict[str, Any]) -> d
 
     def counted(video: dict[str, Any]) -> dict[str, Any]:
         counts.append(replicas.sampler_steps() - sum(counts))
-        server.empty_step_cache()
+        server.empty_result_cache()
         return video
 
     at_once, draft = counted(server.make(body)), counted(server.make({**body, "draft": True}))

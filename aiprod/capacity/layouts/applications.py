@@ -17,7 +17,7 @@ from aiprod_components.stage_table import SAMPLING, STAGES
 from deployments.config.autoscaling import POLICY
 from deployments.config.defaults import DEFAULTS, FAMILY, FAMILY_BUILDER, MAX_TOGETHER, SHARED, SHARED_BUILDER
 from deployments.config.placement import ONE_NODE
-from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, ROOM
+from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, VAE_MEMORY
 
 Options = dict[str, Any]
 
@@ -164,7 +164,7 @@ def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single:
     if deployment.ranks > 1 and not deployment.is_shared:
         options["user_config"]["min_ranks"] = MIN_RANKS
     if deployment.room is not None:
-        _variables(options)[ROOM] = f"{deployment.room / 1e9:.3f}"
+        _variables(options)[VAE_MEMORY] = f"{deployment.room / 1e9:.3f}"
     if deployment.batch is not None and deployment.batch < MAX_TOGETHER:
         options["user_config"]["batch"] = deployment.batch
     defaults = DEFAULTS[_served_as(deployment, layout)[1]]

@@ -14,7 +14,7 @@ from aiprod_components.families.weight_sizes import added_shares, resident_share
 from aiprod_components.stages import stages_of, stages_on_ranks
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from deployments.config.view import Deployment, ServeConfig
-from deployments.replica.gpu.choice import GPUS, ROOM, read_room
+from deployments.replica.gpu.choice import GPUS, VAE_MEMORY, read_vae_memory
 
 
 @dataclass(frozen=True)
@@ -94,7 +94,7 @@ def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, sha
     shares = stored_shares(family)
     offloaded = resident_shares(family)
     cards = deployment.variables.get(GPUS, "")
-    room = read_room(deployment.variables.get(ROOM))
+    room = read_vae_memory(deployment.variables.get(VAE_MEMORY))
     groups = (ranks,) if deployment.stage_config.min_ranks is None else subgroup_sizes(ranks)
     fewest = deployment.stage_config.min_ranks or ranks
     return [

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from aiprod.capacity.simulation.replicas import NO_HISTORY, ONE_TENANT, Call, Replica, Replicas, Turn
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.ranks import assign_ranks, divide_ranks
 
 ROUNDING = 1e-6  # seconds
@@ -25,7 +25,7 @@ class Ranked:
     ranks: range = range(0)
     turn: Turn | None = None
     due: float = math.inf
-    standing: Standing = ONE_TENANT
+    priority: JobPriority = ONE_TENANT
 
     @property
     def is_computing(self) -> bool:

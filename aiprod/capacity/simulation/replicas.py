@@ -13,13 +13,13 @@ from typing import Any
 from aiprod.capacity.simulation.clock import GPU, Clock, GPUClock, Happen
 from aiprod.capacity.simulation.model import Line, Visit
 from deployments.replica.execution.batch_sizes import BatchSizes
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.policy import rank
 from deployments.scheduling.routing import Demand, Load, routing_key
 from deployments.scheduling.state import History
 
 # Simulated traffic has one tenant, and its weights stay loaded. So earlier work changes no rank.
-ONE_TENANT = Standing()
+ONE_TENANT = JobPriority()
 NO_HISTORY = History()
 
 
@@ -41,7 +41,7 @@ class Call:
     since: float = 0.0
     worked: float = 0.0
     replica: "Replica | None" = None
-    standing: Standing = ONE_TENANT
+    priority: JobPriority = ONE_TENANT
 
     @property
     def place(self) -> str:

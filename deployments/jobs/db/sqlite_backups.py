@@ -13,7 +13,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-KEPT_DAYS = 7
+RETENTION_DAYS = 7
 UNFINISHED = ".part"
 WAIT_SECONDS = 5.0
 DELETIONS = (
@@ -45,9 +45,9 @@ class SqliteBackups:
         except (OSError, sqlite3.OperationalError) as error:
             with suppress(OSError):
                 part.unlink()
-            fault = f"the job database {self._file} was not migrated, since it cannot be copied first ({error})"
-            raise ConfigError(f"{fault}; its folder must be writable, and have {self._file.stat().st_size} bytes free") from error
-        log.info("the job database is migrated from revision %s; its copy %s is kept for %d days", revision, backup, KEPT_DAYS)
+            problem = f"the job database {self._file} was not migrated, since it cannot be copied first ({error})"
+            raise ConfigError(f"{problem}; its folder must be writable, and have {self._file.stat().st_size} bytes free") from error
+        log.info("the job database is migrated from revision %s; its copy %s is kept for %d days", revision, backup, RETENTION_DAYS)
 
     def find(self) -> dict[Path, date]:
         """Return the copies, with the days on which they were made."""
@@ -61,7 +61,7 @@ class SqliteBackups:
     def sweep(self) -> None:
         """Delete old copies, and from the others the jobs that the database has deleted."""
         for backup, day in self.find().items():
-            if (_today() - day).days > KEPT_DAYS:
+            if (_today() - day).days > RETENTION_DAYS:
                 backup.unlink(missing_ok=True)
             elif backup.suffix != UNFINISHED:
                 self._delete_rows(backup)

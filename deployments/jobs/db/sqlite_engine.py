@@ -29,7 +29,7 @@ CACHED_PAGES = 64
 # memory would grow for hours.
 CACHED_STATEMENTS = 32
 LOG_PAGES = 1000  # SQLite's default size of the write-ahead log, after which it reuses the log
-LOG_SHARE = 0.05  # on a disk too small for that, the log gets this fraction of the disk
+LOG_FRACTION = 0.05  # on a disk too small for that, the log gets this fraction of the disk
 MOUNTS = Path("/proc/self/mounts")
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 NETWORK = re.compile(r"(nfs|cifs|smb|ceph|lustre|gpfs|beegfs|afs|fuse\.)")  # prefixes of the names of network file systems
@@ -81,8 +81,8 @@ def _hold_for_this_machine(file: Path, kind: str) -> IO[bytes]:
         except OSError as error:
             raise ConfigError(f"the job database {file} cannot be locked on {kind} ({error.strerror}); {way_out}") from error
         if user != machine:
-            fault = f"the job database {file} is open on another machine, and using it from two over {kind} would damage it"
-            raise ConfigError(f"{fault}; run this on that machine, or {way_out}")
+            problem = f"the job database {file} is open on another machine, and using it from two over {kind} would damage it"
+            raise ConfigError(f"{problem}; run this on that machine, or {way_out}")
         undo.pop_all()
     return held
 
@@ -102,7 +102,7 @@ def file_system(path: Path) -> str | None:
 def _log_pages(file: Path) -> int:
     if (space := measure_space(file.parent)) is None:
         return LOG_PAGES
-    return min(int(space.total * LOG_SHARE / PAGE_BYTES), LOG_PAGES)
+    return min(int(space.total * LOG_FRACTION / PAGE_BYTES), LOG_PAGES)
 
 
 def _set_up(log_pages: int, connection: sqlite3.Connection, record: object) -> None:

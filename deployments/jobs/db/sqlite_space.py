@@ -26,9 +26,9 @@ T = TypeVar("T")
 
 MIB = 1 << 20
 LARGEST_SPARE = 64 * MIB
-SPARE_SHARE = 0.1  # max fraction of the disk for the spare file
+SPARE_FRACTION = 0.1  # max fraction of the disk for the spare file
 COPIES = 3  # a deletion may log a page this many times: once for each of its transactions
-LOAN_SHARE = 0.8  # max fraction of the spare file to borrow; the rest is for moving the log into the database
+LOAN_FRACTION = 0.8  # max fraction of the spare file to borrow; the rest is for moving the log into the database
 PIECE_BYTES = 1 << 16
 WAIT_SECONDS = 5.0  # max wait for another user of the spare file, and for readers of the log
 BRIEF_SECONDS = 0.1  # max wait for readers when emptying the log, which blocks writers
@@ -94,21 +94,23 @@ class SqliteSpace:
 
         `secure_delete` alone leaves copies of rows that have moved between pages, and what was deleted without it.
         """
-        fault = None
+        problem = None
         try:
             with closing(connect(self._file, seconds=REWRITE_SECONDS)) as connection, Turnstile(self._file).passing():
                 connection.execute("VACUUM")
         except sqlite3.OperationalError as error:
-            fault = str(error)
+            problem = str(error)
         deadline = time.monotonic() + REWRITE_SECONDS
         while not self._truncate_log():  # also after a failure, which may have filled the disk
             if time.monotonic() >= deadline:
-                fault = fault or "another program is reading it"
+                problem = problem or "another program is reading it"
                 break
             time.sleep(BRIEF_SECONDS)
-        if fault is not None:
+        if problem is not None:
             way_out = f'mend that, and run: sqlite3 {self._file} "VACUUM; PRAGMA wal_checkpoint(TRUNCATE)"'
-            raise DatabaseUnavailableError(f"the rows are deleted, but their texts may remain in the database's files: {fault}; {way_out}")
+            raise DatabaseUnavailableError(
+                f"the rows are deleted, but their texts may remain in the database's files: {problem}; {way_out}"
+            )
 
     def _truncate_log(self) -> bool:
         self._ask("PRAGMA wal_checkpoint(PASSIVE)")  # most of the work, which lets writers go on
@@ -125,7 +127,7 @@ class SqliteSpace:
             return write() if spare is None else self._run_with_loans(spare, write)
 
     def _run_with_loans(self, spare: int, write: Callable[[], T]) -> T:
-        keeping = int(_size(self._spare) * (1 - LOAN_SHARE))
+        keeping = int(_size(self._spare) * (1 - LOAN_FRACTION))
         loan = 0
         while True:
             self._rewind_log(spare, keeping=0)
@@ -144,7 +146,7 @@ class SqliteSpace:
         needed = COPIES * _size(self._file) + _size(self._log)
         wanted = min(math.ceil(needed / MIB) * MIB, LARGEST_SPARE)
         space = measure_space(self._file.parent)
-        return wanted if space is None else min(wanted, int(space.total * SPARE_SHARE))
+        return wanted if space is None else min(wanted, int(space.total * SPARE_FRACTION))
 
     def _fill(self, spare: int) -> None:
         missing = self._wanted_bytes() - os.fstat(spare).st_size

@@ -36,8 +36,8 @@ class BatchSizes:
     Small videos gain from batching: they underuse a GPU, and on a CPU are dominated by overhead. Large ones only wait for each other.
     """
 
-    def __init__(self, maximum: int = 1) -> None:
-        self.most = maximum
+    def __init__(self, max_size: int = 1) -> None:
+        self.max_size = max_size
         self._steps = StepTimes()  # by kind and size
         self._refusals = Counter[Hashable]()
         self._limits: dict[Hashable, tuple[int, float]] = {}  # by kind: the max size, and when that limit expires
@@ -45,8 +45,8 @@ class BatchSizes:
     def choose(self, kind: Hashable, waiting: int) -> int:
         """Return the largest power of two that raises throughput. Try the next one while it is unmeasured, and again periodically."""
         best, size = 1, 2
-        limit, until = self._limits.get(kind, (self.most, 0.0))
-        while size <= min(waiting, self.most, limit if time.monotonic() < until else self.most):
+        limit, until = self._limits.get(kind, (self.max_size, 0.0))
+        while size <= min(waiting, self.max_size, limit if time.monotonic() < until else self.max_size):
             alone, together = self._steps.shortest((kind, best)), self._steps.shortest((kind, size))
             if not alone:
                 return best
@@ -63,6 +63,6 @@ class BatchSizes:
             self._refusals.clear()
         self._steps.note((kind, size), seconds)
 
-    def limit(self, kind: Hashable, most: int) -> None:
+    def limit(self, kind: Hashable, max_size: int) -> None:
         """Try no more of a kind for a while: the device has no memory for them."""
-        self._limits[kind] = max(most, 1), time.monotonic() + LIMIT_SECONDS
+        self._limits[kind] = max(max_size, 1), time.monotonic() + LIMIT_SECONDS

@@ -16,34 +16,33 @@ from functools import partial
 from typing import Any, TypeVar
 
 from aiprod_components.calls import DenoiseAgain, RequestVideo
-from aiprod_components.errors import WeightsChangedError
+from aiprod_components.errors import MissingArtifactError, WeightsChangedError
 from aiprod_components.plan import Call, call_cost, fill
 from aiprod_components.stages.base import FinishingStage, NotedStage
 from aiprod_components.values import KeptPrompt, Video
 from deployments.head.peer import Peer
 from deployments.jobs.records import StepReceipt
 from deployments.messages.envelope import LARGE_BYTES, Sealed, is_small, merge_receipts
-from deployments.messages.orders import KeptStep, Order, Publish, Published
+from deployments.messages.orders import CachedStep, Order, Publish, Published
 from deployments.messages.receipts import applied_loras
 from deployments.messages.threads import await_thread
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.execution.task import Turn
-from deployments.replica.notes import StepNotes
+from deployments.replica.execution.task import Task
 from deployments.replica.preset_prompts import PresetPrompts
 from deployments.replica.progress import CallProgress
 from deployments.replica.publish import publish
 from deployments.replica.reporter import JobReporter
-from deployments.replica.result_cache import StepCache, is_worth_keeping
-from deployments.replica.sampler_checkpoints import KeptState
+from deployments.replica.result_cache import ResultCache, is_worth_keeping
+from deployments.replica.sampler_checkpoints import SamplerCheckpoint
 from deployments.replica.weight_swap import SwappableStage
-from deployments.storage.artifacts import note_key
+from deployments.storage.artifacts import ArtifactStore, note_key
 from deployments.telemetry.span_names import FETCH, FINISH, PREPARE, PUBLISH, RUN
 from deployments.telemetry.step_spans import StepSpans
 
 MAX_WAITING = 64  # max concurrent calls of a stage that only waits for remote servers
 
 T = TypeVar("T")
-Inputs = Mapping[str, Sealed | KeptStep]
+Inputs = Mapping[str, Sealed | CachedStep]
 
 
 @dataclass(frozen=True)
@@ -56,7 +55,7 @@ class Resources:
     dispatcher: Peer
     presets: Mapping[SwappableStage, PresetPrompts]
     count: Callable[[], None]
-    cache: StepCache = field(default_factory=StepCache)
+    cache: ResultCache = field(default_factory=ResultCache)
     waiting: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, MAX_WAITING, "waiting"))
 
 
@@ -74,10 +73,10 @@ class CallRun:
         self._host = resources.thread.host
         self._cache = resources.cache
         self._is_computed = False
-        self._state: KeptState | None = None
+        self._state: SamplerCheckpoint | None = None
         self._reporter: JobReporter | None = None
         if order.job is not None:
-            self._state = KeptState(order.job, self._cache)
+            self._state = SamplerCheckpoint(order.job, self._cache)
             self._reporter = JobReporter(
                 order.job,
                 step=order.step,
@@ -92,7 +91,7 @@ class CallRun:
     @property
     def work_left(self) -> float:
         """Return the part of the call's cost that its device has yet to compute."""
-        return 0.0 if self._is_computed else self._order.demand.cost * self._progress.share_left
+        return 0.0 if self._is_computed else self._order.demand.cost * self._progress.fraction_left
 
     async def answer(self, inputs: Inputs) -> Sealed:
         """Return the sealed result. When cancelled, return only once the phase under way has stopped."""
@@ -122,15 +121,15 @@ class CallRun:
         ready_at = self._note_arrival(inputs)
         with self._spans.phase(FETCH):
             opened, call = await self._fetch(inputs)
-        turn = self._make_turn(call)
+        task = self._make_task(call)
         presets = self._resources.presets[self._stage]
         preset = presets.find(call, fingerprint=None if job is None else job.fingerprint)
-        value = await self._make_value(turn) if preset is None else preset
+        value = await self._make_value(task) if preset is None else preset
         shape = value.shape if isinstance(call, RequestVideo) and isinstance(value, Video) else None
         if job is not None and job.publish is not None and isinstance(value, Video):
             with self._spans.phase(PUBLISH):
                 value = await self._beside(partial(self._publish, value, job.artifacts, job.publish))
-        receipt = self._receipt(value, ready_at=ready_at, run_seconds=turn.seconds)
+        receipt = self._receipt(value, ready_at=ready_at, run_seconds=task.seconds)
         receipt["cache_hit"] = preset is not None
         if shape is not None and isinstance(value, Published):
             receipt["shape"] = asdict(shape)
@@ -139,7 +138,7 @@ class CallRun:
         if self._reporter is None:
             return sealed
         unsent = await self._reporter.end(
-            await self._keep(sealed, turn),
+            await self._keep(sealed, task),
             may_wait=sealed.nbytes <= LARGE_BYTES,
             receipt=receipt,
             batches=tuple(self._progress.batches),
@@ -172,60 +171,60 @@ class CallRun:
         may_have_state = job is not None and (job.is_repeated or job.draft.begun)
         return fetch() if are_small and not may_have_state else await self._beside(fetch)
 
-    def _make_turn(self, call: Call[Any]) -> Turn:
+    def _make_task(self, call: Call[Any]) -> Task:
         order = self._order
         job = order.job
-        turn = Turn(
+        task = Task(
             call,
             self._begin,
             progress=self._progress,
             place=self._stage.place,
             job=None if job is None else job.claim.id,
-            standing=None if job is None else job.standing,
+            priority=None if job is None else job.priority,
             cost=call_cost(order.call, order.call.work(self._stage.family.grid)) or 1.0,
             job_seconds=0.0 if job is None else job.seconds,
             other_cost=0.0 if job is None else job.other_cost,
             deadline_seconds=math.inf if job is None or job.due_at is None else job.due_at - time.time(),
-            kept=self._state,
+            checkpoint=self._state,
             host=self._host if isinstance(self._stage.stage, FinishingStage) else None,
         )
-        turn.in_the_way = self._in_the_way
+        task.in_the_way = self._in_the_way
         if job is not None and (reporter := self._reporter) is not None:
             store = partial(self._cache.store, job.artifacts)
-            turn.notes = StepNotes(store, note_key(job.claim.id, order.step, job.retried_at), is_over=reporter.is_over)
+            task.notes = StepNotes(store, note_key(job.claim.id, order.step, job.retried_at), is_over=reporter.is_over)
             # Only the calls of a stepped stage wait between their steps.
-            self._progress.worked = lambda: time.monotonic() - reporter.began_at if turn.state is None else turn.seconds
-        return turn
+            self._progress.worked = lambda: time.monotonic() - reporter.began_at if task.state is None else task.seconds
+        return task
 
-    async def _make_value(self, turn: Turn) -> Any:
+    async def _make_value(self, task: Task) -> Any:
         """Prepare, compute and finish. Only the second holds the device."""
         with ExitStack() as held, ExitStack() as reserved:
-            held.callback(turn.drop_prepared)
-            await self._prepare(turn, reserved)
+            held.callback(task.drop_prepared)
+            await self._prepare(task, reserved)
             with self._spans.phase(RUN):
-                value = await self._wait_for(self._compute(turn))
+                value = await self._wait_for(self._compute(task))
         self._is_computed = True
         if not isinstance(value, Future):
             return value
         with self._spans.phase(FINISH):
             return await self._wait_for(value)
 
-    async def _prepare(self, turn: Turn, reserved: ExitStack) -> None:
+    async def _prepare(self, task: Task, reserved: ExitStack) -> None:
         """Prepare the call where that pays. Its memory stays `reserved` until the stage has taken it."""
-        nbytes = turn.prepared_bytes(self._stage.stage)
+        nbytes = task.prepared_bytes(self._stage.stage)
         if not nbytes or not self._host.takes(nbytes):
             return
-        reserved.callback(await self._host.reserve(nbytes, place=turn.place, standing=turn.standing))
-        turn.on_begun = partial(asyncio.get_running_loop().call_soon_threadsafe, reserved.close)
-        with self._spans.phase(PREPARE), self._resources.thread.order.preparing(turn):
-            await self._wait_for(self._host.threads.submit(turn.prepare))
+        reserved.callback(await self._host.reserve(nbytes, place=task.place, priority=task.priority))
+        task.on_begun = partial(asyncio.get_running_loop().call_soon_threadsafe, reserved.close)
+        with self._spans.phase(PREPARE), self._resources.thread.order.preparing(task):
+            await self._wait_for(self._host.threads.submit(task.prepare))
 
-    def _compute(self, turn: Turn) -> Future[Any]:
+    def _compute(self, task: Task) -> Future[Any]:
         """Begin a call, or let it wait for the thread. Calls of a stage that itself only waits do not wait for each other."""
         if not isinstance(self._stage.stage, NotedStage):
-            return self._resources.thread.answer(turn)
-        self._resources.waiting.submit(lambda: turn.answer.set_running_or_notify_cancel() and turn.begin())
-        return turn.answer
+            return self._resources.thread.answer(task)
+        self._resources.waiting.submit(lambda: task.answer.set_running_or_notify_cancel() and task.begin())
+        return task.answer
 
     def _begin(self) -> Any:
         """Return the stage for a phase that begins. Its weights may have changed while the call waited."""
@@ -245,15 +244,15 @@ class CallRun:
     def _publish(self, video: Video, artifacts: str, to: Publish) -> Published:
         return publish(video, store=self._cache.store(artifacts), to=to)
 
-    async def _keep(self, sealed: Sealed, turn: Turn) -> Future[int] | None:
+    async def _keep(self, sealed: Sealed, task: Task) -> Future[int] | None:
         """Put the result into the result cache in place of the call's state, and return that write. None: it is not worth storing."""
         job = self._order.job
         assert job is not None and self._state is not None, "only a job's steps are kept"
         if job.draft.paused is not None:  # before the result, which says that the call is done
-            await self._beside(partial(self._state.keep_for_draft, turn.paused))
+            await self._beside(partial(self._state.keep_for_draft, task.paused))
         # A draft that was not needed takes no time. If it were not stored, it would look like one that is lost.
-        is_needed = job.draft.lasts or isinstance(turn.call, DenoiseAgain)
-        seconds = turn.seconds + self._spans.seconds(PREPARE, FINISH)
+        is_needed = job.draft.lasts or isinstance(task.call, DenoiseAgain)
+        seconds = task.seconds + self._spans.seconds(PREPARE, FINISH)
         written = self._cache.keep(sealed, job) if is_worth_keeping(sealed, seconds=seconds, is_needed=is_needed) else None
         if written is not None and job.draft.lasts:
             await self._beside(written.result)
@@ -296,3 +295,22 @@ class CallRun:
 
     async def _wait_for(self, work: Future[T]) -> T:
         return await await_thread(work, on_cancel=self._progress.stop)
+
+
+class StepNotes:
+    """Stores a step's `Notes` in the artifact store, where the job's next attempt finds them on any machine.
+
+    They are removed with the job. `is_over` says whether the job has ended. `open_store` is called lazily.
+    """
+
+    def __init__(self, open_store: Callable[[], ArtifactStore], key: str, *, is_over: Callable[[], bool]) -> None:
+        self._open_store, self._key, self.is_over = open_store, key, is_over
+
+    def read(self) -> str:
+        try:
+            return self._open_store().get(self._key).decode()
+        except MissingArtifactError:
+            return ""
+
+    def write(self, text: str) -> None:
+        self._open_store().put(self._key, text.encode())

@@ -24,7 +24,7 @@ NICENESS = {"denoiser": 6, "denoiser_2": 3, "refiner": 3}
 Threads = int | Literal["auto"]
 
 
-class CoreShare:
+class CpuThreads:
     """Sets PyTorch's thread count. Use it in the compute thread, since PyTorch's count is thread-local.
 
     `threads` is the current count, or 0 before one is chosen. Any thread may set `wanted`, which the next `follow` applies.

@@ -12,10 +12,10 @@ from deployments.config.settings import HOST_BYTES, StageConfig
 from deployments.replica.execution.host_threads import HostThreads
 from deployments.replica.execution.output_queue import Finishers
 from deployments.scheduling.gate import Gate
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 
 SMALL_BYTES = 2_000_000
-LIGHT_SHARE = 1 / 16  # a call that needs at most this fraction of `host_bytes` does not wait behind larger ones
+LIGHT_FRACTION = 1 / 16  # a call that needs at most this fraction of `host_bytes` does not wait behind larger ones
 MAX_THREADS = 64  # for preparing, fetching and storing; they start on demand
 # A video encoder fills every core just when the compute thread must launch the next frames on the GPU.
 NICENESS = 10
@@ -45,12 +45,12 @@ class Host:
         """Return whether work of this size goes to a host thread. On a CPU, that would only slow down small work."""
         return not self._is_cpu or nbytes >= SMALL_BYTES
 
-    async def reserve(self, nbytes: int, *, place: str, standing: Standing) -> Callable[[], None]:
+    async def reserve(self, nbytes: int, *, place: str, priority: JobPriority) -> Callable[[], None]:
         """Wait until a call may be prepared, in the order of the policy. Return the function that frees its memory."""
-        is_light = nbytes <= LIGHT_SHARE * self._max_bytes
-        gate = self._gates[place, standing.job_class, is_light]
+        is_light = nbytes <= LIGHT_FRACTION * self._max_bytes
+        gate = self._gates[place, priority.job_class, is_light]
         size = max(nbytes, self._max_bytes // HOST_CALLS)
-        await gate.enter(standing, cost=nbytes, size=size)
+        await gate.enter(priority, cost=nbytes, size=size)
         return partial(gate.leave, size)
 
     def find_hang(self, config: StageConfig) -> str | None:

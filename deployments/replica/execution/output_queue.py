@@ -21,7 +21,7 @@ from aiprod_components.stages.base import Unfinished
 from deployments.config.settings import HOST_BYTES
 from deployments.replica.execution.host_threads import HostThreads, note_advance
 
-LOOK_SECONDS = 0.1  # interval between checks for cancellation while one thread waits for the other
+POLL_SECONDS = 0.1  # interval between checks for cancellation while one thread waits for the other
 
 
 @dataclass
@@ -93,11 +93,11 @@ class Finishers:
     def _offer(self, backlog: _Backlog, piece: Tensor) -> bool:
         """Add a piece, unless nobody wants it. False: there is no space yet."""
 
-        def has_room() -> bool:
+        def has_space() -> bool:
             return not self._held_bytes or self._held_bytes + piece.nbytes <= self.max_bytes
 
         with self._changed:
-            if not self._changed.wait_for(lambda: backlog.is_dropped or has_room(), LOOK_SECONDS):
+            if not self._changed.wait_for(lambda: backlog.is_dropped or has_space(), POLL_SECONDS):
                 return False
             if not backlog.is_dropped:
                 backlog.pieces.append(piece)
@@ -121,7 +121,7 @@ class Finishers:
                     return backlog.pieces.popleft()
                 if backlog.is_complete:
                     return None
-                self._changed.wait(LOOK_SECONDS)
+                self._changed.wait(POLL_SECONDS)
         raise CancelledError("cancelled before all of its pieces were computed")
 
     def _drop(self, backlog: _Backlog) -> None:

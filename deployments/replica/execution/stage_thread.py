@@ -22,11 +22,11 @@ from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import CancelledError, NotReadyError, UnavailableError
 from deployments.messages.threads import refuse
 from deployments.replica.execution.batch_sizes import BatchSizes
-from deployments.replica.execution.cpu_threads import CoreShare, Threads
+from deployments.replica.execution.chore import Turn
+from deployments.replica.execution.cpu_threads import CpuThreads, Threads
 from deployments.replica.execution.host import Host
-from deployments.replica.execution.subgroup_tasks import SubgroupTurns
-from deployments.replica.execution.task import Turn
-from deployments.replica.execution.task_order import TurnOrder
+from deployments.replica.execution.subgroup_tasks import SubgroupTasks
+from deployments.replica.execution.task_order import TaskOrder
 from deployments.replica.execution.watchdog import Watchdog
 from deployments.replica.gpu.lost_device import describe_loss, is_device_lost
 from deployments.replica.gpu.residency import GPU
@@ -37,11 +37,11 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 T = TypeVar("T")
-LOOK_SECONDS = 0.01  # polling interval while the policy waits for a call that is on its way
+POLL_SECONDS = 0.01  # polling interval while the policy waits for a call that is on its way
 
 
 @dataclass(frozen=True, eq=False)
-class _Task:
+class _Chore:
     """Holds work that belongs to no call, such as loading weights."""
 
     function: Callable[[], Any]
@@ -54,28 +54,28 @@ class StageThread:
     def __init__(self, name: str, gpu: GPU | None = None, *, ranks: int = 1) -> None:
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
         self._lock = threading.Lock()
-        self._arrived = deque[Turn | _Task]()
-        self._between_steps = deque[_Task]()
+        self._arrived = deque[Turn | _Chore]()
+        self._between_steps = deque[_Chore]()
         self._stepped: list[Turn] = []
         self._is_working = False
         self._woken = threading.Event()  # by an arrival, or the end of a subgroup's step
         self._gpu = gpu or GPU(torch.device("cpu"))
         self._memory = StepMemory(self._gpu)
-        self._cores = CoreShare()
+        self._cores = CpuThreads()
         self._computing: list[Turn] = []
-        self._task: _Task | None = None  # the one that is running now
+        self._chore: _Chore | None = None  # the one that is running now
         self._refusal: str | None = None
         self.sizes = BatchSizes()
-        self.order = TurnOrder(self._gpu)
-        self.subgroups = SubgroupTurns(self._gpu, self.order, count=ranks, wake=self._woken.set)
+        self.order = TaskOrder(self._gpu)
+        self.subgroups = SubgroupTasks(self._gpu, self.order, count=ranks, wake=self._woken.set)
         self.watchdog = Watchdog(self._gpu)
         self.host = Host(is_cpu=self._gpu.is_cpu)
-        self.health = Health(name, look_for_hang=self.look_for_hang, refuse_work=self._refuse_all)
+        self.health = Health(name, check_for_hang=self.check_for_hang, refuse_work=self._refuse_all)
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         """Run a function when all calls before it have been answered. Those after it wait for it."""
         future = Future[T]()
-        self._arrive(_Task(partial(function, *arguments), future), queue=self._arrived)
+        self._arrive(_Chore(partial(function, *arguments), future), queue=self._arrived)
         return future
 
     def submit_between_steps(self, function: Callable[[], T]) -> Future[T]:
@@ -83,22 +83,22 @@ class StageThread:
         future = Future[T]()
 
         def run() -> T:
-            for turn in self._stepped:  # the function may move weights
-                turn.park()
+            for task in self._stepped:  # the function may move weights
+                task.park()
             return function()
 
-        self._arrive(_Task(run, future), queue=self._between_steps)
+        self._arrive(_Chore(run, future), queue=self._between_steps)
         return future
 
     def set_threads(self, threads: Threads) -> None:
         """Use this many threads from the next step on. With `auto`, use a fraction of the cores that is recomputed for each step."""
         self._cores.wanted = threads
 
-    def answer(self, turn: Turn) -> Future[Any]:
-        self._arrive(turn, queue=self._arrived)
-        return turn.answer
+    def answer(self, task: Turn) -> Future[Any]:
+        self._arrive(task, queue=self._arrived)
+        return task.answer
 
-    def look_for_hang(self) -> None:
+    def check_for_hang(self) -> None:
         """Make the replica broken if this thread or one of the host's hangs. Call it regularly."""
         config = self.watchdog.config
         if reason := self.watchdog.find_hang() or self.subgroups.find_hang(config) or self.host.find_hang(config):
@@ -114,14 +114,14 @@ class StageThread:
             waiting = [*self._arrived, *self._between_steps, *self._stepped]
             self._arrived.clear()
             self._between_steps.clear()
-        for turn in [] if self.host.hangs_for_another else [*self._computing, *self.subgroups.computing]:
-            refuse(turn.answer, UnavailableError(message))
-        for work in filter(None, (self._task, *waiting)):
+        for task in [] if self.host.hangs_for_another else [*self._computing, *self.subgroups.computing]:
+            refuse(task.answer, UnavailableError(message))
+        for work in filter(None, (self._chore, *waiting)):
             refuse(work.answer, NotReadyError(message))
         self.host.give_up(message)
         self._woken.set()
 
-    def _arrive(self, work: Turn | _Task, *, queue: deque[Any]) -> None:
+    def _arrive(self, work: Turn | _Chore, *, queue: deque[Any]) -> None:
         with self._lock:
             if self._refusal is not None:
                 refuse(work.answer, NotReadyError(self._refusal))
@@ -143,11 +143,11 @@ class StageThread:
                 if not self._stepped and not self._arrived and self._refusal is None:
                     self._gpu.rest()
             except Exception as error:  # else these calls would wait for ever, and all that follow
-                failed = [turn for turn in self._stepped if not turn.answer.done()] or list(filter(self._take, self._waiting_calls()))
+                failed = [task for task in self._stepped if not task.answer.done()] or list(filter(self._take, self._waiting_calls()))
                 log.exception("%d calls of a stage fail", len(failed))
                 self.subgroups.wait()  # the policy will not see these calls any more, and would give their ranks away
-                for turn in failed:
-                    turn.fail(error)
+                for task in failed:
+                    task.fail(error)
                 self._stepped = []
             with self._lock:
                 if not self._arrived and not self._stepped and not self._between_steps:
@@ -160,17 +160,17 @@ class StageThread:
         """Begin a call or take a step, as the policy says. A function waits until no call is left, and those behind it wait for it."""
         self._woken.clear()
         self.subgroups.collect()
-        for turn in [turn for turn in self._stepped if not turn.is_computing]:
+        for task in [task for task in self._stepped if not task.is_computing]:
             try:
-                turn.progress.check()
+                task.progress.check()
             except CancelledError as error:
-                turn.fail(error)
+                task.fail(error)
         self._drop_answered()
         self._run_between_steps()
         calls = self._waiting_calls()
         if not calls and not self._stepped:
-            if self._arrived and isinstance(task := self._arrived[0], _Task) and self._take(task):
-                self._run_task(task)
+            if self._arrived and isinstance(chore := self._arrived[0], _Chore) and self._take(chore):
+                self._run_chore(chore)
             return
         if self.subgroups.is_in_use:
             self._divide_ranks([*self._stepped, *calls])
@@ -178,51 +178,51 @@ class StageThread:
         chosen = self.order.choose(self._without_held_up([*self._stepped, *calls]))
         self._cores.adjust()
         if not chosen:
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
         elif chosen[0].state is None:
             self._begin(chosen[0])
         else:
             self._step(chosen)
 
-    def _divide_ranks(self, turns: list[Turn]) -> None:
+    def _divide_ranks(self, tasks: list[Turn]) -> None:
         """Begin the calls and the steps that have their ranks now. A step of the whole group is taken in this thread."""
-        chosen = self.subgroups.choose(turns)
+        chosen = self.subgroups.choose(tasks)
         self._cores.adjust()
         # Steps first, since a call that resumes may wait for all ranks.
-        for turn, ranks in sorted(chosen.items(), key=lambda each: each[0].state is None):
-            if turn.state is None:
-                self._begin(turn)
+        for task, ranks in sorted(chosen.items(), key=lambda each: each[0].state is None):
+            if task.state is None:
+                self._begin(task)
             elif len(ranks) < self.subgroups.count:
-                self.subgroups.start(turn, ranks)
+                self.subgroups.start(task, ranks)
             else:
-                self._step([turn])
+                self._step([task])
         if not chosen and self.subgroups.computing:
             self.watchdog.rest()  # each subgroup has its own
             self._woken.wait()
 
-    def _without_held_up(self, turns: list[Turn]) -> list[Turn]:
+    def _without_held_up(self, tasks: list[Turn]) -> list[Turn]:
         """Leave out the calls that would wait for the host on the device, if others of the first class can use it as it is."""
         if not self.host.finishers.is_behind:
-            return turns
-        first_class = min(turn.standing.job_class for turn in turns)
-        others = [turn for turn in turns if turn.host is None and turn.standing.job_class == first_class]
-        return [turn for turn in others if self._gpu.is_ready(turn.place)] or turns
+            return tasks
+        first_class = min(task.priority.job_class for task in tasks)
+        others = [task for task in tasks if task.host is None and task.priority.job_class == first_class]
+        return [task for task in others if self._gpu.is_ready(task.place)] or tasks
 
     def _run_between_steps(self) -> None:
         with self._lock:
-            task = self._between_steps.popleft() if self._between_steps else None
-        if task is not None and task.answer.set_running_or_notify_cancel():
-            self._run_task(task)
+            chore = self._between_steps.popleft() if self._between_steps else None
+        if chore is not None and chore.answer.set_running_or_notify_cancel():
+            self._run_chore(chore)
             self.watchdog.beat()
 
-    def _run_task(self, task: _Task) -> None:
-        self._task = task
+    def _run_chore(self, chore: _Chore) -> None:
+        self._chore = chore
         self.watchdog.beat(is_loading=True)
         try:
-            task.answer.set_result(task.function())
+            chore.answer.set_result(chore.function())
         except Exception as error:  # noqa: BLE001 - it is raised where the answer is awaited
-            refuse(task.answer, error)
-        self._task = None
+            refuse(chore.answer, error)
+        self._chore = None
 
     def _waiting_calls(self) -> list[Turn]:
         """Return the calls that have arrived before the next function. No weights are moved for those that are cancelled."""
@@ -238,7 +238,7 @@ class StageThread:
                 calls.append(work)
         return calls
 
-    def _take(self, work: Turn | _Task) -> bool:
+    def _take(self, work: Turn | _Chore) -> bool:
         """Take work from those that have arrived. False: it was cancelled or refused."""
         with self._lock:
             if self._refusal is not None:
@@ -246,16 +246,16 @@ class StageThread:
             self._arrived.remove(work)
         return work.answer.set_running_or_notify_cancel()
 
-    def _begin(self, turn: Turn) -> None:
-        if not self._take(turn):
+    def _begin(self, task: Turn) -> None:
+        if not self._take(task):
             return
-        self._stepped.append(turn)
+        self._stepped.append(task)
         for other in self._stepped:
-            if other.place != turn.place:  # before any weights leave, of which a state may hold views
+            if other.place != task.place:  # before any weights leave, of which a state may hold views
                 other.park()
-        with self._working_for([turn]):
+        with self._working_for([task]):
             # A GPU that is full drops its LoRAs, which a subgroup's step may be using.
-            turn.begin(None if self.subgroups.uses_first_rank else self._gpu, between=self._between_parts)
+            task.begin(None if self.subgroups.uses_first_rank else self._gpu, between=self._between_parts)
 
     def _between_parts(self) -> None:
         self.watchdog.beat()
@@ -266,48 +266,48 @@ class StageThread:
         first = chosen[0]
         # Others join once the weights are there, and the memory that is free beside them is known.
         alike = self._gather_alike(chosen) if self._gpu.is_ready(first.place) else [first]
-        admitted = self._memory.admit(first.kind, [turn.state.rows for turn in alike])
-        turns = alike[: self.sizes.choose(self._measured_as(first), admitted)]
-        with self._working_for(turns):
-            self._advance(turns)
+        admitted = self._memory.admit(first.kind, [task.state.rows for task in alike])
+        tasks = alike[: self.sizes.choose(self._measured_as(first), admitted)]
+        with self._working_for(tasks):
+            self._advance(tasks)
 
     def _gather_alike(self, chosen: list[Turn]) -> list[Turn]:
         """Return the calls of the first one's kind. Begin new ones, whose state alone tells their kind."""
         first = chosen[0]
-        for turn in chosen:
-            if turn.state is None and turn.place == first.place and turn.can_step:
-                self._begin(turn)
+        for task in chosen:
+            if task.state is None and task.place == first.place and task.can_step:
+                self._begin(task)
                 self._drop_answered()
-        return [turn for turn in chosen if turn.state is not None and turn.kind == first.kind]
+        return [task for task in chosen if task.state is not None and task.kind == first.kind]
 
     @contextmanager
-    def _working_for(self, turns: list[Turn]) -> Iterator[None]:
-        self._computing = turns
+    def _working_for(self, tasks: list[Turn]) -> Iterator[None]:
+        self._computing = tasks
         self.watchdog.beat()
         try:
-            with self.order.charging(turns):
+            with self.order.charging(tasks):
                 yield
         finally:
             self._computing = []
 
-    def _measured_as(self, turn: Turn) -> Hashable:
+    def _measured_as(self, task: Turn) -> Hashable:
         """Return what steps have in common whose times can be compared: on a CPU, more threads take more time for the same work."""
-        return turn.workload, self._cores.threads if self._gpu.is_cpu else 0
+        return task.workload, self._cores.threads if self._gpu.is_cpu else 0
 
-    def _advance(self, turns: list[Turn]) -> None:
-        first = turns[0]
-        rows = sum(turn.state.rows for turn in turns)
-        computed = [turn.state.rows - turn.skipped_in(1) for turn in turns]
+    def _advance(self, tasks: list[Turn]) -> None:
+        first = tasks[0]
+        rows = sum(task.state.rows for task in tasks)
+        computed = [task.state.rows - task.skipped_in(1) for task in tasks]
         is_whole = sum(computed) == rows  # else its time and memory say nothing of other steps
-        for turn in self._stepped:
-            if turn not in turns and not turn.answer.done():
-                turn.park()
+        for task in self._stepped:
+            if task not in tasks and not task.answer.done():
+                task.park()
 
         def step() -> tuple[list[Any], float, float]:
             started = time.perf_counter()
             used = self._gpu.clock()
             with self._memory.measure(first.kind, rows=rows) if is_whole else nullcontext():
-                states = first.stage.step([turn.unpark() for turn in turns])
+                states = first.stage.step([task.unpark() for task in tasks])
             self._gpu.synchronize()  # else steps would count that have only been sent to the device
             return states, time.perf_counter() - started, (self._gpu.clock() - used) / rows
 
@@ -315,36 +315,36 @@ class StageThread:
         is_full = False
         try:
             # A batch takes the memory that is free, and moves no weights.
-            made = self._gpu.run(first.place, step, call=first.call, is_step=True) if len(turns) == 1 else step()
+            made = self._gpu.run(first.place, step, call=first.call, is_step=True) if len(tasks) == 1 else step()
         except Exception as error:  # noqa: BLE001 - the others' requests go on
-            if len(turns) == 1 or is_device_lost(error):
-                for turn in turns:
-                    turn.fail(error)
+            if len(tasks) == 1 or is_device_lost(error):
+                for task in tasks:
+                    task.fail(error)
                 return
-            log.info("%d requests take a step one by one after a %s", len(turns), type(error).__name__)
+            log.info("%d requests take a step one by one after a %s", len(tasks), type(error).__name__)
             is_full = is_out_of_memory(error)
         if made is None:  # outside of the `except`: until its end the error holds what the step had on the device
             if is_full:
-                self.sizes.limit(self._measured_as(first), len(turns) // 2)
+                self.sizes.limit(self._measured_as(first), len(tasks) // 2)
                 self._gpu.recover()
-            for turn in turns:  # their states are as before the step: only a faulty one fails
-                self._advance([turn])
+            for task in tasks:  # their states are as before the step: only a faulty one fails
+                self._advance([task])
             return
         states, seconds, row_used = made
         if is_whole:
-            self.sizes.note(self._measured_as(first), len(turns), row_used * first.state.rows * len(turns))  # as if all were like the first
-        if len(turns) == 1:
+            self.sizes.note(self._measured_as(first), len(tasks), row_used * first.state.rows * len(tasks))  # as if all were like the first
+        if len(tasks) == 1:
             self.order.note_step(first, seconds)
-        shares = computed if any(computed) else [1] * len(turns)
-        for turn, state, share in zip(turns, states, shares, strict=True):
+        weights = computed if any(computed) else [1] * len(tasks)
+        for task, state, weight in zip(tasks, states, weights, strict=True):
             if self.subgroups.count > 1:
-                turn.ranks = range(self.subgroups.count)
-            turn.advance(state, seconds=seconds * share / sum(shares), together=len(turns))
+                task.ranks = range(self.subgroups.count)
+            task.advance(state, seconds=seconds * weight / sum(weights), together=len(tasks))
 
     def _drop_answered(self) -> None:
-        answered = [turn for turn in self._stepped if turn.answer.done()]
-        self._stepped = [turn for turn in self._stepped if turn not in answered]
-        errors = [turn.answer.exception() for turn in answered]
+        answered = [task for task in self._stepped if task.answer.done()]
+        self._stepped = [task for task in self._stepped if task not in answered]
+        errors = [task.answer.exception() for task in answered]
         for error in filter(is_device_lost, errors):  # before another call meets it, and is blamed
             self.health.break_down(describe_loss(error))
         if self.health.find_error() is not None:

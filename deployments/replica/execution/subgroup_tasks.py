@@ -19,8 +19,8 @@ from aiprod_components.stages.distributed.subgroup_steps import Stepped
 from aiprod_components.stages.offloaded_state import ParkedState
 from deployments.config.settings import StageConfig
 from deployments.replica.execution.batch_sizes import LIMIT_SECONDS
-from deployments.replica.execution.task import Turn
-from deployments.replica.execution.task_order import TurnOrder
+from deployments.replica.execution.task import Task
+from deployments.replica.execution.task_order import TaskOrder
 from deployments.replica.execution.watchdog import Watchdog
 from deployments.replica.gpu.residency import GPU
 from deployments.telemetry.logs import logger
@@ -52,21 +52,21 @@ class _Lack:
     until: float
 
 
-class SubgroupTurns:
+class SubgroupTasks:
     """Runs steps on subgroups of `count` ranks. Use it in the compute thread. `wake` is called when a step ends.
 
     `min_ranks` is the size of the smallest subgroup.
     """
 
-    def __init__(self, gpu: GPU, order: TurnOrder, *, count: int, wake: Callable[[], None]) -> None:
+    def __init__(self, gpu: GPU, order: TaskOrder, *, count: int, wake: Callable[[], None]) -> None:
         self.count = count
         self.min_ranks = count
         self._gpu = gpu
         self._order = order
         self._wake = wake
         self._threads = [_RankThread(Watchdog(gpu)) for _ in range(count)]
-        self._steps: dict[Turn, Future[Timed | None]] = {}
-        self._held: dict[Turn, _Held] = {}
+        self._steps: dict[Task, Future[Timed | None]] = {}
+        self._held: dict[Task, _Held] = {}
         self._too_few: dict[Hashable, _Lack] = {}  # by workload
 
     @property
@@ -74,14 +74,14 @@ class SubgroupTurns:
         return self.min_ranks < self.count or bool(self._steps or self._held)
 
     @property
-    def computing(self) -> list[Turn]:
+    def computing(self) -> list[Task]:
         """The tasks whose steps are under way. Ask from any thread."""
         return list(self._steps.copy())
 
     @property
     def uses_first_rank(self) -> bool:
         """Whether another thread computes on this process's device."""
-        return any(0 in turn.ranks for turn in self._steps)
+        return any(0 in task.ranks for task in self._steps)
 
     def find_hang(self, config: StageConfig) -> str | None:
         """Return why a subgroup counts as hung, or None. Its first rank's activity counts, which soon waits for any other that hangs."""
@@ -91,48 +91,48 @@ class SubgroupTurns:
                 return f"on rank {rank}, {reason}"
         return None
 
-    def choose(self, turns: Sequence[Turn]) -> dict[Turn, range]:
+    def choose(self, tasks: Sequence[Task]) -> dict[Task, range]:
         """Return the tasks that go on now, with their ranks. The states of the others leave the GPUs."""
         now = time.monotonic()
         self._too_few = {workload: lack for workload, lack in self._too_few.items() if now < lack.until}
-        for turn in turns:
-            turn.min_ranks = max(self.min_ranks, self._ranks_too_few(turn) + 1) if turn.can_step else self.count
-        chosen = dict(self._order.assign(turns, count=self.count))
-        self._release([turn for turn, held in self._held.items() if not turn.is_computing and chosen.get(turn) != held.ranks])
-        for turn in turns:
-            if turn.state is not None and len(chosen.get(turn, ())) < self.count:
-                turn.park()
-        return {turn: ranks for turn, ranks in chosen.items() if not turn.answer.done()}
+        for task in tasks:
+            task.min_ranks = max(self.min_ranks, self._ranks_too_few(task) + 1) if task.can_step else self.count
+        chosen = dict(self._order.assign(tasks, count=self.count))
+        self._release([task for task, held in self._held.items() if not task.is_computing and chosen.get(task) != held.ranks])
+        for task in tasks:
+            if task.state is not None and len(chosen.get(task, ())) < self.count:
+                task.park()
+        return {task: ranks for task, ranks in chosen.items() if not task.answer.done()}
 
-    def start(self, turn: Turn, ranks: range) -> None:
+    def start(self, task: Task, ranks: range) -> None:
         """Begin a step of a task that has begun."""
         thread = self._threads[ranks[0]]
-        state = None if turn in self._held else turn.park()
-        turn.ranks = ranks
-        turn.is_computing = True
-        step = partial(self._step, turn.stage.rank_group, ranks, state, needs_values=turn.needs_next_values)
-        self._steps[turn] = thread.pool.submit(step, threads=torch.get_num_threads())
-        self._steps[turn].add_done_callback(lambda _: self._wake())
+        state = None if task in self._held else task.park()
+        task.ranks = ranks
+        task.is_computing = True
+        step = partial(self._step, task.stage.rank_group, ranks, state, needs_values=task.needs_next_values)
+        self._steps[task] = thread.pool.submit(step, threads=torch.get_num_threads())
+        self._steps[task].add_done_callback(lambda _: self._wake())
 
     def collect(self) -> None:
         """Book the steps that have ended."""
-        for turn in [turn for turn, step in self._steps.items() if step.done()]:
-            turn.is_computing = False
+        for task in [task for task, step in self._steps.items() if step.done()]:
+            task.is_computing = False
             try:
-                self._book(turn, self._steps[turn].result())
+                self._book(task, self._steps[task].result())
             except Exception as error:  # noqa: BLE001 - the others' requests go on
-                turn.fail(error)
-            del self._steps[turn]
+                task.fail(error)
+            del self._steps[task]
 
     def wait(self) -> None:
         """Wait until no step is under way."""
         wait(self._steps.values())
 
     def release_answered(self) -> None:
-        self._release([turn for turn in self._held if turn.answer.done() and not turn.is_computing])
+        self._release([task for task in self._held if task.answer.done() and not task.is_computing])
 
-    def _ranks_too_few(self, turn: Turn) -> int:
-        lack = None if turn.state is None else self._too_few.get(turn.workload)
+    def _ranks_too_few(self, task: Task) -> int:
+        lack = None if task.state is None else self._too_few.get(task.workload)
         return 0 if lack is None else lack.ranks
 
     def _step(self, group: RankGroup, ranks: range, state: ParkedState | None, *, needs_values: bool, threads: int) -> Timed | None:
@@ -153,28 +153,28 @@ class SubgroupTurns:
             self._gpu.recover()
         return None
 
-    def _book(self, turn: Turn, timed: Timed | None) -> None:
-        if turn.answer.done():  # it was given up meanwhile
+    def _book(self, task: Task, timed: Timed | None) -> None:
+        if task.answer.done():  # it was given up meanwhile
             return
         if timed is None:
-            log.info("a step ran out of memory on %d ranks; videos of its kind get more for %g s", len(turn.ranks), LIMIT_SECONDS)
-            self._too_few[turn.workload] = _Lack(max(len(turn.ranks), self._ranks_too_few(turn)), time.monotonic() + LIMIT_SECONDS)
+            log.info("a step ran out of memory on %d ranks; videos of its kind get more for %g s", len(task.ranks), LIMIT_SECONDS)
+            self._too_few[task.workload] = _Lack(max(len(task.ranks), self._ranks_too_few(task)), time.monotonic() + LIMIT_SECONDS)
             return
         stepped, seconds = timed
-        part = seconds * len(turn.ranks) / self.count  # its part of the replica's time, as in a batch
-        self._held[turn] = _Held(turn.ranks, stepped.is_whole)
-        self._order.note_step(turn, part)
-        with self._order.charging([turn]):
-            turn.advance_parked(stepped.state, seconds=seconds, charged=part)
+        part = seconds * len(task.ranks) / self.count  # its part of the replica's time, as in a batch
+        self._held[task] = _Held(task.ranks, stepped.is_whole)
+        self._order.note_step(task, part)
+        with self._order.charging([task]):
+            task.advance_parked(stepped.state, seconds=seconds, charged=part)
 
-    def _release(self, turns: Collection[Turn]) -> None:
+    def _release(self, tasks: Collection[Task]) -> None:
         """Take these tasks' states from their subgroups, which are idle."""
-        for turn in turns:
-            held = self._held.pop(turn)
+        for task in tasks:
+            held = self._held.pop(task)
             try:
-                whole = turn.stage.rank_group.release(held.ranks, is_wanted=not held.is_whole and not turn.answer.done())
+                whole = task.stage.rank_group.release(held.ranks, is_wanted=not held.is_whole and not task.answer.done())
             except AiprodError as error:
-                turn.fail(error)
+                task.fail(error)
             else:
                 if whole is not None:
-                    turn.take_parked(whole)
+                    task.take_parked(whole)

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
 from deployments.messages.orders import ForJob
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.state import Account
 
 
@@ -19,7 +19,7 @@ class _Visit:
     """A call in the replica."""
 
     job: str | None
-    standing: Standing = field(default_factory=Standing)
+    priority: JobPriority = field(default_factory=JobPriority)
     created_at: float = 0.0
     is_suspect: bool = False
     admitted: asyncio.Event = field(default_factory=asyncio.Event)
@@ -27,7 +27,7 @@ class _Visit:
 
     @property
     def account(self) -> Account:
-        return self.standing.job_class, self.standing.tenant
+        return self.priority.job_class, self.priority.tenant
 
     def excludes(self, other: "_Visit") -> bool:
         return self.job != other.job and (self.is_suspect or other.is_suspect)
@@ -37,7 +37,7 @@ class _Visit:
 
         Priority counts within one tenant and class, until the other has waited out the head start.
         """
-        own, theirs = self.standing, other.standing
+        own, theirs = self.priority, other.priority
         if own.job_class != theirs.job_class:
             return own.job_class < theirs.job_class
         lead = own.head_start - theirs.head_start
@@ -54,7 +54,7 @@ class Isolation:
     @asynccontextmanager
     async def admitted(self, job: ForJob | None) -> AsyncIterator[threading.Event]:
         """Admit a call for all its phases. Yield an event that is set when it blocks a call that outranks it."""
-        visit = _Visit(None) if job is None else _Visit(job.claim.id, job.standing, job.created_at, job.is_suspect)
+        visit = _Visit(None) if job is None else _Visit(job.claim.id, job.priority, job.created_at, job.is_suspect)
         self._line_up(visit)
         try:
             self._admit()
@@ -74,7 +74,7 @@ class Isolation:
         self._waiting.append(visit)
 
     def _admit(self) -> None:
-        for visit in sorted(self._waiting, key=lambda visit: visit.standing.job_class):
+        for visit in sorted(self._waiting, key=lambda visit: visit.priority.job_class):
             if others := [other for other in self._inside if visit.excludes(other)]:
                 for other in others:
                     if visit.outranks(other):

@@ -38,8 +38,8 @@ from deployments.replica.execution.host import Host
 from deployments.replica.execution.host_threads import is_host_thread, note_advance
 from deployments.replica.gpu.residency import GPU
 from deployments.replica.progress import CallProgress
-from deployments.replica.sampler_checkpoints import KeptState
-from deployments.scheduling.job_priority import Standing
+from deployments.replica.sampler_checkpoints import SamplerCheckpoint
+from deployments.scheduling.job_priority import JobPriority
 
 GAVE_WAY = "a replica tries one job at a time after a loss, and a more urgent one goes first"
 NO_ANSWER = object()
@@ -71,13 +71,13 @@ class _Preparing:
         note_advance()
 
 
-class Turn:
+class Task:
     """Holds a call in the compute thread. `seconds` is the time spent on it; a batched step's time is split among its calls.
 
     `begin` returns the stage once the thread is ready for the call. `place` is its FAMILY.STAGE,
     and calls of one `job` have the same id. `cost` is its estimated work.
     The job has run for `job_seconds`, and its other unfinished steps have `other_cost`. It should end within `deadline_seconds`.
-    `kept` checkpoints a long call, and `notes` are for a stage whose work continues outside this process.
+    `checkpoint` checkpoints a long call, and `notes` are for a stage whose work continues outside this process.
     `host` is for a `FinishingStage`. If it takes the call over, the answer is a future of the result.
     """
 
@@ -89,24 +89,24 @@ class Turn:
         progress: CallProgress,
         place: str = "",
         job: str | None = None,
-        standing: Standing | None = None,
+        priority: JobPriority | None = None,
         cost: float = 1.0,
         job_seconds: float = 0.0,
         other_cost: float = 0.0,
         deadline_seconds: float = math.inf,
-        kept: KeptState | None = None,
+        checkpoint: SamplerCheckpoint | None = None,
         host: Host | None = None,
     ) -> None:
         self.call = call
         self.progress = progress
         self.place = place
-        self.standing = standing or Standing()
+        self.priority = priority or JobPriority()
         self.cost = cost
         self.since = time.monotonic()
         self.job_since = self.since - job_seconds
         self.other_cost = other_cost
         self.deadline = self.since + deadline_seconds
-        self.expected = 0.0  # seconds left, as `TurnOrder` has last estimated them
+        self.expected = 0.0  # seconds left, as `TaskOrder` has last estimated them
         # Where subgroups take the steps, these make it a `RankedCall` of `scheduling/ranks.py`.
         self.due = self.deadline
         self.min_ranks = 1
@@ -127,7 +127,7 @@ class Turn:
         self._step_seconds = 0.0  # duration of its last step on a subgroup
         self._uncharged_seconds = 0.0  # by which its steps on subgroups took longer than their part of the replica's time
         self._begin = begin
-        self._kept = kept
+        self._checkpoint = checkpoint
         self._context = contextvars.copy_context()  # carries the log's fields into the thread
 
     def prepared_bytes(self, stage: Any) -> int:
@@ -182,8 +182,8 @@ class Turn:
         call = self.call if self._prepared is None else self._prepared
         if self.can_step and isinstance(self.stage, SteppedStage):
             self.state = start_steps(self.stage, call)
-            if self._kept is not None and self._kept.found is not None:
-                self.state = self.stage.resume(self.state, self._kept.found)
+            if self._checkpoint is not None and self._checkpoint.found is not None:
+                self.state = self.stage.resume(self.state, self._checkpoint.found)
                 self.progress.go_on_after(self.state.done)
             return self._finish_if_done(self.state)
         if isinstance(self.stage, NotedStage) and self.notes is not None:
@@ -225,16 +225,18 @@ class Turn:
     @property
     def job_cost(self) -> float:
         """The estimated work that the call's job has left."""
-        share = 1.0 if self.state is None else 1 - self.state.done / self.steps
-        return share * self.cost + self.other_cost
+        fraction = 1.0 if self.state is None else 1 - self.state.done / self.steps
+        return fraction * self.cost + self.other_cost
 
     @property
     def needs_next_values(self) -> bool:
         """Whether the tensors of the state after its next step will be read: to answer, for a preview, or to keep that state."""
         last_read = 2 if isinstance(self.call, Pause) else 1  # a draft is foreseen from its last two states
         is_ending = self.state.done + last_read >= self.steps
-        will_keep = self._kept is not None and (self._must_leave or self._kept.is_due(self._computed_seconds + self._step_seconds))
-        return is_ending or self.progress.is_watched or will_keep
+        will_checkpoint = self._checkpoint is not None and (
+            self._must_leave or self._checkpoint.is_due(self._computed_seconds + self._step_seconds)
+        )
+        return is_ending or self.progress.is_watched or will_checkpoint
 
     @property
     def _computed_seconds(self) -> float:
@@ -285,11 +287,11 @@ class Turn:
         self.progress.watch(partial(self._preview, before), together=together, ranks=len(self.ranks))
         self.progress.advance(state.done, self.steps)
         if state.done < self.steps:
-            if self._kept is not None and not self._has_values:
+            if self._checkpoint is not None and not self._has_values:
                 return NO_ANSWER  # if it is to be checkpointed or moved, the next step brings the values
             must_leave = self._must_leave
-            if self._kept is not None and (must_leave or self._kept.is_due(self._computed_seconds)):
-                self._kept.write(self.stage.keep(state), seconds=self._computed_seconds)
+            if self._checkpoint is not None and (must_leave or self._checkpoint.is_due(self._computed_seconds)):
+                self._checkpoint.write(self.stage.keep(state), seconds=self._computed_seconds)
             if must_leave:
                 raise NotReadyError(GAVE_WAY)
         return self._finish_if_done(before)

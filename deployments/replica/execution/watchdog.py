@@ -12,9 +12,9 @@ from aiprod_components.stages.activity import Activity, watch_this_thread
 from deployments.config.settings import StageConfig
 from deployments.replica.gpu.residency import GPU
 
-BUSY_SHARE = 0.02  # fraction of a core that counts as activity; a thread that only polls uses less
+BUSY_FRACTION = 0.02  # fraction of a core that counts as activity; a thread that only polls uses less
 # Activity is read only after this fraction of `hung_seconds`, because reading it takes the lock of the GPU's allocator.
-QUIET_SHARE = 0.1
+QUIET_FRACTION = 0.1
 
 
 @dataclass(frozen=True)
@@ -60,7 +60,7 @@ class Watchdog:
             return None
         if now - beat.at >= self.config.max_step_seconds:
             return f"a step took longer than max_step_seconds ({self.config.max_step_seconds:g})"
-        if beat.is_loading or now - beat.at < QUIET_SHARE * self.config.hung_seconds:
+        if beat.is_loading or now - beat.at < QUIET_FRACTION * self.config.hung_seconds:
             return None
         reading = _Reading(beat, now, beat.read())
         if _shows_activity(self._reading, reading):
@@ -76,4 +76,4 @@ def _shows_activity(before: _Reading | None, after: _Reading) -> bool:
         return True
     if after.activity.operations is not None:
         return after.activity.operations != before.activity.operations
-    return after.activity.cpu_seconds - before.activity.cpu_seconds > BUSY_SHARE * (after.at - before.at)
+    return after.activity.cpu_seconds - before.activity.cpu_seconds > BUSY_FRACTION * (after.at - before.at)

@@ -25,7 +25,7 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.stage_table import STAGES
 
 GPUS = "AIPROD_CARDS"  # such as 0,1,2: positions among the GPUs that the node was started with
-ROOM = "AIPROD_VAE_ROOM_GB"
+VAE_MEMORY = "AIPROD_VAE_ROOM_GB"
 KEEP_VISIBLE = "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"  # without it, Ray hides all GPUs but its own choice
 TIMEOUT = 2 * max(stage.drain for stage in STAGES.values())  # seconds to wait for a replaced replica to free its GPU
 
@@ -43,7 +43,7 @@ def _taken_gpu() -> tuple[str, BaseFileLock]:
     replica = serve.get_replica_context()
     name = quote(f"{replica.app_name}.{replica.deployment}", safe="")
     folder = Path(tempfile.gettempdir(), f"aiprod-cards-{context.get_node_id()}", name)
-    return lock_gpu(named_gpus(), folder, patience=TIMEOUT)
+    return lock_gpu(named_gpus(), folder, timeout=TIMEOUT)
 
 
 def named_gpus() -> list[str]:
@@ -63,10 +63,10 @@ def named_gpus() -> list[str]:
     return [names[number] for number in numbers]
 
 
-def lock_gpu(gpus: Sequence[str], folder: Path, *, patience: float) -> tuple[str, BaseFileLock]:
+def lock_gpu(gpus: Sequence[str], folder: Path, *, timeout: float) -> tuple[str, BaseFileLock]:
     """Return the first free GPU with its lock. Raises ConfigError if none becomes free in time."""
     folder.mkdir(parents=True, exist_ok=True)
-    deadline = time.monotonic() + patience
+    deadline = time.monotonic() + timeout
     while True:
         for gpu in gpus:
             lock = FileLock(folder / quote(gpu, safe=""), thread_local=False)
@@ -79,11 +79,11 @@ def lock_gpu(gpus: Sequence[str], folder: Path, *, patience: float) -> tuple[str
         time.sleep(1)
 
 
-def read_room(text: str | None) -> Room | None:
+def read_vae_memory(text: str | None) -> Room | None:
     """Return the memory budget for a VAE's tiles, if the deployment states one. Raises ConfigError."""
     if not text:
         return None
     with suppress(ValueError):
         if 0 <= (size := float(text) * 1e9) < math.inf:
             return Room(size, size)
-    raise ConfigError(f"{ROOM} is {text!r}; write gigabytes, such as 7.5")
+    raise ConfigError(f"{VAE_MEMORY} is {text!r}; write gigabytes, such as 7.5")

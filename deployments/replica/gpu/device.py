@@ -17,7 +17,7 @@ from aiprod_components.stage_table import WITH_VAE
 from aiprod_components.stages import stages_on_ranks
 from aiprod_components.stages.vae_memory import room_in_group, room_of_replica, total_memory
 from deployments.machine import has_gpu
-from deployments.replica.gpu.choice import ROOM, read_room, take_gpu
+from deployments.replica.gpu.choice import VAE_MEMORY, read_vae_memory, take_gpu
 from deployments.replica.gpu.identity import named_gpu, own_gpu
 from deployments.telemetry.logs import logger
 
@@ -67,11 +67,13 @@ def check_given_gpu() -> None:
     )
 
 
-def granted_room(family: Family, stage: str, *, process: Sequence[tuple[Family, str]], device: torch.device, ranks: int = 1) -> Room | None:
+def granted_vae_memory(
+    family: Family, stage: str, *, process: Sequence[tuple[Family, str]], device: torch.device, ranks: int = 1
+) -> Room | None:
     """Return the GPU memory budget for the VAE tiles of one of this process's stages, or None without a VAE or a GPU."""
     if device.type == "cpu" or stage not in WITH_VAE:
         return None
-    if (stated := read_room(os.environ.get(ROOM))) is not None:
+    if (stated := read_vae_memory(os.environ.get(VAE_MEMORY))) is not None:
         return stated
     if ranks > 1 and len(process) > 1 and stages_on_ranks(family, [stage]):
         return room_in_group(process, memory=total_memory(device), ranks=ranks)
@@ -79,7 +81,7 @@ def granted_room(family: Family, stage: str, *, process: Sequence[tuple[Family, 
     return room_of_replica(family, stage, process=process, memory=total_memory(device), share=share, cards=gpus)
 
 
-def granted_host_share(device: torch.device) -> float:
+def granted_ram_fraction(device: torch.device) -> float:
     """Return the fraction of its machine's RAM that goes with this process's fraction of the GPUs."""
     if device.type == "cpu":
         return 1.0

@@ -47,21 +47,21 @@ class GPU:
     """Manages the memory of a device for the stages on it, each named FAMILY.STAGE. Use it in the compute thread.
 
     `has_neighbours` means that other processes use the device too.
-    `host_share` is the fraction of the machine's RAM that this process may plan for.
+    `ram_fraction` is the fraction of the machine's RAM that this process may plan for.
     `memory` is torch's module for the device. It is None for a CPU or Apple's GPU, where nothing is measured or offloaded.
     `swaps` counts how often weights were reloaded for a different model than the time before.
     `clock` times work. On a GPU it is the wall time until `synchronize` returns. On a CPU it is the CPU time of all threads, which
     excludes the time that other processes have the cores.
     """
 
-    def __init__(self, device: torch.device, *, has_neighbours: bool = False, host_share: float = 1.0) -> None:
+    def __init__(self, device: torch.device, *, has_neighbours: bool = False, ram_fraction: float = 1.0) -> None:
         self._device, self._has_neighbours = device, has_neighbours
         self.is_cpu = device.type == "cpu"
         self.clock: Callable[[], float] = time.process_time if self.is_cpu else time.perf_counter
         self._module: Any = torch.get_device_module(device)
         self.memory: Any = self._module if hasattr(self._module, "mem_get_info") else None
         self.order = EvictionOrder()
-        self.copies = HostCopies(FOR_COPIES * host_share * total_bytes())
+        self.copies = HostCopies(FOR_COPIES * ram_fraction * total_bytes())
         self._stages: dict[str, Callable[[], Any]] = {}
         self._networks = SharedNetworks()
         self._loading = ""  # the FAMILY.STAGE that is being loaded
@@ -99,7 +99,7 @@ class GPU:
             return
         storages = find_weights(network, self._device).storages
         self._away = [part for group in self._away for part in self._split(group, storages)]
-        self._make_room(Need(self._loading))
+        self._free_memory(Need(self._loading))
 
     def _split(self, group: _Away, held: Storages) -> list[_Away]:
         """Divide a group into what the loading stage shares, and what can stay away."""
@@ -179,7 +179,7 @@ class GPU:
         if not self._can_move:
             return work()
         self.order.note(need.place)
-        self._make_room(need)
+        self._free_memory(need)
         self.memory.reset_peak_memory_stats()
         before = self.memory.memory_allocated()
         made = work()
@@ -187,7 +187,7 @@ class GPU:
         self._working.note(need, self.memory.max_memory_allocated() - max(before, self.memory.memory_allocated()))
         return made
 
-    def _make_room(self, need: Need) -> None:
+    def _free_memory(self, need: Need) -> None:
         """Bring a stage's weights to the device, with free memory for its work beside them."""
         place = need.place
         groups = self._away_of(place)

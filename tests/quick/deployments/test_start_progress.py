@@ -42,5 +42,5 @@ def test_stages_load_with_the_configured_threads():
     gpu = Mock(load=lambda *_: seen.append(torch.get_num_threads()))
     with ThreadPoolExecutor(1) as thread:
         granted = thread.submit(torch.get_num_threads).result()
-        load_stages([Mock()], StageConfig(threads=granted + 1), thread=thread, card=gpu)
+        load_stages([Mock()], StageConfig(threads=granted + 1), thread=thread, gpu=gpu)
     assert seen == [granted + 1]

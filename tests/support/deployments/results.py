@@ -9,7 +9,7 @@ from deployments.dispatcher.job_planner import plan_job
 from deployments.jobs.records import Claim
 from deployments.messages.weights import Weights
 from deployments.results.erasure import Eraser
-from deployments.results.index import Kept, ResultIndex
+from deployments.results.index import CachedResult, ResultIndex
 from deployments.storage.artifacts import file_key, step_key, video_prefix
 from deployments.storage.stores import open_storage
 from tests.support.deployments.stages_here import FAMILY, new_job
@@ -53,7 +53,7 @@ class Jobs:
             if step.name != results.plan.output and not step.is_aside:
                 key = results.keys[step.name]
                 self.storage.artifacts.put(step_key(*key), bytes(BYTES), is_lasting=False)
-                self.index.record({key: Kept(step_key(*key), BYTES, {})})
+                self.index.record({key: CachedResult(step_key(*key), BYTES, {})})
             if paused := results.for_draft(step).paused:
                 self.storage.artifacts.put(paused, b"state", is_lasting=False)
         return results
@@ -61,7 +61,7 @@ class Jobs:
     def finish(self, results, retention=3600):
         prefix = video_prefix(results.job.id, results.job.attempt)
         self.storage.artifacts.put(file_key(prefix, "video"), b"mp4", is_lasting=False)
-        self.index.record({results.keys["video"]: Kept(prefix, 0, {})})
+        self.index.record({results.keys["video"]: CachedResult(prefix, 0, {})})
         assert self.storage.jobs.finish(Claim.of(results.job), {}, [], retention)
         return results
 

@@ -17,8 +17,8 @@ from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.jobs.records import Job, NewJob
 from deployments.jobs.work import graph_of, to_text
 from deployments.messages.envelope import Sealed
-from deployments.messages.orders import KeptStep, Order, Published, Report
-from deployments.replica.result_cache import StepCache
+from deployments.messages.orders import CachedStep, Order, Published, Report
+from deployments.replica.result_cache import ResultCache
 from deployments.storage.artifacts import file_key
 from deployments.storage.stores import open_storage
 from testbed.servers.serve_stand_in import ServeStandIn
@@ -41,7 +41,7 @@ class Stages:
 
     def __init__(self, act: Act | None = None) -> None:
         self.act, self.runs = act, list[str]()
-        self.cache = StepCache()
+        self.cache = ResultCache()
         self.dispatcher: Dispatcher | None = None
         self.cluster = ServeStandIn()
         self.absent = self.cluster.absent  # stages without a node: calls to them wait
@@ -54,7 +54,7 @@ class Stages:
             raise self.failures.pop(0)
         return "weights"
 
-    async def run(self, order: Order, /, **inputs: Sealed | KeptStep) -> Sealed:
+    async def run(self, order: Order, /, **inputs: Sealed | CachedStep) -> Sealed:
         """Answer a call. When cancelled, tell `act` to stop and wait for it, as a replica waits for its thread."""
         stop = asyncio.Event()
         work = asyncio.create_task(self._work(order.call.stage, order, inputs, stop))

@@ -19,7 +19,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.tensors import Latents, PromptEmbeds
 from aiprod_components.values import Video, VideoShape
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task import Task
 from deployments.replica.progress import CallProgress
 
 FAMILY = make_family("miniature")
@@ -43,7 +43,7 @@ def choice(stages: LocalStages) -> ChooseDraft:
 
 
 def test_a_clean_draft_is_better_than_one_that_melts_or_shows_something_else(stages: LocalStages, choice: ChooseDraft) -> None:
-    best = StageThread("denoiser").answer(Turn(choice, lambda: stages["denoiser"], progress=CallProgress())).result()
+    best = StageThread("denoiser").answer(Task(choice, lambda: stages["denoiser"], progress=CallProgress())).result()
     assert torch.equal(best.video, cast(Latents, choice.drafts[1]).video) and 0.8 < best.score <= 1
 
 

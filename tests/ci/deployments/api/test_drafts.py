@@ -87,7 +87,7 @@ def test_the_draft_may_be_deleted_once_its_video_is_asked_for(server):
     waiting = server.post(f"/{draft['id']}/finish")
     server.client.delete(f"/v1/videos/{draft['id']}")
     assert server.api.storage.artifacts.keys_under(f"videos/{draft['id']}") == []
-    server.empty_step_cache()
+    server.empty_result_cache()
     finished = server.run(waiting)
     assert (finished["frames_sha256"], finished["warnings"]) == (expected["frames_sha256"], expected["warnings"])
     assert computed(finished).isdisjoint({"prompt", "first_frame_half"})
@@ -97,7 +97,7 @@ def test_a_draft_keeps_what_it_found_in_the_step_cache(server, replicas):
     first, second = server.make(DRAFT), server.make(DRAFT)
     assert computed(second) == {"video"}
     server.client.delete(f"/v1/videos/{first['id']}")
-    server.empty_step_cache()
+    server.empty_result_cache()
     before, paused_after = replicas.sampler_steps(), sampled_step(asked(**DRAFT).plan).call.steps
     assert "prompt" not in computed(server.finish(second))
     assert replicas.sampler_steps() - before == BODY["num_inference_steps"] - paused_after
@@ -108,7 +108,7 @@ def test_with_other_weights_the_video_is_theirs_alone_and_says_so(server, tmp_pa
     weights = perturbed(shutil.copytree(SHIPPED_WEIGHTS, tmp_path / "weights"), "denoiser")
     later = OneProcess(tmp_path, Replicas(make_family("miniature", weights=str(weights))))
     finished = later.finish(draft)
-    later.empty_step_cache()
+    later.empty_result_cache()
     assert finished["frames_sha256"] == later.make(BODY)["frames_sha256"]
     assert mentions(finished["warnings"][-1], f"not go on ... {draft['id']}")
 
@@ -120,7 +120,7 @@ def test_a_damaged_state_is_made_again_with_a_warning(server):
     store.put(state, store.get(state)[:-4] + b"harm")
     finished = server.finish(draft)
     assert draft["id"] in finished["warnings"][-1]
-    server.empty_step_cache()
+    server.empty_result_cache()
     assert finished["frames_sha256"] == server.make(BODY)["frames_sha256"]
 
 

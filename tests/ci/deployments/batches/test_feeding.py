@@ -63,7 +63,7 @@ def test_a_batch_takes_neither_slots_nor_the_queues_limits_from_other_jobs(make_
         other = client.create("a ball", VideoSettings(**SMALL))
         assert other.queue_position in (1, None) and client.wait(other, timeout=60).status == "completed"
     assert len(world.videos()) <= feeder.AHEAD + 3, "the other lines stay in their file"
-    assert {order.job.claim.id == other.id: order.job.standing.job_class is JobClass.BATCH for order in world.orders} == {
+    assert {order.job.claim.id == other.id: order.job.priority.job_class is JobClass.BATCH for order in world.orders} == {
         True: False,
         False: True,
     }

@@ -14,7 +14,7 @@ from deployments.jobs.db.announcer import Announcer
 from deployments.jobs.db.notifications import CHANGED, Listener
 from deployments.jobs.records import Claim
 from deployments.jobs.tenants import Tenant, TenantStore
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 from tests.support.deployments.jobs.fixtures import empty
 from tests.support.deployments.jobs.samples import FAMILIES, claim, create, multiply
 
@@ -31,8 +31,8 @@ def claim_until(store, database, is_enough, *, slots):
     """Run a claim loop whose jobs end at once, and return their standings."""
     standings = []
 
-    def begin(job, standing):
-        standings.append(standing)
+    def begin(job, priority):
+        standings.append(priority)
         loop.free_slot(job)
 
     async def run():
@@ -57,7 +57,7 @@ def test_a_tenant_creates_and_claims_while_another_has_not_committed(store, data
         for _ in range(3):
             thread.submit(create, store, "bob", priority=1).result(20)
         standings = claim_until(store, database, lambda got: len(got) == 3, slots=2)
-    assert standings == [Standing("bob", 2.0, JobClass.INTERACTIVE, LIMITS.seconds_per_priority)] * 3
+    assert standings == [JobPriority("bob", 2.0, JobClass.INTERACTIVE, LIMITS.seconds_per_priority)] * 3
 
 
 def test_a_locked_job_at_the_front_does_not_keep_the_only_slot_from_others(store, database):
@@ -67,7 +67,7 @@ def test_a_locked_job_at_the_front_does_not_keep_the_only_slot_from_others(store
         connection.execute(text("SET LOCAL idle_in_transaction_session_timeout = 0"))
         store.cancel("ada", first.id)
         standings = claim_until(store, database, lambda got: len(got) == 2, slots=1)
-    assert [standing.tenant for standing in standings] == ["bob", "bob"]
+    assert [priority.tenant for priority in standings] == ["bob", "bob"]
 
 
 def test_no_transaction_that_writes_notifies(store, database, monkeypatch):

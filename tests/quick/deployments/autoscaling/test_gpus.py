@@ -20,13 +20,13 @@ CONFIG = AutoscalingConfig(min_replicas=0, max_replicas=12, upscale_delay_s=0, d
 
 
 def bid(ready, seconds, **more):
-    usual = {"cards": 1, "least": 1, "most": 100, "useful": 100 if seconds else 0}
+    usual = {"gpus": 1, "min_replicas": 1, "max_replicas": 100, "useful": 100 if seconds else 0}
     return Bid(ready=ready, seconds=seconds, **usual | more)
 
 
 def divided(*bids):
     shares = {number: each.ready for number, each in enumerate(bids)}
-    gpus = sum(each.cards * each.ready for each in bids)
+    gpus = sum(each.gpus * each.ready for each in bids)
     return list(divide(gpus, dict(enumerate(bids)), shares, start=START).values())
 
 
@@ -37,10 +37,10 @@ DIVISIONS = {
     "not between two that are about as busy": ([bid(10, 5000), bid(10, 4200)], [10, 10]),
     "to a needed stage, however little it has": ([bid(0, 1), bid(4, 1e6)], [1, 3]),
     "not beyond what the jobs can use": ([bid(1, 1e6, useful=2), bid(5, 0)], [2, 4]),
-    "not beyond max_replicas": ([bid(1, 1e6, most=3), bid(5, 0)], [3, 3]),
-    "from several givers to ranks": ([bid(1, 1e6, cards=2), bid(2, 0), bid(2, 0)], [2, 1, 1]),
+    "not beyond max_replicas": ([bid(1, 1e6, max_replicas=3), bid(5, 0)], [3, 3]),
+    "from several givers to ranks": ([bid(1, 1e6, gpus=2), bid(2, 0), bid(2, 0)], [2, 1, 1]),
     "from the giver that misses it least": ([bid(0, 1), bid(3, 100), bid(2, 10)], [1, 3, 1]),
-    "not half a replica": ([bid(1, 1e6, cards=2), bid(2, 0)], [1, 2]),
+    "not half a replica": ([bid(1, 1e6, gpus=2), bid(2, 0)], [1, 2]),
 }
 
 
@@ -54,9 +54,9 @@ BIDS = st.builds(
     bid,
     st.integers(0, 6),
     st.floats(0, 1e5),
-    cards=st.sampled_from([1, 2, 4]),
-    least=st.integers(0, 1),
-    most=st.integers(1, 12),
+    gpus=st.sampled_from([1, 2, 4]),
+    min_replicas=st.integers(0, 1),
+    max_replicas=st.integers(1, 12),
     useful=st.integers(0, 12),
 )
 
@@ -66,13 +66,13 @@ BIDS = st.builds(
 @given(st.lists(BIDS, min_size=1, max_size=5), st.integers(0, 12))
 def test_a_division_keeps_all_limits_and_leaves_no_usable_gpu(listed, spare):
     bids = dict(enumerate(listed))
-    gpus = sum(each.cards for each in listed) + spare
+    gpus = sum(each.gpus for each in listed) + spare
     shares = divide(gpus, bids, {name: each.ready for name, each in bids.items()}, start=START)
-    free = gpus - sum(bids[name].cards * count for name, count in shares.items())
+    free = gpus - sum(bids[name].gpus * count for name, count in shares.items())
     assert free >= 0
     for name, each in bids.items():
-        assert each.least <= shares[name] <= each.most
-        assert shares[name] == each.most or each.cards > free
+        assert each.min_replicas <= shares[name] <= each.max_replicas
+        assert shares[name] == each.max_replicas or each.gpus > free
 
 
 class ControllerStandIn:

@@ -21,7 +21,7 @@ def test_another_call_takes_over_after_the_running_step_however_long_it_is_and_s
             thread.answer(turn_of(stage, Counting("o", 20), head_start=-3600))
 
     stage, thread = Counter(arrive), StageThread("counter")
-    thread.sizes.most = 8
+    thread.sizes.max_size = 8
     assert answered(thread, turn_of(stage, Counting("b", 4), head_start=3600, job_class=JobClass.BATCH)) == ["b took 4"]
     assert stage.steps == [*"bbb", *"o" * 20, "b"]
 

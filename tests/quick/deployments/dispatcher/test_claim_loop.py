@@ -8,7 +8,7 @@ from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher import claim_loop
 from deployments.dispatcher.known_stages import Stages
 from deployments.jobs.tenants import Tenant, TenantStore
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 from deployments.storage.stores import open_storage
 from tests.support.deployments.api.databases import add_empty_database
 from tests.support.deployments.jobs.samples import create
@@ -21,13 +21,13 @@ class Claimer:
         add_empty_database(folder)
         args = ApiArgs(families=[{"name": "miniature"}], data=str(folder))
         self.storage = open_storage(args)
-        self.standings = {}
+        self.priorities = {}
         self.loop = claim_loop.ClaimLoop(
             "one",
             self.storage,
             args.queue,
             stages=lambda: Stages(families=("x", "y")),
-            begin=lambda job, standing: self.standings.update({job.id: standing}),
+            begin=lambda job, priority: self.priorities.update({job.id: priority}),
             notice_batches=lambda: None,
         )
         self.loop.config = DispatcherConfig(slots=2)
@@ -37,9 +37,9 @@ class Claimer:
 
     def claim(self):
         """Fill the slots, and return the standings of the new jobs by their ids."""
-        self.standings = {}
+        self.priorities = {}
         asyncio.run(self.loop.fill_slots())
-        return self.standings
+        return self.priorities
 
 
 @pytest.fixture
@@ -53,8 +53,8 @@ def test_a_job_begins_with_its_tenants_weight_its_class_and_its_priority(claimer
     (video,) = claimer.queue(1, priority=2)
     (line,) = claimer.queue(1, tenant="eve", deadline=4e9, priority=-1)
     assert claimer.claim() == {
-        video.id: Standing("ada", 3, JobClass.INTERACTIVE, head_start=72),
-        line.id: Standing("eve", 1, JobClass.BATCH, head_start=-36),
+        video.id: JobPriority("ada", 3, JobClass.INTERACTIVE, head_start=72),
+        line.id: JobPriority("eve", 1, JobClass.BATCH, head_start=-36),
     }
 
 

@@ -78,7 +78,7 @@ def test_a_job_is_not_charged_when_the_next_suspect_kills_the_replica_before_its
     async def run_in_order(replica, order, /, **inputs):
         if order.call.stage != "denoiser" or has_answer.is_set():
             return await run(replica, order, **inputs)
-        if order.job.standing.tenant == "bob":
+        if order.job.priority.tenant == "bob":
             await asyncio.to_thread((has_answer if order.job.is_suspect else has_arrived).wait, 60)
             return await run(replica, order, **inputs)
         has_arrived.set()

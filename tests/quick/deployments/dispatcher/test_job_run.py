@@ -8,7 +8,7 @@ from aiprod_components.plan import call_cost, cost_of
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.job_run import JobRun, merge_receipts
 from deployments.messages.orders import Report
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 from tests.support.deployments.api.databases import add_empty_database
 from tests.support.deployments.results import Jobs
 from tests.support.receipts import receipt
@@ -20,7 +20,7 @@ def run(tmp_path, request):
     args = ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": str(tmp_path)})
     jobs = Jobs(args)
     fields = getattr(request, "param", {})
-    return JobRun(jobs.begin(**fields), Standing(), args=args, storage=jobs.storage, handles={})
+    return JobRun(jobs.begin(**fields), JobPriority(), args=args, storage=jobs.storage, handles={})
 
 
 def say(run, step, **what):

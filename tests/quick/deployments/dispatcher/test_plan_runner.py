@@ -21,7 +21,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.stage_table import STAGES
 from aiprod_components.values import InputImage
 from deployments.dispatcher.plan_runner import run_plan, steps_to_run
-from deployments.messages.orders import KeptStep
+from deployments.messages.orders import CachedStep
 from testbed.servers.serve_calls import Deployment
 from tests.support.bodies import picture
 
@@ -173,13 +173,15 @@ def test_a_stages_error_is_raised_unwrapped(raised, expected):
 
 def test_kept_results_are_passed_on_and_no_step_before_them_runs():
     graph, plan = Graph(), make_plan()
-    kept = {"draft": KeptStep("steps/t/d"), "prompt": KeptStep("steps/t/p")}
-    graph.run(plan, kept=kept)
+    cached = {"draft": CachedStep("steps/t/d"), "prompt": CachedStep("steps/t/p")}
+    graph.run(plan, cached=cached)
     assert list(graph.inputs) == ["doubled", "refined", "video"]
-    assert graph.inputs["doubled"] == {"draft": kept["draft"]} and graph.inputs["refined"]["prompt"] is kept["prompt"]
+    assert graph.inputs["doubled"] == {"draft": cached["draft"]} and graph.inputs["refined"]["prompt"] is cached["prompt"]
 
 
 def test_a_kept_output_needs_no_steps():
     plan = make_plan()
-    assert steps_to_run(plan, kept=["video"]) == [] and [step.name for step in steps_to_run(plan, kept=[])] == [s.name for s in plan.steps]
-    assert [step.name for step in steps_to_run(plan, kept=["refined"])] == ["video"]
+    assert steps_to_run(plan, cached=["video"]) == [] and [step.name for step in steps_to_run(plan, cached=[])] == [
+        s.name for s in plan.steps
+    ]
+    assert [step.name for step in steps_to_run(plan, cached=["refined"])] == ["video"]

@@ -6,7 +6,7 @@ import time
 import pytest
 
 from aiprod_components.errors import ConflictError, NotFoundError
-from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, IN_PROGRESS, KEPT_SECONDS, QUEUED, Changes, Claim
+from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, IN_PROGRESS, MAX_RETENTION_SECONDS, QUEUED, Changes, Claim
 from tests.support.deployments.jobs.samples import LEASE, LOST, claim, create, delete, expire_lease, new_job, pass_time
 from tests.support.receipts import receipt
 
@@ -178,7 +178,7 @@ def test_only_ended_jobs_past_their_time_expire_and_are_purged(store, database):
         store.finish(held[name], OUTPUT, [], retention)
     store.fail(held[failed], LOST, [])
     assert [job.id for job in store.expired(9)] == [past]
-    pass_time(database, failed, KEPT_SECONDS + 1, "expires_at")
+    pass_time(database, failed, MAX_RETENTION_SECONDS + 1, "expires_at")
     assert [job.id for job in store.expired(9)] == [failed, past] and [job.id for job in store.expired(1)] == [failed]
     assert store.purge([waiting, kept, forever, past, failed]) == 2
     assert [store.get(name) is None for name in (waiting, kept, forever, past, failed)] == [False, False, False, True, True]

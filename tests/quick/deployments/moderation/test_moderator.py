@@ -21,7 +21,7 @@ from deployments.messages.orders import ForJob, Order
 from deployments.moderation import scorers
 from deployments.moderation.limits import refused_together
 from deployments.moderation.moderator import Moderator
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 from tests.support.deployments.moderation.stand_in import verdict
 from tests.support.published import published
 
@@ -50,8 +50,8 @@ def start(folder, **text):
     return Moderator(ApiArgs(families=[{"name": "miniature"}], data=str(folder), moderation={"text": text}))
 
 
-async def check(replica, *prompts, **standing):
-    job = ForJob(Claim(f"video_{prompts[0]}", 1, "owner"), "", "", "", "", standing=Standing(**standing))
+async def check(replica, *prompts, **priority):
+    job = ForJob(Claim(f"video_{prompts[0]}", 1, "owner"), "", "", "", "", priority=JobPriority(**priority))
     sealed = await replica.run(Order("check_request", CheckRequest(prompts, (), 1.0), job))
     return sealed.receipts[-1]["verdict"]
 

@@ -12,7 +12,7 @@ from deployments.erasure import Erasure
 from deployments.jobs.records import Claim
 from deployments.jobs.tables import metadata
 from deployments.results.erasure import Eraser
-from deployments.results.index import Kept, Key, ResultIndex, Role, tenant_scope
+from deployments.results.index import CachedResult, Key, ResultIndex, Role, tenant_scope
 from deployments.storage.artifacts import ArtifactStore, step_key
 from testbed.servers.api import make_api
 from tests.promises.surface import RELEASED
@@ -41,7 +41,7 @@ def keep_step(storage, tenant, name, owner=None):
     key = Key(tenant_scope(tenant), hashlib.sha256(name.encode()).hexdigest())
     storage.artifacts.put(step_key(*key), name.encode())
     index = ResultIndex(storage.database)
-    index.record({key: Kept(step_key(*key), 1, {"text": name})})
+    index.record({key: CachedResult(step_key(*key), 1, {"text": name})})
     if owner is not None:
         index.own(Claim(owner, 1, "tester"), {key: Role.USED})
     return step_key(*key)

@@ -12,9 +12,9 @@ from pydantic import ValidationError
 from deployments.config.settings import StageConfig
 from deployments.config.view import ServeConfig
 from deployments.config.waiting_threads import spinning
-from deployments.replica.execution.cpu_threads import CoreShare, yield_to_later_stages
+from deployments.replica.execution.cpu_threads import CpuThreads, yield_to_later_stages
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task import Task
 from deployments.replica.progress import CallProgress
 from tests.support.threads import torch_threads
 
@@ -38,7 +38,7 @@ def start_other():
     def work(pipe):
         torch.set_num_threads = pipe.send
         pipe.recv()
-        share = CoreShare()
+        share = CpuThreads()
         share.choose("auto")
         share.adjust()
         pipe.send(None)
@@ -77,7 +77,7 @@ class Watching:
 def threads_during(*parts, threads="auto"):
     thread = StageThread("watching")
     thread.set_threads(threads)
-    return thread.answer(Turn(parts, Watching, progress=CallProgress())).result(20)
+    return thread.answer(Task(parts, Watching, progress=CallProgress())).result(20)
 
 
 def test_a_lone_stage_has_all_cores_and_shares_them_as_others_begin(start_other):
@@ -90,7 +90,7 @@ def test_the_cores_of_a_stage_that_dies_come_back(start_other):
 
 
 def test_an_idle_stage_leaves_its_cores_to_the_others(start_other):
-    share = CoreShare()
+    share = CpuThreads()
     share.choose("auto")
     share.adjust()
     other, beside = start_other()

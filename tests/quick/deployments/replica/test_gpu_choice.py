@@ -6,17 +6,17 @@ import pytest
 
 from aiprod_components.errors import ConfigError
 from deployments.replica.gpu import device
-from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, ROOM, lock_gpu, named_gpus, read_room
+from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, VAE_MEMORY, lock_gpu, named_gpus, read_vae_memory
 
 
 def test_a_new_replica_takes_the_gpu_of_one_that_has_ended(tmp_path):
     gpus = ["0", "2", "5"]
-    locks = dict(lock_gpu(gpus, tmp_path, patience=0) for _ in gpus)
+    locks = dict(lock_gpu(gpus, tmp_path, timeout=0) for _ in gpus)
     assert list(locks) == gpus
     with pytest.raises(ConfigError, match=GPUS):
-        lock_gpu(gpus, tmp_path, patience=0)
+        lock_gpu(gpus, tmp_path, timeout=0)
     locks["2"].release()
-    assert lock_gpu(gpus, tmp_path, patience=0)[0] == "2"
+    assert lock_gpu(gpus, tmp_path, timeout=0)[0] == "2"
 
 
 @pytest.mark.parametrize(("granted", "is_shared"), [({"GPU": 1.0}, False), ({"GPU": 0.5}, True), ({"CPU": 0.02}, True)])
@@ -47,6 +47,6 @@ def test_a_gpu_that_is_not_there_is_refused(text, visible, monkeypatch):
 
 @pytest.mark.parametrize("text", ["much", "-1", "nan"])
 def test_a_room_must_be_gigabytes(text):
-    assert read_room("7.5").planned == 7.5e9
-    with pytest.raises(ConfigError, match=ROOM):
-        read_room(text)
+    assert read_vae_memory("7.5").planned == 7.5e9
+    with pytest.raises(ConfigError, match=VAE_MEMORY):
+        read_vae_memory(text)

@@ -21,7 +21,7 @@ from deployments.replica.execution.host_threads import plain_threads
 from deployments.replica.execution.output_queue import Finishers
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.replica.replica import StageReplica
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.deployments.replica.counting import Counting, Whole, answered, turn_of
 from tests.support.stage_classes import stand_in
@@ -258,8 +258,8 @@ def test_a_prepared_call_holds_up_no_other_stage_or_class_and_no_photo(run):
     async def reserve():
         beside = host.Host(is_cpu=False)
         for place, job_class in (("a", JobClass.BATCH), ("a", JobClass.INTERACTIVE), ("b", JobClass.INTERACTIVE)):
-            await beside.reserve(10**12, place=place, standing=Standing(job_class=job_class))
-        await beside.reserve(36_000_000, place="a", standing=Standing())
+            await beside.reserve(10**12, place=place, priority=JobPriority(job_class=job_class))
+        await beside.reserve(36_000_000, place="a", priority=JobPriority())
 
     run(reserve())
 

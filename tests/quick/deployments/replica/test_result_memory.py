@@ -5,7 +5,7 @@ import torch
 
 from aiprod_components.tensors import Latents
 from deployments.messages.envelope import Sealed
-from deployments.replica.result_memory import ResultMemory
+from deployments.replica.result_cache import ResultMemory
 
 
 def test_the_memory_forgets_what_was_used_longest_ago():

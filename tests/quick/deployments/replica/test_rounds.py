@@ -104,7 +104,7 @@ def test_no_weights_are_moved_for_a_cancelled_call(card):
 
 def test_requests_of_two_models_never_share_a_step():
     one, other, thread = Counter(), Counter(), StageThread("stages")
-    thread.sizes.most = 8
+    thread.sizes.max_size = 8
     answered(thread, turn_of(one, Counting("a", 8), place="a.denoiser"), turn_of(other, Counting("b", 8), place="b.denoiser"))
     assert (one.steps, other.steps) == (["a"] * 8, ["b"] * 8)
 

@@ -19,11 +19,11 @@ from deployments.messages.orders import ForJob
 from deployments.replica import sampler_checkpoints
 from deployments.replica.execution import batch_sizes
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task import Task
 from deployments.replica.gpu.residency import GPU
 from deployments.replica.progress import CallProgress
-from deployments.replica.result_cache import StepCache
-from deployments.replica.sampler_checkpoints import KeptState
+from deployments.replica.result_cache import ResultCache
+from deployments.replica.sampler_checkpoints import SamplerCheckpoint
 from tests.support.components.stages.calls import some_call
 from tests.support.deployments.replica.counting import STEP, Counter, Counting, Whole, answered, turn_of
 
@@ -81,7 +81,7 @@ def test_equal_calls_are_answered_one_after_the_other():
 def test_calls_of_one_kind_take_steps_together_where_that_pays():
     stage = Counter()
     thread = StageThread("counter", counting_steps(stage, GPU(torch.device("cpu"))))
-    thread.sizes.most = 4
+    thread.sizes.max_size = 4
     turns = [turn_of(stage, Counting(name, 20)) for name in "abcd"]
     large = turn_of(stage, Counting("l", 20, "large"))
     answered(thread, *turns, large)
@@ -98,7 +98,7 @@ def test_on_a_cpu_a_batch_stays_on_though_its_steps_wait_for_the_cores():
         time.sleep(20 * STEP * (len(states) - 1))  # as if other stages had the cores during every batch
 
     stage, thread = Counter(work_and_wait), StageThread("counter")
-    thread.sizes.most = 2
+    thread.sizes.max_size = 2
     answered(thread, *(turn_of(stage, Counting(name, 8)) for name in "ab"))
     assert stage.steps.count("ab") >= 6
 
@@ -130,7 +130,7 @@ def test_a_batch_admits_as_many_requests_as_the_free_memory_holds(free, rows, to
     thread = StageThread("counter", counting_steps(stage, GPU(torch.device("cuda"), has_neighbours=True)))
     released = []
     pretend_gpu(monkeypatch, free=free, peak=lambda: 100 * rows * len(stage.steps[-1]), release=lambda: released.append(len(stage.steps)))
-    thread.sizes.most = 8
+    thread.sizes.max_size = 8
     answered(thread, turn_of(stage, Counting("a", 1, rows=rows)))
     answers = answered(thread, *(turn_of(stage, Counting(name, 2, rows=rows)) for name in "abcdefgh"))
     assert answers == [f"{name} took 2" for name in "abcdefgh"] and max(map(len, stage.steps)) == together
@@ -161,7 +161,7 @@ def test_skipped_steps_do_not_make_other_videos_seem_short_or_small(monkeypatch)
     thread = StageThread("counter", counting_steps(stage, GPU(torch.device("cuda"), has_neighbours=True)))
     pretend_gpu(monkeypatch, free=250, peak=lambda: 100 * len(stage.steps[-1]))
     answered(thread, turn_of(stage, FAST))
-    thread.sizes.most = 8
+    thread.sizes.max_size = 8
     exact = [turn_of(stage, EXACT) for _ in range(4)]
     answered(thread, *exact)
     assert max(map(len, stage.steps)) == 2
@@ -201,7 +201,7 @@ def test_a_batch_without_memory_is_halved_and_a_faulty_call_fails_alone():
 
     stage = Counter(fails)
     thread = StageThread("counter", counting_steps(stage, GPU(torch.device("cpu"))))
-    thread.sizes.most = 8
+    thread.sizes.max_size = 8
     *others, faulty = answered(thread, *(turn_of(stage, Counting(name, 12)) for name in "abcx"))
     assert others == ["a took 12", "b took 12", "c took 12"] and isinstance(faulty, ValueError)
     assert max(map(len, stage.steps)) == 2
@@ -218,7 +218,7 @@ def test_a_failed_batch_has_left_the_memory_before_its_requests_go_on_alone():
         freed.extend(activations() is None for activations in held)
 
     stage, thread = Counter(fails), StageThread("counter")
-    thread.sizes.most = 2
+    thread.sizes.max_size = 2
     assert answered(thread, *(turn_of(stage, Counting(name, 6)) for name in "ab")) == ["a took 6", "b took 6"]
     assert freed and all(freed)
 
@@ -250,12 +250,14 @@ def test_a_function_waits_for_the_calls_before_it_and_those_behind_it_for_the_fu
 def test_a_call_that_gives_way_keeps_all_of_its_steps(tmp_path):
     job = ForJob(Claim("video_1", 1, "a"), f"file://{tmp_path}", "f", "identity", "scope")
     in_the_way = threading.Event()
-    cache = StepCache()
-    turn = turn_of(Counter(lambda states: states[0].done == 2 and in_the_way.set()), Counting("a", 20), kept=KeptState(job, cache))
+    cache = ResultCache()
+    turn = turn_of(
+        Counter(lambda states: states[0].done == 2 and in_the_way.set()), Counting("a", 20), checkpoint=SamplerCheckpoint(job, cache)
+    )
     turn.in_the_way = in_the_way
     (error,) = answered(StageThread("first"), turn)
     cache._writer.submit(int).result()  # so everything before is written
-    state = KeptState(replace(job, is_repeated=True), StepCache())
+    state = SamplerCheckpoint(replace(job, is_repeated=True), ResultCache())
     state.find()
     assert isinstance(error, NotReadyError) and state.found.open(torch.device("cpu")) == 3
 
@@ -263,12 +265,12 @@ def test_a_call_that_gives_way_keeps_all_of_its_steps(tmp_path):
 def test_a_long_call_goes_on_in_another_replica_from_its_kept_state(tmp_path, monkeypatch):
     monkeypatch.setattr(sampler_checkpoints, "SECONDS", 4 * STEP)
     job = ForJob(Claim("video_1", 1, "a"), f"file://{tmp_path}", "f", "identity", "scope")
-    stage, killed, cache = Counter(), CallProgress(count=lambda: len(stage.steps) == 12 and killed.stop()), StepCache()
-    answered(StageThread("first"), turn_of(stage, Counting("a", 20), progress=killed, kept=KeptState(job, cache)))
+    stage, killed, cache = Counter(), CallProgress(count=lambda: len(stage.steps) == 12 and killed.stop()), ResultCache()
+    answered(StageThread("first"), turn_of(stage, Counting("a", 20), progress=killed, checkpoint=SamplerCheckpoint(job, cache)))
     cache._writer.submit(int).result()  # so everything before is written
-    other, state, progress = Counter(), KeptState(replace(job, is_repeated=True), StepCache()), CallProgress()
+    other, state, progress = Counter(), SamplerCheckpoint(replace(job, is_repeated=True), ResultCache()), CallProgress()
     state.find()
-    assert answered(StageThread("second"), turn_of(other, Counting("a", 20), progress=progress, kept=state)) == ["a took 20"]
+    assert answered(StageThread("second"), turn_of(other, Counting("a", 20), progress=progress, checkpoint=state)) == ["a took 20"]
     assert progress.marks[0][0] == 21 - len(other.steps), "its trace begins with the first step that this replica took"
     assert 8 <= len(other.steps) <= 13  # of the twelve at most four or five are taken again
     state.remove()
@@ -278,8 +280,8 @@ def test_a_long_call_goes_on_in_another_replica_from_its_kept_state(tmp_path, mo
 
 def test_a_kept_state_stays_until_the_result_is_written(tmp_path):
     job = ForJob(Claim("video_1", 1, "a"), f"file://{tmp_path}", "f", "identity", "scope")
-    cache, written, files = StepCache(), Future(), []
-    state = KeptState(job, cache)
+    cache, written, files = ResultCache(), Future(), []
+    state = SamplerCheckpoint(job, cache)
     state.write(TensorTree("[]", torch.zeros(1, dtype=torch.uint8)), seconds=10.0)
     for act in (lambda: state.remove(after=written), lambda: written.set_result(1)):
         act()
@@ -337,7 +339,7 @@ def test_a_call_is_answered_in_the_context_of_its_request():
         return Counter()
 
     request.set("mine")
-    turn = Turn(Counting("a", 1), begin, progress=CallProgress())
+    turn = Task(Counting("a", 1), begin, progress=CallProgress())
     request.set("another")
     assert answered(StageThread("counter"), turn) == ["a took 1"] and seen == ["mine"]
 

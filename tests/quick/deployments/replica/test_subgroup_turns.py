@@ -67,11 +67,11 @@ def test_videos_get_more_ranks_for_five_minutes_after_a_lack_of_memory(monkeypat
     assert ranks_of_two_videos(thread, stage) == [1, 1]
 
 
-def steps_with_values(*, is_watched=False, kept=None):
+def steps_with_values(*, is_watched=False, checkpoint=None):
     """Return after which of its six steps the state of a video on one rank came to the first rank."""
     stage, thread = TwoRanks(), StageThread("denoiser", ranks=2)
     thread.subgroups.min_ranks = 1
-    turn = turn_of(stage, Counting("a", 6), progress=CallProgress(is_watched=is_watched), kept=kept)
+    turn = turn_of(stage, Counting("a", 6), progress=CallProgress(is_watched=is_watched), checkpoint=checkpoint)
     beside = turn_of(stage, Counting("b", 10**6))
     turn.answer.add_done_callback(lambda _: beside.progress.stop())
     assert answered(thread, turn, beside)[0] == "a took 6"
@@ -86,8 +86,10 @@ def test_a_subgroup_sends_a_state_only_after_the_last_step_unless_it_is_watched(
 def test_a_state_that_falls_due_during_a_step_is_kept_after_the_next():
     written = []
     answers = iter([False, True, True])  # before the first step, and before and after the second
-    kept = SimpleNamespace(found=None, is_due=lambda seconds: next(answers, False), write=lambda state, seconds: written.append(state))
-    assert steps_with_values(kept=kept) == [2, 6]
+    checkpoint = SimpleNamespace(
+        found=None, is_due=lambda seconds: next(answers, False), write=lambda state, seconds: written.append(state)
+    )
+    assert steps_with_values(checkpoint=checkpoint) == [2, 6]
     assert [state.open(torch.device("cpu")) for state in written] == [2]
 
 
@@ -96,8 +98,10 @@ def test_a_state_falls_due_by_the_whole_time_of_its_steps_however_few_ranks_take
     clock = SimpleNamespace(monotonic=time.monotonic, perf_counter=lambda: next(clocks[threading.get_ident()]))
     monkeypatch.setattr(subgroup_tasks, "time", clock)
     written = [0.0]
-    kept = SimpleNamespace(found=None, is_due=lambda now: now - written[-1] >= 1000, write=lambda state, seconds: written.append(seconds))
-    assert steps_with_values(kept=kept) == [2, 4, 6]
+    checkpoint = SimpleNamespace(
+        found=None, is_due=lambda now: now - written[-1] >= 1000, write=lambda state, seconds: written.append(seconds)
+    )
+    assert steps_with_values(checkpoint=checkpoint) == [2, 4, 6]
 
 
 def test_steps_note_their_ranks_in_a_fixed_group_and_none_in_a_lone_process():

@@ -8,7 +8,7 @@ import pytest
 from deployments.jobs.records import Claim
 from deployments.messages.orders import ForJob
 from deployments.replica.execution.suspects import Isolation
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 
 
 class Calls:
@@ -33,9 +33,9 @@ class Calls:
         return await self._settled()
 
     async def _call(self, name):
-        standing = Standing("@" * ("@" in name), job_class=JobClass("-" in name), head_start=3600 * ("!" in name))
+        priority = JobPriority("@" * ("@" in name), job_class=JobClass("-" in name), head_start=3600 * ("!" in name))
         created_at = 0 if "~" in name else 7200
-        job = ForJob(Claim(name[0], "owner", 1), "", "", "", "", standing=standing, is_suspect="?" in name, created_at=created_at)
+        job = ForJob(Claim(name[0], "owner", 1), "", "", "", "", priority=priority, is_suspect="?" in name, created_at=created_at)
         async with self.isolation.admitted(job) as self.in_the_way[name]:
             self.inside.append(name)
             try:

@@ -65,7 +65,7 @@ def test_each_part_of_a_whole_call_is_an_advance(clock):
     def run(call, progress):
         for part in range(30):
             clock.now += 500
-            thread.look_for_hang()
+            thread.check_for_hang()
             progress.advance(part + 1, 30)
 
     assert answered(thread, turn_of(SimpleNamespace(run=run), Counting("a", 1))) == [None]
@@ -87,14 +87,14 @@ def test_a_hung_thread_answers_all_calls_and_only_the_computing_one_loses_an_att
     entered.wait(20)
     others = [thread.answer(turn_of(stage, Counting("b", 5))), thread.submit(int)]
     clock.monotonic = lambda: time.monotonic() + 100
-    thread.look_for_hang()
+    thread.check_for_hang()
     assert thread.health.state is State.SERVING
     clock.monotonic = lambda: time.monotonic() + 800
-    thread.look_for_hang()
+    thread.check_for_hang()
     assert "hung_seconds (600)" in thread.health.find_error()
     others.append(thread.answer(turn_of(stage, Counting("c", 5))))
     assert failure_of(hung.exception(0)) is Failure.LOSS
     assert {failure_of(each.exception(0)) for each in others} == {Failure.OUTAGE}
     released.set()
-    thread.look_for_hang()
+    thread.check_for_hang()
     assert thread.health.state is State.BROKEN

@@ -11,7 +11,7 @@ from deployments.jobs import tables
 from deployments.jobs.records import Claim
 from deployments.messages.orders import ForJob, Report
 from deployments.results import erasure, index
-from deployments.results.index import Kept, Key
+from deployments.results.index import CachedResult, Key
 from deployments.results.reports import take_reports
 from deployments.storage.artifacts import state_key, upload_key
 from tests.support.deployments.jobs.samples import AT_ONCE, LOST, at_once, pass_time
@@ -200,7 +200,7 @@ def test_what_an_older_release_has_left_is_removed_once_it_is_unused(jobs, monke
     with jobs.storage.database.write() as connection:  # as that release deletes a job
         connection.execute(delete(tables.jobs))
     jobs.storage.artifacts.put("steps/shared/its", b"x")
-    jobs.index.record({Key("shared", "its"): Kept("steps/shared/its", 1, {})})
+    jobs.index.record({Key("shared", "its"): CachedResult("steps/shared/its", 1, {})})
     jobs.eraser.sweep(max_bytes=0)
     jobs.eraser.clear()
     assert jobs.files == ["steps/shared/its"]

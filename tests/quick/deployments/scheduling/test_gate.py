@@ -6,18 +6,18 @@ import pytest
 
 from deployments.scheduling import batch_gates
 from deployments.scheduling.gate import Gate
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 
 
 def test_tenants_take_turns_a_priority_counts_within_one_and_batches_come_last():
     gate = Gate(0)
     order = []
     standings = {
-        "batch": Standing("c", job_class=JobClass.BATCH),
-        "a1": Standing("a"),
-        "a2": Standing("a"),
-        "b": Standing("b"),
-        "urgent b": Standing("b", head_start=3600),
+        "batch": JobPriority("c", job_class=JobClass.BATCH),
+        "a1": JobPriority("a"),
+        "a2": JobPriority("a"),
+        "b": JobPriority("b"),
+        "urgent b": JobPriority("b", head_start=3600),
     }
 
     async def work(name):
@@ -38,7 +38,7 @@ def test_tenants_take_turns_a_priority_counts_within_one_and_batches_come_last()
 def test_a_cancelled_task_leaves_its_turn_to_exactly_one_other(is_admitted):
     async def run():
         gate = Gate(0)
-        first, second, third = (asyncio.create_task(gate.enter(Standing())) for _ in range(3))
+        first, second, third = (asyncio.create_task(gate.enter(JobPriority())) for _ in range(3))
         await asyncio.sleep(0)
         gate.resize(int(is_admitted))
         first.cancel()
@@ -51,13 +51,13 @@ def test_a_cancelled_task_leaves_its_turn_to_exactly_one_other(is_admitted):
 
 
 def test_a_waiting_call_of_a_batch_finds_a_new_replica(monkeypatch):
-    monkeypatch.setattr(batch_gates, "LOOK_SECONDS", 0.001)
+    monkeypatch.setattr(batch_gates, "POLL_SECONDS", 0.001)
     sizes = {"x.denoiser": 1}
 
     async def run():
         gates = batch_gates.BatchGates(sizes.get)
-        await gates.enter(Standing(), "x.denoiser", 1)
-        second = asyncio.create_task(gates.enter(Standing(), "x.denoiser", 1))
+        await gates.enter(JobPriority(), "x.denoiser", 1)
+        second = asyncio.create_task(gates.enter(JobPriority(), "x.denoiser", 1))
         await asyncio.sleep(0.01)
         assert not second.done()
         sizes["x.denoiser"] = 2
@@ -69,8 +69,8 @@ def test_a_waiting_call_of_a_batch_finds_a_new_replica(monkeypatch):
 def test_the_batches_of_all_models_share_the_gate_of_a_shared_pool():
     async def run():
         gates = batch_gates.BatchGates(lambda place: 1, host_of=lambda place: "decoders")
-        leave = await gates.enter(Standing(), "a.vae_decoder", 1)
-        second = asyncio.create_task(gates.enter(Standing(), "b.vae_decoder", 1))
+        leave = await gates.enter(JobPriority(), "a.vae_decoder", 1)
+        second = asyncio.create_task(gates.enter(JobPriority(), "b.vae_decoder", 1))
         await asyncio.sleep(0.01)
         assert not second.done()
         leave()
@@ -84,7 +84,7 @@ def test_batches_share_a_gate_by_the_cost_of_their_calls():
     order = []
 
     async def call(tenant):
-        leave = await gates.enter(Standing(tenant), "x.denoiser", {"a": 35, "b": 10}[tenant])
+        leave = await gates.enter(JobPriority(tenant), "x.denoiser", {"a": 35, "b": 10}[tenant])
         order.append(tenant)
         await asyncio.sleep(0)
         leave()
@@ -100,7 +100,7 @@ def test_batches_share_a_gate_by_the_cost_of_their_calls():
 def test_tasks_fill_a_gate_exactly_and_a_larger_one_passes_alone(sizes, admitted):
     async def run():
         gate = Gate(10)
-        tasks = [asyncio.create_task(gate.enter(Standing(), size=size)) for size in sizes]
+        tasks = [asyncio.create_task(gate.enter(JobPriority(), size=size)) for size in sizes]
         await asyncio.sleep(0)
         assert [task for task in tasks if task.done()] == tasks[:admitted]
         gate.leave(sizes[0])

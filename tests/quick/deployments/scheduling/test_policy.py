@@ -6,18 +6,18 @@ from random import Random
 
 import pytest
 
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 from deployments.scheduling.policy import LINGER_SECONDS, SLICE_SECONDS, TIMEOUT_SECONDS, charge, choose
 from deployments.scheduling.state import Device, History, Round
 
 PLACES = ("x.denoiser", "x.vae_decoder", "y.denoiser", "y.vae_decoder")
-BATCH = Standing(job_class=JobClass.BATCH)
+BATCH = JobPriority(job_class=JobClass.BATCH)
 seeded = pytest.mark.parametrize("seed", range(8))
 
 
 @dataclass(eq=False)
 class Call:
-    standing: Standing
+    priority: JobPriority
     since: float
     place: str = PLACES[0]
     steps: int = 1
@@ -43,13 +43,13 @@ class Simulated:
         self.ended = []
         self.served = Counter()
 
-    def add(self, standing=None, **fields):
-        self.calls.append(Call(standing or Standing(), self.now, **fields))
+    def add(self, priority=None, **fields):
+        self.calls.append(Call(priority or JobPriority(), self.now, **fields))
         self.now += 0.001
         return self.calls[-1]
 
     def count(self, tenant):
-        return sum(call.standing.tenant == tenant for call in self.calls)
+        return sum(call.priority.tenant == tenant for call in self.calls)
 
     def work(self):
         unloaded = frozenset(call.place for call in self.calls if self.move_seconds) - {self.loaded[-1]}
@@ -62,7 +62,7 @@ class Simulated:
                 self.loaded.append(call.place)
                 self.moved_at = self.now = self.now + self.move_seconds
             self.now += call.seconds
-            self.served[call.standing.tenant] += call.seconds
+            self.served[call.priority.tenant] += call.seconds
             self.history = charge(self.history, call, seconds=call.seconds, now=self.now)
             call.steps -= 1
             if not call.steps:
@@ -87,11 +87,11 @@ def test_no_call_starves_among_ever_new_short_and_urgent_calls_of_its_class(seed
     random = Random(seed)
     device = Simulated(move_seconds=move_seconds, jobs_per_round=random.randint(1, 8))
     weights = {tenant: random.choice([0.5, 1, 4]) for tenant in "abc"[: 1 + seed % 3]}
-    slow = [device.add(Standing(*each, job_class, -36), **any_work(random)) for each in [*weights.items()] * 2]
+    slow = [device.add(JobPriority(*each, job_class, -36), **any_work(random)) for each in [*weights.items()] * 2]
     while any(call.steps for call in slow):
         for tenant, weight in weights.items():
             while device.count(tenant) < 4:
-                device.add(Standing(tenant, weight, job_class, random.choice([0, 36])))
+                device.add(JobPriority(tenant, weight, job_class, random.choice([0, 36])))
         device.work()
         assert device.now < 2000
 
@@ -109,7 +109,7 @@ def test_tenants_share_by_weight_whatever_the_priorities_of_one(seed, move_secon
         for tenant, weight in weights.items():
             while device.count(tenant) < (6 if tenant == "a" else 2):
                 head_start = 36 * random.choice(priorities) if tenant == "a" else 0
-                device.add(Standing(tenant, weight, head_start=head_start), **any_work(random))
+                device.add(JobPriority(tenant, weight, head_start=head_start), **any_work(random))
         device.work()
         shares = [device.served[tenant] / weight for tenant, weight in weights.items()]
         assert max(shares) - min(shares) <= tolerance
@@ -119,11 +119,11 @@ def test_a_video_ends_at_the_same_time_whatever_priority_another_tenant_sends():
     ends = set()
     for head_start in (-3600, 0, 3600):
         device = Simulated()
-        video = device.add(Standing("a"), steps=12)
+        video = device.add(JobPriority("a"), steps=12)
         for _ in range(4):
             device.work()
         for _ in range(6):
-            device.add(Standing("b", head_start=head_start), steps=12)
+            device.add(JobPriority("b", head_start=head_start), steps=12)
         assert device.finish(video) == 0
         ends.add(device.now)
     assert len(ends) == 1
@@ -131,25 +131,25 @@ def test_a_video_ends_at_the_same_time_whatever_priority_another_tenant_sends():
 
 def test_whole_calls_of_another_tenant_take_only_their_share_from_sampler_steps():
     device = Simulated()
-    video = device.add(Standing("a"), steps=8)
+    video = device.add(JobPriority("a"), steps=8)
     for _ in range(30):
-        device.add(Standing("b"), place="x.optical_flow")
+        device.add(JobPriority("b"), place="x.optical_flow")
     assert device.finish(video) <= 8
 
 
 def test_a_tenant_owes_nothing_for_an_idle_device_and_saves_nothing_up():
     device = Simulated()
-    device.finish(device.add(Standing("a"), steps=100))
-    device.add(Standing("b"), steps=100)
-    device.finish(device.add(Standing("a"), steps=10))
+    device.finish(device.add(JobPriority("a"), steps=100))
+    device.add(JobPriority("b"), steps=100)
+    device.finish(device.add(JobPriority("a"), steps=10))
     assert 9 <= device.served["b"] <= 11
 
 
 def test_joining_the_steps_of_another_tenant_brings_a_limited_lead():
     device = Simulated(together=8)
-    video = device.add(Standing("a"), steps=50)
+    video = device.add(JobPriority("a"), steps=50)
     for _ in range(7):
-        device.add(Standing("b"), steps=50)
+        device.add(JobPriority("b"), steps=50)
     device.finish(video)
     assert 7 < device.served["b"] - device.served["a"] <= TIMEOUT_SECONDS + 7
 
@@ -157,9 +157,9 @@ def test_joining_the_steps_of_another_tenant_brings_a_limited_lead():
 @pytest.mark.parametrize("head_start", [-3600, 0, 3600])
 def test_a_short_call_overtakes_a_long_one_of_its_priority(head_start):
     device = Simulated()
-    device.add(Standing(head_start=head_start), steps=50)
+    device.add(JobPriority(head_start=head_start), steps=50)
     device.work()
-    assert device.finish(device.add(Standing(head_start=head_start), steps=4)) == 0
+    assert device.finish(device.add(JobPriority(head_start=head_start), steps=4)) == 0
 
 
 def test_equal_calls_keep_their_order_while_all_weights_are_loaded():
@@ -171,7 +171,7 @@ def test_equal_calls_keep_their_order_while_all_weights_are_loaded():
 
 @pytest.mark.parametrize("is_shared", [False, True])
 def test_only_a_shared_device_waits_for_the_next_call_before_it_turns_to_a_batch(is_shared):
-    history = charge(History(), Call(Standing(), 0), seconds=1, now=1)
+    history = charge(History(), Call(JobPriority(), 0), seconds=1, now=1)
     device = Device(is_shared)
     batch = [Call(BATCH, 0)]
     assert choose(batch, history, device, now=1)[0] == ([] if is_shared else batch)
@@ -179,10 +179,10 @@ def test_only_a_shared_device_waits_for_the_next_call_before_it_turns_to_a_batch
 
 
 def test_no_weights_are_moved_for_as_long_as_that_takes_while_the_last_jobs_next_call_is_prepared():
-    served = Call(Standing(), 0)
+    served = Call(JobPriority(), 0)
     _, history = choose([served], History(), Device(True), now=0)
     history = charge(history, served, seconds=1, now=1)
-    other = [Call(Standing(), 0, place="y.denoiser")]
+    other = [Call(JobPriority(), 0, place="y.denoiser")]
     device = Device(True, frozenset({"y.denoiser"}), move_seconds=10)
     assert choose(other, history, device, now=5)[0] == other
     device = Device(True, device.unloaded, move_seconds=10, preparing=(served.job,))
@@ -203,8 +203,8 @@ def test_an_interactive_call_ends_the_round_of_a_batch_at_once():
 def test_requests_that_alternate_between_two_models_move_few_weights(tenants):
     device = Simulated(move_seconds=5)
     for _ in range(10):
-        device.add(Standing(tenants[0]), place="x.denoiser", steps=4)
-        device.add(Standing(tenants[1]), place="y.denoiser", steps=4)
+        device.add(JobPriority(tenants[0]), place="x.denoiser", steps=4)
+        device.add(JobPriority(tenants[1]), place="y.denoiser", steps=4)
     while device.calls:
         device.work()
     assert len(device.loaded) - 1 <= 3
@@ -222,14 +222,14 @@ def test_two_long_calls_let_a_third_stage_in_and_spend_little_time_on_moves():
 
 def test_a_priority_keeps_other_stages_out_no_longer_than_its_head_start():
     device = Simulated(move_seconds=1)
-    device.add(Standing(head_start=72), steps=500)
+    device.add(JobPriority(head_start=72), steps=500)
     device.finish(device.add(place="x.text_encoder"))
     assert 72 < device.now < 76
 
 
 @pytest.mark.parametrize("weight", [0.25, 4])
 def test_a_job_is_interrupted_after_half_a_second_of_lead_whatever_its_weight(weight):
-    calls = running, waiting = Call(Standing("a", weight), 0), Call(Standing("b"), 0)
+    calls = running, waiting = Call(JobPriority("a", weight), 0), Call(JobPriority("b"), 0)
     for seconds, expected in ((0.4, running), (0.6, waiting)):
         history = charge(History(), running, seconds=seconds, now=1)
         assert choose(calls, history, Device(), now=1)[0][0] is expected
@@ -237,17 +237,17 @@ def test_a_job_is_interrupted_after_half_a_second_of_lead_whatever_its_weight(we
 
 @pytest.mark.parametrize("weight", [0.25, 4])
 def test_a_tenant_joins_steps_and_rounds_up_to_30_seconds_of_lead_whatever_its_weight(weight):
-    ahead = Call(Standing("a", weight), 0)
-    behind = Call(Standing("b"), 0, place="y.denoiser")
+    ahead = Call(JobPriority("a", weight), 0)
+    behind = Call(JobPriority("b"), 0, place="y.denoiser")
     for device in (Device(), Device(True, frozenset({behind.place}))):
         for seconds, joins in ((29, True), (31, False)):
-            history = charge(History(round=Round("x")), Call(ahead.standing, 0), seconds=seconds, now=0)
+            history = charge(History(round=Round("x")), Call(ahead.priority, 0), seconds=seconds, now=0)
             assert (ahead in choose([ahead, behind], history, device, now=5)[0]) == joins
 
 
 def test_a_tenant_has_a_lead_of_its_own_in_each_class():
-    videos = [Call(Standing(tenant), 0) for tenant in "ab"]
-    lines = [Call(Standing(tenant, job_class=JobClass.BATCH), 0) for tenant in "ab"]
+    videos = [Call(JobPriority(tenant), 0) for tenant in "ab"]
+    lines = [Call(JobPriority(tenant, job_class=JobClass.BATCH), 0) for tenant in "ab"]
     history = History()
     for call, seconds in ((lines[0], 20), (videos[0], 50), (videos[1], 60)):
         history = charge(history, call, seconds=seconds, now=1)
@@ -257,12 +257,12 @@ def test_a_tenant_has_a_lead_of_its_own_in_each_class():
 
 
 def test_of_equally_served_tenants_the_one_with_the_oldest_call_goes_first():
-    calls = [Call(Standing(tenant), since) for tenant, since in (("a", 1), ("b", 2), ("b", 0))]
+    calls = [Call(JobPriority(tenant), since) for tenant, since in (("a", 1), ("b", 2), ("b", 0))]
     assert choose(calls, History(), Device(), now=3)[0] == calls[::-1]
 
 
 def test_a_shared_step_takes_no_more_jobs_than_its_round_has_room_for():
-    calls = [Call(Standing(), since) for since in range(4)]
-    other = Call(Standing(), 4, place="y.denoiser")
+    calls = [Call(JobPriority(), since) for since in range(4)]
+    other = Call(JobPriority(), 4, place="y.denoiser")
     device = Device(True, frozenset({other.place}), jobs_per_round=3)
     assert choose([*calls, other], History(), device, now=5)[0] == calls[:3]

@@ -12,12 +12,12 @@ def backlog(tenant, families="xxxxxxxx", *, weight=1, tag=0, may_start=99, cost=
     return {Account(tenant, weight, tag, may_start): jobs}
 
 
-def turns_of(interactive, batch=(), *, free=4, most=16, virtual_time=0):
+def turns_of(interactive, batch=(), *, free=4, max_jobs=16, virtual_time=0):
     queues = {
         job_class: ClassQueue(sum(map(len, jobs.values())), virtual_time, 50, jobs)
         for job_class, jobs in zip(JobClass, (interactive, dict(batch)), strict=True)
     }
-    return choose_turns(queues, {each: {"x": free, "y": free} for each in JobClass}, most=most)
+    return choose_turns(queues, {each: {"x": free, "y": free} for each in JobClass}, max_jobs=max_jobs)
 
 
 CASES = {

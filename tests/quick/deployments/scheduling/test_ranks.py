@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 from deployments.scheduling.policy import charge
 from deployments.scheduling.ranks import assign_ranks, divide_ranks
 from deployments.scheduling.state import History
@@ -23,7 +23,7 @@ class Video:
     step: float = 8.0
     due: float = math.inf
     min_ranks: int = 1
-    standing: Standing = field(default_factory=Standing)
+    priority: JobPriority = field(default_factory=JobPriority)
     place: str = "wan.denoiser"
     ranks: range = range(0)
     is_computing: bool = False
@@ -83,15 +83,15 @@ def test_no_video_gets_fewer_than_its_fewest():
 
 
 def test_tenants_divide_the_ranks_by_weight_whatever_they_ask_for():
-    many = [Video(since=number / 100, standing=Standing("many")) for number in range(7)]
-    assert sizes(Video(standing=Standing("one")), *many) == [4, 1, 1, 1, 1, 0, 0, 0]
-    assert sizes(Video(standing=Standing("one")), Video(due=2.0, standing=Standing("late"))) == [4, 4]
-    heavy = [Video(since=number / 100, standing=Standing("heavy", weight=3)) for number in range(3)]
-    assert sizes(Video(standing=Standing("one")), *heavy) == [2, 2, 2, 2]
+    many = [Video(since=number / 100, priority=JobPriority("many")) for number in range(7)]
+    assert sizes(Video(priority=JobPriority("one")), *many) == [4, 1, 1, 1, 1, 0, 0, 0]
+    assert sizes(Video(priority=JobPriority("one")), Video(due=2.0, priority=JobPriority("late"))) == [4, 4]
+    heavy = [Video(since=number / 100, priority=JobPriority("heavy", weight=3)) for number in range(3)]
+    assert sizes(Video(priority=JobPriority("one")), *heavy) == [2, 2, 2, 2]
 
 
 def test_more_tenants_than_ranks_take_turns():
-    videos = [Video(steps=1000, standing=Standing(str(number))) for number in range(12)]
+    videos = [Video(steps=1000, priority=JobPriority(str(number))) for number in range(12)]
     simulate(videos, until=1200)
     assert [video.rank_seconds for video in videos] == pytest.approx([8 * 1200 / 12] * 12, rel=0.03)
 
@@ -107,7 +107,7 @@ def test_a_lost_deadline_does_not_take_the_ranks_that_another_needs():
 
 
 def test_a_batch_gives_way_after_its_step():
-    batch, video = Video(standing=Standing(job_class=JobClass.BATCH)), Video(since=2.5)
+    batch, video = Video(priority=JobPriority(job_class=JobClass.BATCH)), Video(since=2.5)
     simulate([batch, video])
     assert (video.ended, batch.ended) == (3 + 40, 80)
 
@@ -122,7 +122,7 @@ def test_every_video_ends_and_few_ranks_are_idle(seed):
             step=draw.choice([4.0, 8.0]),
             due=draw.choice([math.inf, draw.uniform(0, 300)]),
             min_ranks=draw.choice([1, 1, 1, 2]),
-            standing=Standing(draw.choice("abc")),
+            priority=JobPriority(draw.choice("abc")),
         )
         for _ in range(30)
     ]
@@ -149,6 +149,6 @@ def test_videos_stay_on_their_ranks_and_a_new_one_takes_the_idle_ones():
 
 
 def test_a_tenant_owes_nothing_for_ranks_that_it_had_alone():
-    early, late = (Video(since, 1000, min_ranks=8, standing=Standing(str(since))) for since in (0, 50))
+    early, late = (Video(since, 1000, min_ranks=8, priority=JobPriority(str(since))) for since in (0, 50))
     simulate([early, late], until=90)
     assert late.rank_seconds == pytest.approx(8 * 40 / 2, abs=late.step)

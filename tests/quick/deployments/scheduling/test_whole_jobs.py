@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.policy import choose
 from deployments.scheduling.state import Device, History, WholeJob
 
@@ -16,7 +16,7 @@ class Call:
     expected: float
     later: tuple = ()
     place: str = "x.denoiser"
-    standing: Standing = field(default_factory=Standing)
+    priority: JobPriority = field(default_factory=JobPriority)
 
 
 def order_of(calls, jobs, *, now):
@@ -67,6 +67,6 @@ def test_the_calls_of_one_job_go_by_their_own_urgency():
 
 
 def test_a_priority_counts_for_the_whole_job():
-    calls = [Call("old", 9, 1), Call("urgent", 9, 1, standing=Standing(head_start=36))]
+    calls = [Call("old", 9, 1), Call("urgent", 9, 1, priority=JobPriority(head_start=36))]
     jobs = {"old": WholeJob(0, 5), "urgent": WholeJob(9, 5)}
     assert order_of(calls, jobs, now=10)[0].job == "urgent"

@@ -13,7 +13,7 @@ from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task import Task
 from deployments.replica.progress import CallProgress
 from testbed.pretend_device import PRETEND, PretendTensor
 from tests.support.components.stages.on_a_device import SMALL, family_for
@@ -32,7 +32,7 @@ def take_turns(model: str, folder: str) -> tuple[list[bool], int]:
         calls.append(fill(planned["draft"].call, prompts))
     alone = [stage.run(call, NoProgress()) for call in calls]
 
-    turns, step, crowded = [Turn(call, lambda: stage, progress=CallProgress()) for call in calls], stage.step, 0
+    turns, step, crowded = [Task(call, lambda: stage, progress=CallProgress()) for call in calls], stage.step, 0
 
     def watched(states: Sequence[Any]) -> Any:
         nonlocal crowded

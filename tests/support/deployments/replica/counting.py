@@ -8,9 +8,9 @@ from dataclasses import dataclass, replace
 import torch
 
 from aiprod_components.tensors import TensorTree
-from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task import Task
 from deployments.replica.progress import CallProgress
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 
 STEP = 0.005  # seconds
 
@@ -68,8 +68,8 @@ class Whole:
 
 
 def turn_of(stage, call, *, tenant="", job_class=JobClass.INTERACTIVE, head_start=0.0, **more):
-    standing = Standing(tenant, job_class=job_class, head_start=head_start)
-    return Turn(call, lambda: stage, progress=more.pop("progress", CallProgress()), standing=standing, **more)
+    priority = JobPriority(tenant, job_class=job_class, head_start=head_start)
+    return Task(call, lambda: stage, progress=more.pop("progress", CallProgress()), priority=priority, **more)
 
 
 def answered(thread, *turns):

@@ -120,7 +120,7 @@ def a_cycle_copies_nothing_back_and_evicts_what_is_needed_last():
 
 
 def without_main_memory_no_copy_is_kept():
-    process = Process("abc", room=2, host_share=1e-12)
+    process = Process("abc", room=2, ram_fraction=1e-12)
     assert process.cycle() == process.cycle()
     assert process.card.copies.bytes_out >= 3 * SIZE
 

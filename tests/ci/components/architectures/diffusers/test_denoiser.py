@@ -20,7 +20,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.stages import make_stage
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task import Task
 from deployments.replica.progress import CallProgress
 from tests.support.components.architectures.diffusers.decoding import LATENTS
 from tests.support.components.architectures.diffusers.fixtures import FolderOf
@@ -54,7 +54,7 @@ def work(folder_of: FolderOf) -> Work:
 
 
 def take_turn(work, progress):
-    return StageThread("denoiser").answer(Turn(work.call, lambda: work.stage, progress=progress)).result()
+    return StageThread("denoiser").answer(Task(work.call, lambda: work.stage, progress=progress)).result()
 
 
 def stopped_after(steps: int) -> CallProgress:

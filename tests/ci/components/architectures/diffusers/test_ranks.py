@@ -8,7 +8,7 @@ from aiprod_components.architectures.diffusers import network
 from aiprod_components.architectures.diffusers.sequence import share_tokens
 from aiprod_components.errors import ConfigError
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task import Task
 from deployments.replica.progress import CallProgress
 from tests.support.components.architectures.diffusers.asking import Served
 from tests.support.components.architectures.diffusers.drafts import distance, draft_of, drawn, latents_in
@@ -73,7 +73,7 @@ def test_a_rank_that_runs_out_of_memory_between_two_exchanges_fails_that_request
     calls = draft_of(served, steps=3), draft_of(served, size="96x96")
     with on_ranks(served.family) as shared:
         shared._transformers.modules["transformer"].blocks[0].ffn.register_forward_pre_hook(fill)
-        small, large = [thread.answer(Turn(call, lambda: shared, progress=CallProgress(count=lambda: None))) for call in calls]
+        small, large = [thread.answer(Task(call, lambda: shared, progress=CallProgress(count=lambda: None))) for call in calls]
         assert isinstance(large.exception(), torch.OutOfMemoryError)
         assert distance(latents_in(small.result()), drawn(served.stages["denoiser"], calls[0])) < ROUNDING
         assert torch.equal(drawn(shared, calls[0]), latents_in(small.result())) and shared.failure is None

@@ -14,9 +14,9 @@ from aiprod_components.local import NoProgress
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.offloaded_state import ParkedState
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task import Task
 from deployments.replica.progress import CallProgress
-from deployments.scheduling.job_priority import Standing
+from deployments.scheduling.job_priority import JobPriority
 from testbed.models.tiny_diffusers import MODELS, VARIANTS
 from tests.support.components.architectures.diffusers.apart import CPU
 from tests.support.components.architectures.diffusers.asking import Served, pattern, sent
@@ -85,9 +85,9 @@ def test_an_urgent_request_does_not_wait_for_the_end_of_a_long_one(folder_of):
         order.append("long")
         if len(order) == 3:
             progress = CallProgress(count=lambda: order.append("short"))
-            thread.answer(Turn(short, lambda: denoiser, progress=progress, standing=Standing(head_start=3600)))
+            thread.answer(Task(short, lambda: denoiser, progress=progress, priority=JobPriority(head_start=3600)))
 
-    thread.answer(Turn(draft_of(served, steps=12), lambda: denoiser, progress=CallProgress(count=count_long))).result()
+    thread.answer(Task(draft_of(served, steps=12), lambda: denoiser, progress=CallProgress(count=count_long))).result()
     assert order[:6] == ["long", "long", "long", "short", "short", "long"]
 
 

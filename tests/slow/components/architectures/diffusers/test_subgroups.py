@@ -22,9 +22,9 @@ from aiprod_components.stages import make_stage
 from aiprod_components.stages.distributed.rank_group import Ranks
 from deployments.config.settings import StageConfig
 from deployments.replica import replica, sampler_checkpoints
-from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task import Task
 from deployments.replica.health import State
-from deployments.scheduling.job_priority import JobClass, Standing
+from deployments.scheduling.job_priority import JobClass, JobPriority
 from testbed.servers.one_process import OneProcess, Replicas
 from tests.support.components.architectures.diffusers.apart import CPU
 from tests.support.components.architectures.diffusers.asking import Served
@@ -111,7 +111,9 @@ class TestOnFourRanks:
 
     def test_a_video_overtakes_those_of_a_batch(self, served, shared):
         thread, ends = dividing_thread(shared), []
-        rows = [WatchedTurn(draft_of(served, steps=8, seed=seed), shared, standing=Standing(job_class=JobClass.BATCH)) for seed in (1, 2)]
+        rows = [
+            WatchedTurn(draft_of(served, steps=8, seed=seed), shared, priority=JobPriority(job_class=JobClass.BATCH)) for seed in (1, 2)
+        ]
         video = WatchedTurn(draft_of(served), shared)
         rows[1].after[2] = lambda: thread.answer(video)
         for turn in (*rows, video):
@@ -136,7 +138,7 @@ class TestOnFourRanks:
         state = alone.start(call)
         for _ in range(2):
             (state,) = alone.step([state])
-        resumed = WatchedTurn(call, shared, kept=SimpleNamespace(found=alone.keep(state), is_due=lambda seconds: False))
+        resumed = WatchedTurn(call, shared, checkpoint=SimpleNamespace(found=alone.keep(state), is_due=lambda seconds: False))
         thread, others = dividing_thread(shared), [WatchedTurn(draft_of(served, steps=12, seed=seed), shared) for seed in (1, 2)]
         others[1].after[2] = lambda: thread.answer(resumed)
         arriving(thread, *others)
@@ -190,7 +192,7 @@ def test_a_long_step_of_a_rank_alone_is_no_hang(served):
         thread.answer(first)
         until = time.monotonic() + SOON
         while wait([first.answer, second.answer], 0.1).not_done and time.monotonic() < until:
-            thread.look_for_hang()
+            thread.check_for_hang()
         wait_until_idle(thread)
         assert range(1, 2) in first.steps_on + second.steps_on
         check(served, first, second)
@@ -208,7 +210,7 @@ def test_a_rank_that_hangs_alone_breaks_the_replica(served):
         until = time.monotonic() + SOON
         while not second.answer.done() and time.monotonic() < until:
             time.sleep(0.1)
-            thread.look_for_hang()
+            thread.check_for_hang()
         started[0].end()
         thread.subgroups.wait()  # so that this process can leave the group
         assert thread.health.state is State.BROKEN
@@ -218,7 +220,7 @@ def test_a_rank_that_hangs_alone_breaks_the_replica(served):
 
 def test_jobs_survive_a_lost_rank(served, tmp_path, monkeypatch):
     started, ended, steps, deadlines = [], {}, [], set()
-    finish, advance = DiffusersDenoiser.finish, Turn.advance_parked
+    finish, advance = DiffusersDenoiser.finish, Task.advance_parked
 
     def note_end(stage, state):
         ended[state.call.seed] = finish(stage, state)
@@ -247,7 +249,7 @@ def test_jobs_survive_a_lost_rank(served, tmp_path, monkeypatch):
     expected = {seed: drawn(served.stages["denoiser"], draft_of(served, steps=12, seed=seed)) for seed in (1, 2)}
     monkeypatch.setattr(sampler_checkpoints, "SECONDS", 0.0)
     monkeypatch.setattr(DiffusersDenoiser, "finish", note_end)
-    monkeypatch.setattr(Turn, "advance_parked", note_step)
+    monkeypatch.setattr(Task, "advance_parked", note_step)
     replicas = Replicas(served.family)
     server, cluster = OneProcess(tmp_path, replicas), replicas.cluster
     for stage in ("text_encoder", "vae_decoder"):

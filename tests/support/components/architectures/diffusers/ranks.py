@@ -5,7 +5,7 @@ from contextlib import closing
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.distributed.rank_group import Ranks
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task import Task
 from deployments.replica.progress import CallProgress
 from tests.support.components.architectures.diffusers.apart import CPU
 from tests.support.components.architectures.ltx2.rank_processes import RankProcess
@@ -21,7 +21,7 @@ def dividing_thread(stage):
     """Return a replica's thread in which videos divide the stage's ranks down to one each."""
     thread = StageThread("denoiser", ranks=stage.rank_group.count)
     thread.subgroups.min_ranks = 1
-    thread.health.faults.append(lambda: stage.failure)
+    thread.health.probes.append(lambda: stage.failure)
     return thread
 
 
@@ -30,7 +30,7 @@ def wait_until_idle(thread):
     thread.submit(lambda: None).result(60)
 
 
-class WatchedTurn(Turn):
+class WatchedTurn(Task):
     """A turn that notes the ranks of its steps. `after[n]` is called in the replica's thread after its nth step."""
 
     def __init__(self, call, stage, *, after=None, **more):
