@@ -31,8 +31,8 @@ def with_parts(plan: Plan) -> Plan:
             first = max(number - 1, 0)
             heard = replace(shape, num_frames=begins[number] + shape.num_frames - begins[first])
             decode = DecodeAudio(whole_audio.clips[first : number + 1], heard, (0, *whole_audio.heard[first + 1 : number + 1]))
-            steps.append(Step(f"{name}_audio", decode))
-            audio = Ref[Any](f"{name}_audio")
+            steps.append(Step(f"{name}_sound", decode))
+            audio = Ref[Any](f"{name}_sound")
             audio_start = plan.grid.audio_latent(begins[first], frame_rate=shape.frame_rate) / plan.grid.audio_rate
         chunk = type(video)((clip,), shape, sound=audio, decoded=video.decoded[number : number + 1])
         chunk = replace(chunk, kept_frames=video.kept_frames, kept_audio=video.kept_audio)
