@@ -22,7 +22,7 @@ from aiprod_components.stage_table import WITH_VAE
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.stages.base import FinishingStage, Progress, Stage, Unfinished, finish_here
 from aiprod_components.stages.gpu_check import check_gpu
-from aiprod_components.stages.vae_memory import room_of_replica, total_memory
+from aiprod_components.stages.vae_memory import budget_of_replica, total_memory
 from deployments.replica.execution.output_queue import Finishers
 from deployments.replica.gpu.out_of_memory import call_error, load_error
 from deployments.replica.gpu.residency import GPU
@@ -95,7 +95,7 @@ class DeviceStages:
         family = self._family
         if name in WITH_VAE and self._gpu.memory is not None:
             process = [(family, stage) for stage in stages_of(family)]
-            room = room_of_replica(family, name, process=process, memory=total_memory(self.device))
+            room = budget_of_replica(family, name, process=process, memory=total_memory(self.device))
             family = replace(family, room=room)
         return make_stage(name, family, device=self.device)
 

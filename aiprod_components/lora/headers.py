@@ -91,8 +91,8 @@ def layout_of(tensors: Shapes, path: Path, naming: LayerNames | None = None) -> 
             raise CheckpointError(f"{path}: the factors of {name} do not match each other")
     names = {name: name for name in found} if naming is None else naming.find({layer.name: layer.shape for layer in layers})
     used = {own: layer for layer in layers if (own := names[layer.name]) is not None}
-    kept = {layer.name for layer in used.values()}  # of two names for one layer, the last
-    skipped += [layer.name for layer in layers if layer.name not in kept]
+    used_names = {layer.name for layer in used.values()}  # of two names for one layer, the last
+    skipped += [layer.name for layer in layers if layer.name not in used_names]
     if not used and skipped:
         raise CheckpointError(f"{path} changes only layers that take no LoRAs here, such as {skipped[0]}; name one of the transformer")
     if not used:

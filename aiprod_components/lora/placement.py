@@ -21,7 +21,7 @@ class PlacedLoras:
     """The LoRAs of one network on its device. Those of the latest pass may exceed `max_bytes`."""
 
     def __init__(self, max_bytes: float) -> None:
-        self._kept = ByteCache[ref[Lora], Placed](max_bytes)
+        self._cached = ByteCache[ref[Lora], Placed](max_bytes)
         self._needed: set[ref[Lora]] = set()
         with _lock:
             _all.add(self)
@@ -32,19 +32,19 @@ class PlacedLoras:
 
     def get(self, lora: Lora, place: Callable[[Lora], Placed]) -> Placed:
         """Return a LoRA on the device. Spare ones are evicted before it is copied there."""
-        if (placed := self._kept.get(ref(lora))) is None:
-            self._kept.shrink(self._kept.max_bytes - lora.nbytes, needed=self._needed)
+        if (placed := self._cached.get(ref(lora))) is None:
+            self._cached.shrink(self._cached.max_bytes - lora.nbytes, needed=self._needed)
             placed = place(lora)
             nbytes = sum(count_bytes(change) for _, change in placed)
-            self._kept.put(ref(lora), placed, nbytes=nbytes, needed=self._needed)
+            self._cached.put(ref(lora), placed, nbytes=nbytes, needed=self._needed)
         return placed
 
     def count_spare(self) -> int:
-        return self._kept.count_spare(needed=self._needed)
+        return self._cached.count_spare(needed=self._needed)
 
     def drop(self, *, only_spare: bool = False) -> int:
         """Take LoRAs off the device, and return their bytes."""
-        return self._kept.shrink(0, needed=self._needed if only_spare else ())
+        return self._cached.shrink(0, needed=self._needed if only_spare else ())
 
 
 def drop_loras(*, only_spare: bool = False) -> int:

@@ -76,7 +76,7 @@ def probe_audio(audio: InputAudio | Footage) -> float:
     return cast(float, check_audio(audio.data, field=FIELD).seconds) if audio.seconds is None else audio.seconds
 
 
-def read_sound(
+def read_audio(
     audio: InputAudio | Footage,
     *,
     sample_rate: int,
@@ -90,7 +90,7 @@ def read_sound(
     Raises InvalidMediaError when the file is damaged. `watch` is called at every block; what it raises stops the work.
     """
     field = field or (FOOTAGE_FIELD if isinstance(audio, Footage) else FIELD)
-    task = Task("read_sound", field, audio.data, REMEDY, {})
+    task = Task("read_audio", field, audio.data, REMEDY, {})
     with read_in_sandbox([task], limits=READING) as answers:
         blocks = list(_take_until(receive_blocks(task, answers, watch=watch), start + seconds + MARGIN))
     samples = cut_audio(blocks, sample_rate=sample_rate, start=start, seconds=seconds, task=task)
@@ -114,7 +114,7 @@ def _place(block: Block, *, after: float) -> float:
 
 
 def cut_audio(blocks: list[Block], *, sample_rate: int, start: float, seconds: float, task: Task) -> Float[np.ndarray, "2 N"]:
-    """Do what `read_sound` does with decoded blocks."""
+    """Do what `read_audio` does with decoded blocks."""
     _check_uniform(blocks, task=task)
     cut = np.zeros((STEREO, round(seconds * sample_rate)), np.float32)
     for run in _group_continuous(blocks):
@@ -133,13 +133,13 @@ def receive_blocks(task: Task, answers: Answers, *, watch: Callable[[], None] = 
     """Yield the blocks that the sandbox decodes. With `any_length` the limit of samples holds for each block, not for their sum."""
     left = MAX_SAMPLES
     while (header := answers.header(task)).get("samples") != 0:
-        block = receive_block(task, answers, header, most=left)
+        block = receive_block(task, answers, header, max_samples=left)
         left -= 0 if any_length else block.samples.size
         yield block
         watch()
 
 
-def receive_block(task: Task, answers: Answers, header: Mapping[str, Any], *, most: int = MAX_SAMPLES) -> Block:
+def receive_block(task: Task, answers: Answers, header: Mapping[str, Any], *, max_samples: int = MAX_SAMPLES) -> Block:
     """Read the block that a header announces, of at `most` so many samples."""
     match header:
         case {
@@ -150,7 +150,9 @@ def receive_block(task: Task, answers: Answers, header: Mapping[str, Any], *, mo
             "layout": str(layout),
             "rate": int(rate),
             "at": float(at),
-        } if kind in SAMPLE_FORMATS and 0 < channels <= MAX_CHANNELS and 0 < rate <= MAX_SAMPLE_RATE and 0 < count * channels <= most:
+        } if (
+            kind in SAMPLE_FORMATS and 0 < channels <= MAX_CHANNELS and 0 < rate <= MAX_SAMPLE_RATE and 0 < count * channels <= max_samples
+        ):
             values = _receive_samples(task, answers, kind=kind, shape=(channels, count) if planar else (count, channels))
             return Block(values if planar else values.T, layout, rate, at)
         case _:

@@ -28,7 +28,7 @@ CHAINS = ((1, 2), (1, 5), (2, 3, 4), (5, 6, 7), (1, 8, 9, 10), (1, 11, 12, 13), 
 LIMB, LIMB_BRIGHTNESS = 0.008, 0.6  # radius in frame heights; brightness relative to the joints
 
 
-def place_at(track: Track, frame: int) -> tuple[float, float]:
+def position_at(track: Track, frame: int) -> tuple[float, float]:
     """Return a track's position at a frame. It is interpolated linearly, and constant before the first point and after the last."""
     times, xs, ys = zip(*sorted(track), strict=True)
     return float(np.interp(frame, times, xs)), float(np.interp(frame, times, ys))
@@ -49,8 +49,8 @@ def draw_tracks(tracks: Sequence[Track], *, video: VideoShape, watch: Callable[[
         watch()
         image = torch.zeros(height, width, 3)
         for track, trail, region, colour in zip(tracks, trails, regions, cycle(TRACK_COLOURS), strict=False):
-            now = place_at(track, frame)
-            _cover(trail, place_at(track, frame - 1), now, radius=TRAIL * height)
+            now = position_at(track, frame)
+            _cover(trail, position_at(track, frame - 1), now, radius=TRAIL * height)
             if frame >= 0:
                 drawn = trail.clone()
                 _cover(drawn, now, now, radius=HEAD * height)
@@ -145,7 +145,7 @@ def move_things(image: UInt8[Tensor, "H W 3"], tracks: Sequence[Track], *, frame
     height, width, _ = image.shape
     moved, reach, lifted = image.float(), round(REACH * height), list[tuple[Tensor, Tensor, int, int]]()
     for track in tracks:
-        (x, y), (new_x, new_y) = place_at(track, min(track)[0]), place_at(track, frame)
+        (x, y), (new_x, new_y) = position_at(track, min(track)[0]), position_at(track, frame)
         top, left = max(round(y) - reach, 0), max(round(x) - reach, 0)
         old = moved[top : round(y) + reach, left : round(x) + reach]
         ground = _ground_of(old)
@@ -164,7 +164,7 @@ def _ground_of(part: Float[Tensor, "H W 3"]) -> Float[Tensor, "H W 3"]:
     height, width, _ = part.shape
     down, right = torch.arange(height)[:, None, None] + 1.0, torch.arange(width)[None, :, None] + 1.0
     sides = ((part[:1], 1 / down), (part[-1:], 1 / (height + 1 - down)), (part[:, :1], 1 / right), (part[:, -1:], 1 / (width + 1 - right)))
-    return sum((side * share for side, share in sides), torch.zeros(1)) / sum((share for _, share in sides), torch.zeros(1))
+    return sum((side * weight for side, weight in sides), torch.zeros(1)) / sum((weight for _, weight in sides), torch.zeros(1))
 
 
 def find_things(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "1 T H W"]:

@@ -163,8 +163,13 @@ def stream_film(path: Path, shape: VideoShape, *, start: int = 0) -> Iterator[tu
     if _holds_image(path):
         yield read_image(_open(path), height=shape.height, width=shape.width, field=path.name)[0, 0], shape.num_frames
         return
-    asked = {"num_frames": shape.num_frames, "height": shape.height, "width": shape.width, "period": str(1 / exact_rate(shape.frame_rate))}
-    with reading(path, "read_film", start=start, **asked) as (task, answers):
+    arguments = {
+        "num_frames": shape.num_frames,
+        "height": shape.height,
+        "width": shape.width,
+        "period": str(1 / exact_rate(shape.frame_rate)),
+    }
+    with reading(path, "read_film", start=start, **arguments) as (task, answers):
         yield from receive_frames(task, answers, num_frames=shape.num_frames, height=shape.height, width=shape.width)
 
 
@@ -226,9 +231,9 @@ def _read_many(orders: Sequence[_Order[T]], *, watch: Callable[[], None]) -> lis
     size = max(min(ceil(len(orders) / threads), open_files, MAX_TOGETHER), 1)
 
     def read(first: int) -> list[T | InvalidMediaError]:
-        share, results = orders[first : first + size], list[T | InvalidMediaError]()
-        while len(results) < len(share) and not is_over.is_set():
-            with closing(_read_together(share[len(results) :])) as coming:
+        batch, results = orders[first : first + size], list[T | InvalidMediaError]()
+        while len(results) < len(batch) and not is_over.is_set():
+            with closing(_read_together(batch[len(results) :])) as coming:
                 for result in takewhile(lambda _: not is_over.is_set(), coming):
                     results.append(result)
                     watch()

@@ -89,9 +89,9 @@ def read_footage(
     end = start + num_frames
     if not holds_last:
         check_length(shape, num_frames=end, frame_rate=frame_rate, field=field)
-    asked = {"num_frames": end, "start": start, "height": height, "width": width}
+    arguments = {"num_frames": end, "start": start, "height": height, "width": width}
     period = str(1 / exact_rate(frame_rate))
-    task = Task("read_footage", field, footage.data, REMEDY, {**asked, "period": period})
+    task = Task("read_footage", field, footage.data, REMEDY, {**arguments, "period": period})
     limits = reading_limits(shape, VideoShape(num_frames, height, width, frame_rate), start=start)
     clip = np.empty((num_frames, height, width, 3), np.uint8)
     with read_in_sandbox([task], limits=limits) as answers:

@@ -10,12 +10,12 @@ MAX_BYTES = 128_000_000  # one picture of 8K, or three of 12 megapixels
 MIN_BYTES = 1_000_000  # each image counts as at least this many bytes, so that tiny ones do not pile up
 
 
-class ImageMemory:
+class ImageCache:
     """A thread-safe LRU cache of decoded images, limited to `max_bytes`."""
 
     def __init__(self, max_bytes: int = MAX_BYTES) -> None:
-        self._kept = ByteCache[Hashable, np.ndarray](max_bytes)
+        self._cached = ByteCache[Hashable, np.ndarray](max_bytes)
 
     def get(self, key: Hashable, read: Callable[[], np.ndarray]) -> np.ndarray:
         """Return the cached pixels, or call `read` for them. Callers must not modify them."""
-        return self._kept.get_or_read(key, read, measure=lambda pixels: max(pixels.nbytes, MIN_BYTES))
+        return self._cached.get_or_read(key, read, measure=lambda pixels: max(pixels.nbytes, MIN_BYTES))

@@ -59,9 +59,9 @@ def read_image(image: InputImage, *, height: int, width: int, field: str = FIELD
     return pixels[None, None]
 
 
-def read_whole_picture(image: InputImage, *, field: str = FIELD) -> UInt8[np.ndarray, "h w 3"]:
+def read_whole_image(image: InputImage, *, field: str = FIELD) -> UInt8[np.ndarray, "h w 3"]:
     """Return the picture upright in its own size, or half of one beyond 8K, with transparency on white."""
-    task = Task("read_whole_picture", field, image.data, REMEDY, {})
+    task = Task("read_whole_image", field, image.data, REMEDY, {})
     with read_in_sandbox([task], limits=CHECKING) as answers:
         header = answers.header(task)
         height, width = int(header["height"]), int(header["width"])

@@ -65,13 +65,13 @@ def _by_transparency(counts: Counts, *, lowest: int, highest: int) -> Meaning:
     strokes, hole = _table(255 * opacity), _table(255 * (1 - opacity))
     is_small = counts[strokes >= HALF].sum() < counts.sum() / 2
     solid = counts[opacity[:, 0] > 0.9].sum(axis=0)  # the colours of soft edges are unreliable
-    shares = solid / solid.sum()
-    black, white = shares[:DARK].sum(), shares[BRIGHT:].sum()
-    is_flat = np.convolve(shares, np.ones(2 * NOISE + 1)).max() > 0.75 or np.sort(shares)[-FEW_LEVELS:].sum() > 0.95
+    fractions = solid / solid.sum()
+    black, white = fractions[:DARK].sum(), fractions[BRIGHT:].sum()
+    is_flat = np.convolve(fractions, np.ones(2 * NOISE + 1)).max() > 0.75 or np.sort(fractions)[-FEW_LEVELS:].sum() > 0.95
 
     def guess(weights: Weights, part: str) -> Meaning:
-        share = counts[weights >= HALF].sum() / counts.sum()
-        return Meaning(weights, f"can be read in two ways, and its {part} part is selected ({share:.0%}); {PLAIN}")
+        fraction = counts[weights >= HALF].sum() / counts.sum()
+        return Meaning(weights, f"can be read in two ways, and its {part} part is selected ({fraction:.0%}); {PLAIN}")
 
     if black > 0.5 and white > 0 and black + white > 0.98 and not is_small:  # a mask of its own, with transparent margins
         return guess(_table(opacity * LEVELS), "white")

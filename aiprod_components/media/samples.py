@@ -9,7 +9,7 @@ import av
 from PIL import Image, ImageSequence
 
 from aiprod_components.media.footage import probe_footage, read_footage
-from aiprod_components.media.images import read_whole_picture
+from aiprod_components.media.images import read_whole_image
 from aiprod_components.media.readers.colours import as_rgb
 from aiprod_components.values import Footage, InputImage
 
@@ -22,7 +22,7 @@ Sampled = Iterator[tuple[float, Image.Image]]  # each with its time in seconds
 def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: float) -> Sampled:
     """Sample a picture, or the first `seconds` of footage. The sandbox decodes them. Raises InvalidMediaError."""
     if isinstance(upload, InputImage):
-        yield 0.0, _shrink(Image.fromarray(read_whole_picture(upload)))
+        yield 0.0, _shrink(Image.fromarray(read_whole_image(upload)))
         return
     shape = probe_footage(upload)
     span = max(min(seconds, shape.seconds - 1 / shape.frame_rate), 0.0)

@@ -12,7 +12,7 @@ from aiprod_components.models.configs import BackboneConfig
 BLOCK_INPUT = 4  # bytes of a block's input, which is all that it saves with gradient checkpointing
 
 
-class Kept(NamedTuple):
+class Activations(NamedTuple):
     """Saved bytes: per attention block, per convolution block, and outside the blocks at the peak, without and with checkpointing."""
 
     attention: float
@@ -22,25 +22,25 @@ class Kept(NamedTuple):
 
 
 # For tokens that share a noise level, by precision and by whether the weights are trained: a frozen layer does not save its input.
-SHARED_LEVELS: Mapping[tuple[str, bool], Kept] = {
-    ("float32", True): Kept(136, 84, 32, 13),
-    ("float32", False): Kept(110, 69, 28, 24),
-    ("bfloat16", True): Kept(103, 58, 30, 9),
-    ("bfloat16", False): Kept(80, 49, 18, 6),
+SHARED_LEVELS: Mapping[tuple[str, bool], Activations] = {
+    ("float32", True): Activations(136, 84, 32, 13),
+    ("float32", False): Activations(110, 69, 28, 24),
+    ("bfloat16", True): Activations(103, 58, 30, 9),
+    ("bfloat16", False): Activations(80, 49, 18, 6),
 }
 # The same for tokens that each have their own noise level, and so their own modulation.
-OWN_LEVELS: Mapping[tuple[str, bool], Kept] = {
-    ("float32", True): Kept(152, 100, 76, 89),
-    ("float32", False): Kept(126, 85, 56, 52),
-    ("bfloat16", True): Kept(119, 74, 47, 43),
-    ("bfloat16", False): Kept(96, 65, 33, 22),
+OWN_LEVELS: Mapping[tuple[str, bool], Activations] = {
+    ("float32", True): Activations(152, 100, 76, 89),
+    ("float32", False): Activations(126, 85, 56, 52),
+    ("bfloat16", True): Activations(119, 74, 47, 43),
+    ("bfloat16", False): Activations(96, 65, 33, 22),
 }
 
 
-def kept_by_pass(config: BackboneConfig, precision: str, *, is_trained: bool, checkpointing: bool, levels: float) -> float:
+def activation_bytes(config: BackboneConfig, precision: str, *, is_trained: bool, checkpointing: bool, levels: float) -> float:
     """Return the peak bytes of a whole pass. `levels` is the number of distinct noise levels per token, from 0 to 1."""
     pairs = zip(SHARED_LEVELS[precision, is_trained], OWN_LEVELS[precision, is_trained], strict=True)
-    kept = Kept(*(shared + levels * (own - shared) for shared, own in pairs))
+    saved = Activations(*(shared + levels * (own - shared) for shared, own in pairs))
     if checkpointing:
-        return BLOCK_INPUT * (config.attention_blocks + config.convolution_blocks) + kept.attention + kept.beside_recomputed
-    return config.attention_blocks * kept.attention + config.convolution_blocks * kept.convolution + kept.beside
+        return BLOCK_INPUT * (config.attention_blocks + config.convolution_blocks) + saved.attention + saved.beside_recomputed
+    return config.attention_blocks * saved.attention + config.convolution_blocks * saved.convolution + saved.beside

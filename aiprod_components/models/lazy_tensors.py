@@ -31,15 +31,15 @@ class LazyTensor(Tensor):
             named = {key: _replaced(value, take) for key, value in (kwargs or {}).items()}
             return func(*_replaced(args, take), **named)
 
-        def read(place: int | None = None) -> Tensor:
+        def read(index: int | None = None) -> Tensor:
             made = call(lambda tensor: tensor.read())
-            return made if place is None else made[place]
+            return made if index is None else made[index]
 
         made = call(attrgetter("outline"))
         if isinstance(made, Tensor):
             return _lazy(made, read)
         if isinstance(made, tuple | list) and made and isinstance(made[0], Tensor):
-            return tuple(_lazy(each, partial(read, place)) for place, each in enumerate(made))
+            return tuple(_lazy(each, partial(read, index)) for index, each in enumerate(made))
         return made
 
     def load(self, dtype: torch.dtype) -> Tensor:

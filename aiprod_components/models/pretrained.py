@@ -15,7 +15,18 @@ from aiprod_components.models.tensor_file import TensorFile
 
 Load = Callable[..., Any]  # a class's `from_pretrained`
 # What `transformers` raises for a damaged folder. Pickles are read for their tensors alone; one with more is refused.
-FAULTS = (OSError, ValueError, TypeError, KeyError, AttributeError, ImportError, RuntimeError, SafetensorError, UnpicklingError, EOFError)
+LOAD_ERRORS = (
+    OSError,
+    ValueError,
+    TypeError,
+    KeyError,
+    AttributeError,
+    ImportError,
+    RuntimeError,
+    SafetensorError,
+    UnpicklingError,
+    EOFError,
+)
 LOCAL: dict[str, Any] = {"local_files_only": True, "trust_remote_code": False}
 WEIGHTS = ("model.safetensors", "pytorch_model.bin")  # in the order in which the library looks for them, or for their index
 
@@ -37,7 +48,7 @@ def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, opti
         loaded, report = load_unmapped(network, folder)
     except CheckpointError as error:
         raise refuse(error.problem, type(error)) from error
-    except FAULTS as error:
+    except LOAD_ERRORS as error:
         raise refuse(first_sentence(error)) from error
     # `transformers` fills these with random numbers.
     if missing := sorted(name for name in report["missing_keys"] if not unused or unused not in name):
@@ -46,7 +57,7 @@ def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, opti
 
 
 def load_unmapped(network: Any, folder: Path, **options: Any) -> tuple[Any, Any]:
-    """Return a network whose weights are not memory-mapped, and the library's report. Raises CheckpointError and `FAULTS`."""
+    """Return a network whose weights are not memory-mapped, and the library's report. Raises CheckpointError and `LOAD_ERRORS`."""
     import torch
     from transformers import AutoConfig, GenerationConfig
 

@@ -87,12 +87,12 @@ def summarize(clip: FrameReading) -> Float[Tensor, " S"]:
     mass = cover.sum(dim=(1, 2)) + 0.25
     profiles = (cover.sum(dim=1), cover.sum(dim=2))
     centre = torch.stack([each @ torch.linspace(-0.5, 0.5, each.shape[1], device=each.device) / mass for each in profiles], dim=1)
-    worst = [fault.topk(len(fault) // WORST + 1).values.mean() for fault in (outline, stray, own)]
-    usual = [fault.mean() for fault in (outline, own, own - distances.amin(dim=1))]
-    return torch.stack([*worst, *usual, _unevenness(mass.log(), gap=4, least=0.02), _unevenness(centre, gap=2, least=0.002)])
+    worst = [defect.topk(len(defect) // WORST + 1).values.mean() for defect in (outline, stray, own)]
+    usual = [defect.mean() for defect in (outline, own, own - distances.amin(dim=1))]
+    return torch.stack([*worst, *usual, _unevenness(mass.log(), gap=4, floor=0.02), _unevenness(centre, gap=2, floor=0.002)])
 
 
-def _unevenness(values: Tensor, *, gap: int, least: float) -> Float[Tensor, ""]:
+def _unevenness(values: Tensor, *, gap: int, floor: float) -> Float[Tensor, ""]:
     """Return the logarithm of the root mean square acceleration between frames `gap` apart; of `least` for a clip that is too short."""
     bends = values[2 * gap :] - 2 * values[gap:-gap] + values[: -2 * gap]
-    return (bends.square().sum() / max(bends.numel(), 1) + least**2).log() / 2
+    return (bends.square().sum() / max(bends.numel(), 1) + floor**2).log() / 2

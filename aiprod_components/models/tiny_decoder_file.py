@@ -31,7 +31,7 @@ UNSUPPORTED = ("taehv", "taehv1_5", "taehv1_5_super", "taecvx", "taeos1_3", "lig
 COPY_SUFFIX = re.compile(r"([ ._-]+(b?fp?\d+|float\d+|comfy(ui)?|copy|v\d+|\(\d+\)))+$")  # what converters and browsers add to a name
 
 
-class _Places(NamedTuple):
+class _LayerIndices(NamedTuple):
     """The indices of layers in a file's keys. `widen` and `grow` count from a level's first block."""
 
     enter: int
@@ -42,8 +42,12 @@ class _Places(NamedTuple):
     leave: int = 22
 
 
-_BASE = _Places(enter=1, first_block=3, per_level=6, widen=5, grow=4)
-PLACES: Mapping[Form, _Places] = {"base": _BASE, "wide": _BASE, "super": _Places(enter=0, first_block=1, per_level=7, widen=3, grow=6)}
+_BASE = _LayerIndices(enter=1, first_block=3, per_level=6, widen=5, grow=4)
+LAYER_INDICES: Mapping[Form, _LayerIndices] = {
+    "base": _BASE,
+    "wide": _BASE,
+    "super": _LayerIndices(enter=0, first_block=1, per_level=7, widen=3, grow=6),
+}
 
 
 @dataclass(frozen=True)
@@ -108,7 +112,7 @@ class TinyLatents:
 
 def layer_names(form: Form) -> dict[str, str]:
     """Return for each layer of `TinyDecoder` its name in a file."""
-    places = PLACES[form]
+    places = LAYER_INDICES[form]
     names = {"enter": f"decoder.{places.enter}", "leave": f"decoder.{places.leave}"}
     for level in range(LEVELS):
         first = places.first_block + level * places.per_level

@@ -10,7 +10,7 @@ from torch import Tensor
 
 from aiprod_components.calls import AUDIO_BYTES, EncodeAudio, ReadAudio
 from aiprod_components.families.base import Family
-from aiprod_components.media.audio import PLAYED_RATE, read_sound
+from aiprod_components.media.audio import PLAYED_RATE, read_audio
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import AudioLatents, Waveform
@@ -39,7 +39,7 @@ class BaseAudioEncoder:
 
     def prepare(self, call: EncodeAudio | ReadAudio, progress: Progress) -> PreparedAudio:
         """Read the audio, and pad it with silence if it is too short. A cancelled call ends at the next block."""
-        read = partial(read_sound, call.sound, watch=lambda: progress.advance(0, 1))
+        read = partial(read_audio, call.sound, watch=lambda: progress.advance(0, 1))
         if isinstance(call, ReadAudio):
             samples = read(sample_rate=PLAYED_RATE, start=0.0, seconds=call.video.seconds)
         else:

@@ -141,11 +141,11 @@ class SteppedStage(Protocol[C, S, R]):
 
     def finish(self, state: S) -> R: ...
 
-    def keep(self, state: S) -> TensorTree | None:
+    def save_checkpoint(self, state: S) -> TensorTree | None:
         """Return what the steps have changed (None: this state cannot be kept)."""
         ...
 
-    def resume(self, state: S, kept: TensorTree) -> S:
+    def resume(self, state: S, checkpoint: TensorTree) -> S:
         """Return the kept state of a call that has just started."""
         ...
 

@@ -26,7 +26,7 @@ class Computed:
     added: Streams
 
 
-class TokenShares(Protocol):
+class TokenShards(Protocol):
     """Shards the first stream's tokens across ranks, for sequence parallelism."""
 
     def of(self, whole: Tensor, *, dim: int) -> Tensor: ...
@@ -44,7 +44,7 @@ class BlockRunner:
     """
 
     def __init__(
-        self, computed: Sequence[Computed | None], *, threshold: float, remembers: bool, shares: TokenShares | None = None
+        self, computed: Sequence[Computed | None], *, threshold: float, remembers: bool, shares: TokenShards | None = None
     ) -> None:
         self.computed = list(computed)
         self.threshold = threshold
@@ -78,7 +78,7 @@ class BlockRunner:
                 self.computed[row] = Computed(self._changed[row], self._gathered(own))
         if is_full:
             return made
-        by_stream = zip(*(self._own_share(each.added) for each in self.computed if each), strict=True)
+        by_stream = zip(*(self._own_shard(each.added) for each in self.computed if each), strict=True)
         streams = tuple(x + (parts[0] if len(parts) == 1 else torch.cat(parts)) for x, parts in zip(start, by_stream, strict=True))
         for stream, exact in zip(streams, made if rows else (), strict=False):
             stream[rows] = exact  # taking the difference and adding it again would round
@@ -93,7 +93,7 @@ class BlockRunner:
         is_near = torch.stack(distances).amax(dim=1) < self.threshold  # an unchanged stream gives 0/0, which is below no threshold
         return [row for row, near in zip(known, is_near.cpu().tolist(), strict=True) if near]
 
-    def _own_share(self, added: Streams) -> Streams:
+    def _own_shard(self, added: Streams) -> Streams:
         return added if self._shares is None else (self._shares.of(added[0], dim=1), *added[1:])
 
     def _gathered(self, added: Streams) -> Streams:

@@ -24,7 +24,7 @@ class LoraCache:
 
     def __init__(self, family: Family) -> None:
         self._family = family
-        self._kept = ByteCache[Key, Lora](family.lora_host_bytes)
+        self._cached = ByteCache[Key, Lora](family.lora_host_bytes)
         self._distilled = ByteCache[Key, Lora](math.inf)
         self._alive = WeakValueDictionary[Key, Lora]()
         self._latest_bytes = USUAL_BYTES
@@ -59,7 +59,7 @@ class LoraCache:
         return self._cache_for(use).get_or_read(key, read, measure=lambda lora: lora.nbytes)
 
     def _cache_for(self, use: LoraUse) -> ByteCache[Key, Lora]:
-        return self._distilled if use.name == DISTILLED else self._kept
+        return self._distilled if use.name == DISTILLED else self._cached
 
     def _read(self, use: LoraUse) -> Lora:
         self._check(file := self._family.lora(use.name), use.digest)

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 
-class ParkedState:
+class OffloadedState:
     """A sampler state whose tensors are in RAM. CPU tensors are not copied.
 
     Any rank can restore it: each sees only its own GPU, so the device has the same name on all.

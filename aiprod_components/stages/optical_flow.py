@@ -44,7 +44,7 @@ PAIRS_AT_ONCE = 16
 WAYS = ((slice(None, -1), slice(1, None)), (slice(1, None), slice(None, -1)))  # source and target frames of forward and of backward flow
 DRAWN_AT_ONCE = 16
 # A pixel is occluded if forward plus backward flow misses its start by more than these tolerances (Sundaram et al. 2010).
-SLACK, SHARE = 0.5, 0.01
+SLACK, RELATIVE_SLACK = 0.5, 0.01
 
 
 @dataclass(frozen=True)
@@ -209,7 +209,7 @@ def find_hidden(forward: Float[Tensor, "T 2 H W"], backward: Float[Tensor, "T 2 
     grid = (2 * rearrange(there, "t xy h w -> t h w xy") + 1) / sides - 1
     back = F.grid_sample(backward, grid, padding_mode="border", align_corners=False)
     missed = (forward + back).square().sum(dim=1)
-    allowed = SLACK + SHARE * (forward.square() + back.square()).sum(dim=1)
+    allowed = SLACK + RELATIVE_SLACK * (forward.square() + back.square()).sum(dim=1)
     return (missed > allowed) | (grid.abs() > 1).any(dim=3)
 
 

@@ -40,10 +40,10 @@ class PreparesSampling:
     _arriving_bytes = 0.0  # GPU memory for offloaded weights while they are copied in
 
     def working_bytes(self, call: Any) -> float:
-        asked = call.call if isinstance(call, Pause) else call
+        sampled = call.call if isinstance(call, Pause) else call
         family: Family = self._family
-        loras = lora_cache_of(family).placed_bytes(asked.loras) if asked.loras else 0
-        return self._token_bytes * asked.work(family.grid).tokens * self._rows_at_once(asked) + loras + self._arriving_bytes
+        loras = lora_cache_of(family).placed_bytes(sampled.loras) if sampled.loras else 0
+        return self._token_bytes * sampled.work(family.grid).tokens * self._rows_at_once(sampled) + loras + self._arriving_bytes
 
     def _rows_at_once(self, call: Any) -> int:
         """Return the max number of guidance passes that go through the network in one batch."""

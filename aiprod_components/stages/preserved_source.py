@@ -9,7 +9,7 @@ from jaxtyping import UInt8
 from torch import Tensor
 
 from aiprod_components.calls.preserved import KeptAudio, KeptFrames
-from aiprod_components.media.audio import PLAYED_RATE, read_sound, to_played
+from aiprod_components.media.audio import PLAYED_RATE, read_audio, to_played
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.mask_meaning import HALF
 from aiprod_components.media.masks import read_mask
@@ -21,17 +21,17 @@ READ_BYTES = 500_000_000  # max bytes of source frames in RAM at a time
 FADE = 0.01  # seconds of crossfade between generated and source audio, since a hard cut clicks
 
 
-def with_kept_frames(chunks: Iterator[Pixels], kept: KeptFrames | None, video: VideoShape, *, start: int = 0) -> Iterator[Pixels]:
+def with_preserved_frames(chunks: Iterator[Pixels], preserved: KeptFrames | None, video: VideoShape, *, start: int = 0) -> Iterator[Pixels]:
     """Yield the chunks of `video` with the source's pixels where they are preserved. `start` is the number of its first frame."""
-    if kept is None:
+    if preserved is None:
         yield from chunks
         return
-    field = "mask" if isinstance(kept.mask, InputImage) else "mask_video"
-    masks = None if kept.mask is None else read_mask(kept.mask, video, field=field).frames
-    sources = _read_kept(kept, video, start=start)
+    field = "mask" if isinstance(preserved.mask, InputImage) else "mask_video"
+    masks = None if preserved.mask is None else read_mask(preserved.mask, video, field=field).frames
+    sources = _read_preserved(preserved, video, start=start)
     for chunk in chunks:
         numbers = range(start, start + chunk.shape[1])
-        copied = [number for number in numbers if any(first <= number < end for first, end in kept.spans)]
+        copied = [number for number in numbers if any(first <= number < end for first, end in preserved.spans)]
         shown = chunk.clone() if copied else chunk  # other steps may read the same decoded clip
         for number in copied:
             frame, source = shown[0, number - start], next(sources)
@@ -40,21 +40,21 @@ def with_kept_frames(chunks: Iterator[Pixels], kept: KeptFrames | None, video: V
         start = numbers.stop
 
 
-def _read_kept(kept: KeptFrames, video: VideoShape, *, start: int) -> Iterator[UInt8[Tensor, "H W 3"]]:
+def _read_preserved(preserved: KeptFrames, video: VideoShape, *, start: int) -> Iterator[UInt8[Tensor, "H W 3"]]:
     """Yield the preserved frames of `video` from `start` on. No reader stays open between pieces, because readers time out."""
     at_once = max(READ_BYTES // (3 * video.height * video.width), 1)
-    for first, end in kept.spans:
+    for first, end in preserved.spans:
         numbers = range(max(first, start), min(end, start + video.num_frames))
         for begin in numbers[::at_once]:
             piece = replace(video, num_frames=min(at_once, numbers.stop - begin))
-            yield from torch.from_numpy(read_footage(kept.footage, **asdict(piece), start=begin, holds_last=True)[0])
+            yield from torch.from_numpy(read_footage(preserved.footage, **asdict(piece), start=begin, holds_last=True)[0])
 
 
-def with_kept_audio(made: Waveform, kept: KeptAudio, *, start: float, end: float) -> Waveform:
+def with_preserved_audio(made: Waveform, preserved: KeptAudio, *, start: float, end: float) -> Waveform:
     """Return the audio from second `start`, at which `made` begins, to `end`: the source's audio where it is preserved."""
-    source = read_sound(kept.source, sample_rate=PLAYED_RATE, start=start, seconds=end - start)
+    source = read_audio(preserved.source, sample_rate=PLAYED_RATE, start=start, seconds=end - start)
     generated = to_played(made.samples[0].float().numpy(), rate=made.sample_rate, count=source.shape[1])
     times = start + np.arange(source.shape[1]) / PLAYED_RATE
-    weights = [np.interp(times, (first - FADE, first, last, last + FADE), (0, 1, 1, 0)) for first, last in kept.spans]
+    weights = [np.interp(times, (first - FADE, first, last, last + FADE), (0, 1, 1, 0)) for first, last in preserved.spans]
     weight = np.max(weights, axis=0).astype(np.float32)
     return Waveform(torch.from_numpy(weight * source + (1 - weight) * generated)[None], PLAYED_RATE)

@@ -36,29 +36,29 @@ class PromptEnhancer:
         """Return the enhanced prompt, or the original one when the model fails, so that the video is still generated."""
         prompt, before = cast(str, call.prompt), cast(tuple[str, ...], call.before)
         try:
-            enhanced, fault = self._enhance(prompt, before, progress)
+            enhanced, problem = self._enhance(prompt, before, progress)
         except RuntimeError as error:
             if not is_out_of_memory(error):
                 raise
-            enhanced, fault = prompt, "the device is out of memory"
+            enhanced, problem = prompt, "the device is out of memory"
         progress.advance(ENHANCED_TOKENS, ENHANCED_TOKENS)
-        if fault is None:
+        if problem is None:
             return enhanced
-        log.warning("prompt not enhanced: %s", fault)
-        kept = KeptPrompt(prompt)
-        kept.warning = f"a prompt was used as it is, since the language model gave no answer that can be used: {fault}"
-        return kept
+        log.warning("prompt not enhanced: %s", problem)
+        unchanged = KeptPrompt(prompt)
+        unchanged.warning = f"a prompt was used as it is, since the language model gave no answer that can be used: {problem}"
+        return unchanged
 
     def _enhance(self, prompt: str, before: tuple[str, ...], progress: Progress) -> tuple[str, str | None]:
         """Return the model's prompt, and the reason why it is unusable, or None."""
         if self._form is not None and self._form.is_met_by(prompt):
             return prompt, None
-        tokens, room = self._instruction(prompt, before)
-        if room == 0:
+        tokens, max_tokens = self._instruction(prompt, before)
+        if max_tokens == 0:
             return prompt, f"the instruction of {tokens.shape[1]} tokens leaves no room for an answer"
-        answer = self._model.answer(tokens, max_tokens=room, watch=lambda written: progress.advance(written, ENHANCED_TOKENS))
+        answer = self._model.answer(tokens, max_tokens=max_tokens, watch=lambda written: progress.advance(written, ENHANCED_TOKENS))
         if not answer.ended:
-            return prompt, "the answer repeats itself" if answer.loops else f"the answer did not end within {room} tokens"
+            return prompt, "the answer repeats itself" if answer.loops else f"the answer did not end within {max_tokens} tokens"
         if self._form is not None:
             enhanced = self._form.read_answer(answer.text, prompt=prompt)
             return enhanced, None if enhanced else "it describes no scene"
@@ -75,8 +75,8 @@ class PromptEnhancer:
             else:
                 instruction = self._form.make_instruction(prompt)
             tokens = self._model.encode(instruction if self._model.chats else as_plain_text(instruction))
-            context = self._model.room_after(tokens)
-            room = ENHANCED_TOKENS if context is None else min(context, ENHANCED_TOKENS)
-            if room == ENHANCED_TOKENS or not before:
-                return tokens, room
+            context = self._model.tokens_left_after(tokens)
+            max_tokens = ENHANCED_TOKENS if context is None else min(context, ENHANCED_TOKENS)
+            if max_tokens == ENHANCED_TOKENS or not before:
+                return tokens, max_tokens
             before = before[1:]

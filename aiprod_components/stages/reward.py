@@ -61,8 +61,8 @@ class Reward:
         """Decode a draft piece by piece, and keep only the frames that the scorer looks at."""
         wanted = self._scorer.frames_of(video)
         decoded: Iterator[Tensor] = chain.from_iterable(part[0] for part in self._decoder.frames(DecodeVideo((draft,), video), progress))
-        kept = {number: frame.clone() for number, frame in enumerate(decoded) if number in wanted}
-        return torch.stack([kept[number] for number in wanted])
+        selected = {number: frame.clone() for number, frame in enumerate(decoded) if number in wanted}
+        return torch.stack([selected[number] for number in wanted])
 
 
 @dataclass(frozen=True)

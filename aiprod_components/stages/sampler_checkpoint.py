@@ -11,14 +11,14 @@ from aiprod_components.tensors import TensorTree
 CHANGED = ("x", "momentum", "velocity")  # the fields of a video or audio stream that steps change, besides the sampler's `memory`
 
 
-def keep(state: Any, **more: Any) -> TensorTree:
+def make_checkpoint(state: Any, **more: Any) -> TensorTree:
     """Return a checkpoint: the number of finished steps, what they changed in the video and audio streams, and the values in `more`."""
     return TensorTree.of({"done": state.done, "pictures": _changed(state.pictures), "sound": _changed(state.sound), **more})
 
 
-def resume(state: Any, kept: TensorTree, *, device: torch.device) -> tuple[Any, dict[str, Any]]:
+def resume(state: Any, checkpoint: TensorTree, *, device: torch.device) -> tuple[Any, dict[str, Any]]:
     """Apply a checkpoint to a newly started state. Return that state, and the checkpoint's extra values."""
-    more: dict[str, Any] = kept.open(device)
+    more: dict[str, Any] = checkpoint.open(device)
     streams = {name: _restored(getattr(state, name), more.pop(name)) for name in ("pictures", "sound")}
     return replace(state, done=more.pop("done"), **streams), more
 

@@ -28,7 +28,7 @@ BLOCK_COPIES = {"base": 6, "wide": 6, "super": 10}
 OUTPUT_BYTES = 8  # bytes for each output value while frames are rounded to uint8
 
 
-class TinyDecoding:
+class TinyDecoderRunner:
     """A tiny decoder on a device. On a GPU it computes in float16, as its author does."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
@@ -78,9 +78,9 @@ class TinyDecoding:
         return self._dtype.itemsize * height * width * (numbers + channels * latent_frames) + frames
 
 
-def load_tiny_decoder(family: Family, *, device: torch.device) -> TinyDecoding | None:
+def load_tiny_decoder(family: Family, *, device: torch.device) -> TinyDecoderRunner | None:
     """Return the family's tiny decoder, or None if it has none. Raises CheckpointError."""
-    return None if family.tiny_decoder is None else TinyDecoding(family, device=device)
+    return None if family.tiny_decoder is None else TinyDecoderRunner(family, device=device)
 
 
 def _in_bytes(frames: list[Float[Tensor, "1 3 H W"]]) -> Pixels:

@@ -10,7 +10,7 @@ from torch import Tensor
 
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
-from aiprod_components.media.audio import PLAYED_RATE, read_sound
+from aiprod_components.media.audio import PLAYED_RATE, read_audio
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.media.output.encode import STILL_TYPES, encode_chunks, encode_still
 from aiprod_components.media.output.encoders import Encoder
@@ -19,7 +19,7 @@ from aiprod_components.media.output.frame_threads import threads_for
 from aiprod_components.media.output.technical_check import TechnicalCheck
 from aiprod_components.media.output.thumbnails import Thumbnails
 from aiprod_components.stages.frame_memory import borrow, to_host
-from aiprod_components.stages.preserved_source import with_kept_audio, with_kept_frames
+from aiprod_components.stages.preserved_source import with_preserved_audio, with_preserved_frames
 from aiprod_components.tensors import Latents, Waveform
 from aiprod_components.values import Finding, Footage, Video
 from aiprod_components.watermarks import Watermark
@@ -44,7 +44,7 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
 
     def finished() -> Iterator[Pixels]:
         start = 0
-        for chunk in with_kept_frames(_in_pieces(chunks), call.kept_frames, call.video):
+        for chunk in with_preserved_frames(_in_pieces(chunks), call.kept_frames, call.video):
             marked = _with_watermark(chunk, watermark, start=start)
             readings = [threads.submit(read, marked) for read in readers]
             yield marked  # the encoder reads them meanwhile
@@ -68,7 +68,7 @@ def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermar
 
     def added() -> Iterator[Pixels]:
         at = call.start - call.repeated
-        for chunk in with_kept_frames(_in_pieces(chunks), call.chunk.kept_frames, call.chunk.video, start=at):
+        for chunk in with_preserved_frames(_in_pieces(chunks), call.chunk.kept_frames, call.chunk.video, start=at):
             if (new := chunk[:, max(call.start - at, 0) :]).shape[1]:
                 yield _with_watermark(new, watermark, start=max(at, call.start))
             at += chunk.shape[1]
@@ -121,10 +121,10 @@ def _with_watermark(frames: Pixels, watermark: Watermark | None, *, start: int) 
 def _audio_of(call: DecodeVideo, *, seconds: float, start: float = 0.0) -> Waveform | None:
     """Return the sound that a call brings, which begins at second `start` of the video. Of an upload, read the first `seconds`."""
     if call.kept_audio is not None:
-        return with_kept_audio(cast(Waveform, call.sound), call.kept_audio, start=start, end=seconds)
+        return with_preserved_audio(cast(Waveform, call.sound), call.kept_audio, start=start, end=seconds)
     if not isinstance(call.sound, Footage):
         return cast(Waveform | None, call.sound)
-    samples = read_sound(call.sound, sample_rate=PLAYED_RATE, start=0.0, seconds=seconds)
+    samples = read_audio(call.sound, sample_rate=PLAYED_RATE, start=0.0, seconds=seconds)
     return Waveform(torch.from_numpy(samples)[None], PLAYED_RATE)
 
 

@@ -19,7 +19,7 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.families.base import VIDEO_REWARD_FILES
 from aiprod_components.files.file_changes import SeenFiles
 from aiprod_components.files.unfinished_downloads import check_download
-from aiprod_components.models.pretrained import FAULTS, first_sentence
+from aiprod_components.models.pretrained import LOAD_ERRORS, first_sentence
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.values import VideoShape
 
@@ -28,7 +28,7 @@ TOKENS = [f"<|{aspect}_reward|>" for aspect in ASPECTS]
 INSTRUCTION, PROMPT = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN", "{text_prompt}"  # its name in prompt_template.py, and its placeholder
 # Qwen2-VL's chat up to the end of the instruction. Attention is causal, so what would follow changes no score.
 CHAT = "<|im_start|>system\nYou are a helpful assistant.<|im_end|>\n<|im_start|>user\n<|vision_start|>{video}<|vision_end|>{instruction}"
-FEWEST_FRAMES, FEWEST_PIXELS = 4, 128 * 28 * 28  # Qwen2-VL's minimum: frames of a video, and pixels of a frame
+MIN_FRAMES, MIN_FRAME_PIXELS = 4, 128 * 28 * 28  # Qwen2-VL's minimum: frames of a video, and pixels of a frame
 
 
 class Settings(BaseModel, frozen=True):
@@ -36,7 +36,7 @@ class Settings(BaseModel, frozen=True):
 
     fps: PositiveFloat = Field(validation_alias=AliasPath("data_config", "fps"))
     num_frames: PositiveInt | None = Field(default=None, validation_alias=AliasPath("data_config", "num_frames"))
-    most_pixels: PositiveInt = Field(validation_alias=AliasPath("data_config", "max_frame_pixels"))
+    max_pixels: PositiveInt = Field(validation_alias=AliasPath("data_config", "max_frame_pixels"))
     template: Literal["detailed_special"] = Field(validation_alias=AliasPath("data_config", "prompt_template_type"))
     sampling: Literal["uniform"] = Field(default="uniform", validation_alias=AliasPath("data_config", "sample_type"))
     outputs: Literal[1] = Field(validation_alias=AliasPath("model_config", "output_dim"))
@@ -62,15 +62,15 @@ class VideoReward:
             self._tokenizer.add_tokens(TOKENS, special_tokens=True)
             network, head = _load_network(folder, alpha=self._settings.lora_alpha, vocabulary=len(self._tokenizer), device=device)
         except ValidationError as error:
-            fault = error.errors()[0]
-            raise refuse(f"model_config.json {'.'.join(map(str, fault['loc']))}: {fault['msg']}") from error
-        except (*FAULTS, SyntaxError, EOFError) as error:
+            problem = error.errors()[0]
+            raise refuse(f"model_config.json {'.'.join(map(str, fault['loc']))}: {problem['msg']}") from error
+        except (*LOAD_ERRORS, SyntaxError, EOFError) as error:
             raise refuse(first_sentence(error)) from error
         self._network, self._head = network.to(device), head.to(device)
 
     def frames_of(self, video: VideoShape) -> list[int]:
         """Return the numbers of the frames that are looked at: evenly spaced, and an even count, since a token covers two."""
-        count = self._settings.num_frames or max(video.num_frames / video.frame_rate * self._settings.fps, FEWEST_FRAMES)
+        count = self._settings.num_frames or max(video.num_frames / video.frame_rate * self._settings.fps, MIN_FRAMES)
         return torch.linspace(0, video.num_frames - 1, 2 * max(round(count / 2), 1)).round().long().tolist()
 
     def score(self, frames: UInt8[Tensor, "T H W 3"], prompt: str) -> float:
@@ -81,7 +81,7 @@ class VideoReward:
     def rewards(self, frames: UInt8[Tensor, "T H W 3"], prompt: str) -> Float[Tensor, "3"]:
         """Return the rewards of `ASPECTS`, in standard deviations from their means."""
         device, vision = self._head.device, self._network.config.vision_config
-        patches, grid = to_patches(frames.to(device), vision, most_pixels=self._settings.most_pixels)
+        patches, grid = to_patches(frames.to(device), vision, max_pixels=self._settings.max_pixels)
         instruction = self._instruction.replace(PROMPT, prompt.replace("<|", "< |"))  # a prompt must not spell special tokens
         chat = CHAT.format(video="<|video_pad|>" * (len(patches) // vision.spatial_merge_size**2), instruction=instruction)
         tokens: list[int] = self._tokenizer.encode(chat, add_special_tokens=False)
@@ -99,7 +99,7 @@ class VideoReward:
         return ((hidden[0, places].float() @ self._head).cpu() - mean) / deviation
 
 
-def to_patches(frames: UInt8[Tensor, "T H W 3"], vision: Any, *, most_pixels: int) -> tuple[Float[Tensor, "N D"], tuple[int, int, int]]:
+def to_patches(frames: UInt8[Tensor, "T H W 3"], vision: Any, *, max_pixels: int) -> tuple[Float[Tensor, "N D"], tuple[int, int, int]]:
     """Return the input of Qwen2-VL's vision tower, and its number of patches in time, height and width.
 
     The video processor of `transformers` does the same, but needs torchvision.
@@ -108,7 +108,7 @@ def to_patches(frames: UInt8[Tensor, "T H W 3"], vision: Any, *, most_pixels: in
     from transformers.utils.constants import OPENAI_CLIP_MEAN, OPENAI_CLIP_STD
 
     side, merged, pair = vision.patch_size, vision.spatial_merge_size, vision.temporal_patch_size
-    height, width = smart_resize(frames.shape[1], frames.shape[2], side * merged, min(FEWEST_PIXELS, most_pixels), most_pixels)
+    height, width = smart_resize(frames.shape[1], frames.shape[2], side * merged, min(MIN_FRAME_PIXELS, max_pixels), max_pixels)
     pixels = F.interpolate(rearrange(frames, "t h w c -> t c h w") / 255, (height, width), mode="bicubic", antialias=True).clamp(0, 1)
     mean, deviation = torch.tensor([OPENAI_CLIP_MEAN, OPENAI_CLIP_STD], device=frames.device)[..., None, None]
     layout = "(t pair) c (h row y) (w column x) -> (t h w row column) (c pair y x)"

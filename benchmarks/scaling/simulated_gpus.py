@@ -112,7 +112,7 @@ class WaitingInSteps(Waiting):
     def finish(self, state: State) -> Latents:
         return Latents(torch.zeros(1, 1, 1, 1, 1))
 
-    def keep(self, state: State) -> None:
+    def save_checkpoint(self, state: State) -> None:
         return None
 
     def resume(self, state: State, kept: object) -> State:

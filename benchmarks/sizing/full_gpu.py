@@ -27,7 +27,7 @@ from aiprod_components.local import run_plan
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import Plan
 from aiprod_components.stages import make_stage, stages_of
-from aiprod_components.stages.vae_memory import room_of_replica
+from aiprod_components.stages.vae_memory import budget_of_replica
 from benchmarks.measuring import read_options, save
 from testbed.models.tiny_diffusers import write_model
 from testbed.models.tiny_ltx2 import make_folder
@@ -55,7 +55,7 @@ def main() -> None:
 def count_moved(scratch: Path, *, memory: float) -> dict[str, Any]:
     """Return the gigabytes at true size that each of three videos moves, in both directions together."""
     true = make_family("ltx2", weights=str(write_true_model("ltx2.3-distilled", scratch / "true", tiny=Path)))
-    room = room_of_replica(true, "vae_decoder", process=[(true, stage) for stage in stages_of(true)], memory=memory)
+    room = budget_of_replica(true, "vae_decoder", process=[(true, stage) for stage in stages_of(true)], memory=memory)
     rehearsal = Rehearsal(true, _plan(true, **FULL_HD))
     working = {stage: rehearsal.needs_in(room, stage).working for stage in stages_of(true)}
     load = FolderFamily.load

@@ -16,7 +16,7 @@ from aiprod.cli.serving.generated_config import make_config
 from aiprod.cli.serving.server_setup import ServerError
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
-from aiprod_components.stages.vae_memory import room_of_replica
+from aiprod_components.stages.vae_memory import budget_of_replica
 from deployments.config.view import ServeConfig
 from testbed.models.true_sizes import NAMED, NAMED_ECHO, NAMED_H3, NAMED_LTX2
 
@@ -57,7 +57,7 @@ def _cell(plain: Family, rehearsal: Rehearsal, costs: Costs, gpu: GPUKind) -> st
     options = {name: value for name, value in args.items() if name not in ("name", "weights")}
     family = make_family(plain.name, weights=weights, **options)
     peak, rehearsed = 0.0, outlined(family)
-    room = room_of_replica(family, "vae_decoder", process=[(family, stage) for stage in rehearsal.stages], memory=gpu.memory_gb * 1e9)
+    room = budget_of_replica(family, "vae_decoder", process=[(family, stage) for stage in rehearsal.stages], memory=gpu.memory_gb * 1e9)
     stages = rehearsal.stages | {"vae_decoder": rehearsal.needs_in(room, "vae_decoder")}
     for stage, each in sorted(stages.items(), key=lambda item: -item[1].peak):
         if each.peak > peak:  # options only save

@@ -20,7 +20,7 @@ from aiprod_components.families.weight_sizes import stored_shares
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.stage_table import WITH_VAE
-from aiprod_components.stages.vae_memory import room_alone
+from aiprod_components.stages.vae_memory import budget_on_own_gpu
 from deployments.jobs.work import graph_of
 
 SMALL_TILES = 1 / 12  # of a card; a VAE that takes less is not rehearsed with smaller ones
@@ -126,7 +126,7 @@ def _ways(
 ) -> tuple[Way, ...]:
     """Return the way on the largest card, and for a VAE those with half the memory of the one before."""
     sizes = [gpu.memory_gb * 1e9 for gpu in gpus]
-    ways = [_way_in(family, room_alone(family, max(sizes)), stage, requests, gpus)]
+    ways = [_way_in(family, budget_on_own_gpu(family, max(sizes)), stage, requests, gpus)]
     while stage in WITH_VAE and ways[-1].working > SMALL_TILES * min(sizes):
         room = WORKSPACE * ways[-1].working / 2
         smaller = _way_in(family, Room(room, room), stage, requests, gpus)

@@ -27,7 +27,7 @@ from aiprod_components.plan import Call, Plan, fill
 from aiprod_components.stage_table import SAMPLING, WITH_VAE
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.stages.base import SteppedStage
-from aiprod_components.stages.vae_memory import room_alone, room_of
+from aiprod_components.stages.vae_memory import budget_on_own_gpu, memory_budget_of
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Video, VideoShape
 
@@ -97,7 +97,7 @@ class Rehearsal:
         if other := next((step.place for step in plan.steps if step.other is not None), None):
             raise ConfigError(f"{other} is another model's stage, and only one model is rehearsed; leave first_frame_model out")
         if gpu is not None:
-            family = replace(family, room=room_alone(family, gpu.memory_gb * 1e9))
+            family = replace(family, room=budget_on_own_gpu(family, gpu.memory_gb * 1e9))
         self._family, self._plan = outlined(family), plan
         self._backend = _backend_of(family)
         self._calls: dict[str, Call[Any]] = {}
@@ -128,7 +128,7 @@ class Rehearsal:
 
     def needs_in(self, room: Room, stage: str, family: Family | None = None) -> StageNeeds:
         """Return what a stage needs when its VAE, if it runs one, has this room."""
-        if stage in WITH_VAE and self.calls(stage) and room != room_of(self._family, META):
+        if stage in WITH_VAE and self.calls(stage) and room != memory_budget_of(self._family, META):
             return self.needs_of(stage, replace(family or self._family, room=room))
         return self.needs_of(stage, family)
 

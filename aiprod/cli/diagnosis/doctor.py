@@ -29,10 +29,10 @@ PACKAGES = ("torch", "ray", "av", "transformers", "diffusers", "xformers")
 MEGABYTE, GIGABYTE = 1e6, 1e9
 # Readers of the sandbox, with their arguments: those of uploads, of `data check` and of `data split`.
 READERS: dict[str, dict[str, object]] = {
-    "read_whole_picture": {},
+    "read_whole_image": {},
     "check_footage": {},
     "read_footage": {"num_frames": 2, "height": 16, "width": 16, "period": "1/8"},
-    "read_sound": {},
+    "read_audio": {},
     "watch_film": {"descriptor": None, "side": 16},
     "read_archive": {"descriptor": None, "side": 16},
 }

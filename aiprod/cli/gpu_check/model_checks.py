@@ -30,7 +30,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Plan, Step, fill
 from aiprod_components.stages import make_stage, stages_of
-from aiprod_components.stages.vae_memory import room_of_replica, total_memory
+from aiprod_components.stages.vae_memory import budget_of_replica, total_memory
 
 T = TypeVar("T")
 
@@ -167,7 +167,7 @@ def _run(step: Step, results: Mapping[str, Any], stages: DeviceStages) -> Any:
 def _with_room(family: Family, device: torch.device) -> Family:
     """Return the family whose VAE takes the tiles that it takes in a shared process."""
     process = [(family, stage) for stage in stages_of(family)]
-    return replace(family, room=room_of_replica(family, "vae_decoder", process=process, memory=total_memory(device)))
+    return replace(family, room=budget_of_replica(family, "vae_decoder", process=process, memory=total_memory(device)))
 
 
 def _rehearse(family: Family, plan: Plan, device: torch.device) -> Mapping[str, StageNeeds]:

@@ -27,7 +27,7 @@ from aiprod.training.pretrain.part_recipes import GIVEN, tiny_decoder_config
 from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import Crop
-from aiprod_components.models.activations import BLOCK_INPUT, kept_by_pass
+from aiprod_components.models.activations import BLOCK_INPUT, activation_bytes
 from aiprod_components.models.configs import BackboneConfig
 
 MOMENTS = {"adamw": 2, "muon": 1}  # values of optimizer state per trained parameter
@@ -222,7 +222,7 @@ def _backbone(
     is_frozen = lora == 0  # then keys and values need no gradients, and nothing before them is kept
     of_caption = rows * CAPTION_TOKENS * config.width * (2 * _number(recipe) if is_frozen else CAPTION_ACTIVATION_BYTES[recipe.precision])
     of_weights = _narrowed(recipe, layers.weights + (lora or 0))
-    held = unit * kept_by_pass(config, recipe.precision, is_trained=lora is None, checkpointing=recipe.checkpointing, levels=levels)
+    held = unit * activation_bytes(config, recipe.precision, is_trained=lora is None, checkpointing=recipe.checkpointing, levels=levels)
     if recipe.checkpointing:
         held += 2 * of_caption + of_weights / blocks
         inputs = unit * BLOCK_INPUT * (blocks - 1)

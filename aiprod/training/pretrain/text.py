@@ -21,7 +21,7 @@ from aiprod_components.models.aiprod_v2.published_encoder import ALIGNED
 from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, frozen_config, make_tokenizer, project_states
 from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.configs import TextEncoderConfig, read_config
-from aiprod_components.models.pretrained import FAULTS, first_sentence
+from aiprod_components.models.pretrained import LOAD_ERRORS, first_sentence
 from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.models.text.video_vocabulary import NUM_TERMS, match_terms
@@ -50,7 +50,7 @@ def _read_tokenizer(published: Path, *, name: str) -> Any:
     way_out = f"name a model with a tokenizer.json, such as {ALIGNED}"
     try:
         tokenizer: Any = read_tokenizer(published, use_fast=True)
-    except FAULTS as error:
+    except LOAD_ERRORS as error:
         raise CheckpointError(f"text_encoder {name} has no readable tokenizer ({first_sentence(error)}); {way_out}") from error
     if not tokenizer.is_fast:
         raise CheckpointError(f"text_encoder {name} has no fast tokenizer; {way_out}")

@@ -31,7 +31,7 @@ from aiprod_components.stages.block_cache import BlockRunner, Computed
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.guided_step import Predicted, take_steps
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling, count_token_bytes
-from aiprod_components.stages.sampler_checkpoint import keep, resume
+from aiprod_components.stages.sampler_checkpoint import make_checkpoint, resume
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.stage_loras import StageLoras
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
@@ -125,9 +125,9 @@ class FlowStage(PreparesSampling):
         assert after.pictures is not None, "a sound has no draft"
         return self.finish(replace(after, pictures=replace(after.pictures, x=_heading(before, after))))
 
-    def keep(self, state: FlowState) -> TensorTree:
+    def save_checkpoint(self, state: FlowState) -> TensorTree:
         """Keep the block cache too: without it the request would go on to another video."""
-        return keep(state, block_cache={kind: (each.changed, each.added) for kind, each in state.block_cache.items()})
+        return make_checkpoint(state, block_cache={kind: (each.changed, each.added) for kind, each in state.block_cache.items()})
 
     def resume(self, state: FlowState, kept: TensorTree) -> FlowState:
         resumed, more = resume(state, kept, device=self._device)

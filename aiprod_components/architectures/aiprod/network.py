@@ -97,7 +97,7 @@ class FlowNetwork:
         kept = self._kept(rows) if has_images else None
         made = [self._backbone.relate(0, entered[0], shared[0], kept)] if has_images else []
         if self._audio is not None and rows[0].sound is not None:
-            made.append(self._audio.sound.relate(0, entered[-1], shared[-1], self._audio.kept_of(kept)))
+            made.append(self._audio.sound.relate(0, entered[-1], shared[-1], self._audio.scales_of(kept)))
         return tuple(made)
 
     def _after_first(

@@ -17,7 +17,7 @@ from aiprod_components.diffusion.positions import grid_positions, guide_position
 from aiprod_components.families.training import NOTHING_GIVEN, Defaults, Placement, Training
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.miniature.input_images import shows_world
-from aiprod_components.models.activations import kept_by_pass
+from aiprod_components.models.activations import activation_bytes
 from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, Context, HybridBackbone, tokens_of
 from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
 from aiprod_components.models.checkpoint import save_model
@@ -106,7 +106,7 @@ def _config(family: AiprodFamily) -> BackboneConfig:
 
 
 def _activations(family: AiprodFamily, precision: str, is_trained: bool, checkpointing: bool) -> float:
-    return kept_by_pass(_config(family), precision, is_trained=is_trained, checkpointing=checkpointing, levels=1)
+    return activation_bytes(_config(family), precision, is_trained=is_trained, checkpointing=checkpointing, levels=1)
 
 
 TRAINING = Training[AiprodFamily](

@@ -18,7 +18,7 @@ from aiprod_components.stages.base import Progress, finish_here
 from aiprod_components.stages.frame_memory import to_host
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.vae_decoder import VideoDecoder
-from aiprod_components.stages.vae_memory import room_of
+from aiprod_components.stages.vae_memory import memory_budget_of
 from aiprod_components.stages.video_file import Pixels
 from aiprod_components.tensors import DecodedClip, Latents
 from aiprod_components.values import Video
@@ -29,7 +29,7 @@ class VAEDecoder(VideoDecoder):
         super().__init__(family, device=device)
         self._grid = family.grid
         self._vae: Any = load_shared(family, "vae_decoder", "vae", device=device)
-        self._room = NO_ROOM if cast(BackboneOptions, family.options).reference else room_of(family, device)
+        self._room = NO_ROOM if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
 
     @overload
     def run(self, call: DecodeVideo, progress: Progress) -> Video: ...

@@ -21,8 +21,8 @@ from aiprod_components.calls import (
 from aiprod_components.devices.vae_memory import NO_ROOM
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_unit
-from aiprod_components.media.image_cache import ImageMemory
-from aiprod_components.media.images import as_image, guess_pixels, read_whole_picture
+from aiprod_components.media.image_cache import ImageCache
+from aiprod_components.media.images import as_image, guess_pixels, read_whole_image
 from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.media.readers.image_decoder import fit_image
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
@@ -30,7 +30,7 @@ from aiprod_components.models.tiling import decode_last, encode_stream, tiling_i
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.reference import FramesCall, PreparedFrames, apply_estimators, count_frame_bytes, prepare_frames, video_of
 from aiprod_components.stages.shared_networks import load_shared
-from aiprod_components.stages.vae_memory import room_of
+from aiprod_components.stages.vae_memory import memory_budget_of
 from aiprod_components.tensors import DecodedClip, Latents
 
 
@@ -46,9 +46,9 @@ _Call = EncodeImage | FramesCall | _Prepared
 class VAEEncoder:
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._vae = cast(VideoVAE, load_shared(family, "vae_encoder", "vae", device=device))
-        self._room = NO_ROOM if cast(BackboneOptions, family.options).reference else room_of(family, device)
+        self._room = NO_ROOM if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
         self._family, self._grid, self._device = family, family.grid, device
-        self._images = ImageMemory()
+        self._images = ImageCache()
 
     def prepared_bytes(self, call: _Call) -> int:
         if isinstance(call, EncodeImage):
@@ -61,7 +61,7 @@ class VAEEncoder:
     def prepare(self, call: _Call, progress: Progress) -> _Prepared:
         if isinstance(call, EncodeImage):
             image = as_image(call.picture)
-            whole = self._images.get(image.digest, partial(read_whole_picture, image))
+            whole = self._images.get(image.digest, partial(read_whole_image, image))
             fitted = fit_image(Image.fromarray(whole), height=call.height, width=call.width)
             return PreparedImage(torch.from_numpy(np.array(fitted)[None, None]))
         return prepare_frames(call, progress, family=self._family) if isinstance(call, FramesCall) else call

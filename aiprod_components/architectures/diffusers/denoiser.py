@@ -117,7 +117,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
             )
         return _to_decode(skip_to_end(self._pipeline, after))
 
-    def keep(self, state: LoopState) -> TensorTree:
+    def save_checkpoint(self, state: LoopState) -> TensorTree:
         """Return a sampler checkpoint. Of the cached passes it holds only the arguments, since their results take gigabytes."""
         return _kept(state, asked=list(state.asked.items()))
 

@@ -39,7 +39,7 @@ from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.distributed.rank_group import Ranks
 from aiprod_components.stages.shared_networks import load_once
-from aiprod_components.stages.vae_memory import room_of
+from aiprod_components.stages.vae_memory import memory_budget_of
 from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape
@@ -57,7 +57,7 @@ class DiffusersVAEDecoder(SharedDecoder):
         super().__init__(family, partial(TiledVAE, family), device=device, ranks=ranks)
         self._tiling = family.options.tiling
         self._rank_count = 1 if ranks is None else ranks.count
-        self._room = ROOMS.get(self._tiling) or room_of(family, device)
+        self._room = ROOMS.get(self._tiling) or memory_budget_of(family, device)
         can_choose = not family.options.reference and kind_of(self._local.vae) is not None
         self._has_fixed_tiles = not can_choose or (self._tiling == "always" and not self._local.streams)
 

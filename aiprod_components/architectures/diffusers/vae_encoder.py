@@ -20,7 +20,7 @@ from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.calls import FLOAT, EncodeFirstFrame
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.frames import widen
-from aiprod_components.media.images import as_image, guess_pixels, read_image, read_whole_picture
+from aiprod_components.media.images import as_image, guess_pixels, read_image, read_whole_image
 from aiprod_components.media.mask_meaning import HALF
 from aiprod_components.media.masks import read_mask
 from aiprod_components.media.output.technical_check import cells_of
@@ -175,7 +175,7 @@ def _frames(footage: Footage, video: VideoShape, progress: Progress) -> UInt8[np
 
 def _reference(image: InputImage, video: VideoShape) -> Image.Image:
     """Return the whole image, which VACE fits into a white frame. An image that would shrink to nothing there is padded here."""
-    whole = Image.fromarray(read_whole_picture(image, field="reference_images"))
+    whole = Image.fromarray(read_whole_image(image, field="reference_images"))
     scale = min(video.width / whole.width, video.height / whole.height)
     if min(whole.size) * min(scale, 1) >= SMALLEST:
         return whole

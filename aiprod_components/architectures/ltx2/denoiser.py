@@ -36,7 +36,7 @@ from aiprod_components.stages.distributed.rank_group import Ranks, SamplerOnRank
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.guided_step import take_steps
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling
-from aiprod_components.stages.sampler_checkpoint import keep, resume
+from aiprod_components.stages.sampler_checkpoint import make_checkpoint, resume
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 
@@ -127,9 +127,9 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         assert after.heading is not None, "a step was taken"
         return self.finish(replace(after, pictures=Stream(after.heading)))
 
-    def keep(self, state: JointState) -> TensorTree:
+    def save_checkpoint(self, state: JointState) -> TensorTree:
         """Return a sampler checkpoint. It holds the block cache's inputs, not its results, which can take gigabytes."""
-        return keep(state, noise=state.noise_state, asked=state.asked)
+        return make_checkpoint(state, noise=state.noise_state, asked=state.asked)
 
     @torch.inference_mode()
     def resume(self, state: JointState, kept: TensorTree) -> JointState:

@@ -16,7 +16,7 @@ from aiprod_components.architectures.ltx2.vae import load_vae
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.distributed.rank_group import Ranks
-from aiprod_components.stages.vae_memory import room_of
+from aiprod_components.stages.vae_memory import memory_budget_of
 from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import Latents
 
@@ -27,7 +27,7 @@ class LTX2VAEDecoder(SharedDecoder):
         super().__init__(family, partial(TileDecoder, family), device=device, ranks=ranks)
         self._normalization = Normalization.of_video(family, device=device)
         self._dtype, self._tiling = family.dtype, family.options.tiling
-        self._room = None if family.options.reference else room_of(family, device)
+        self._room = None if family.options.reference else memory_budget_of(family, device)
         self._rank_count = 1 if ranks is None else ranks.count
 
     def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:

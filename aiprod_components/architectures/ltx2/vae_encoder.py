@@ -19,12 +19,12 @@ from aiprod_components.architectures.ltx2.tiles import LATENTS, PIXELS, decode_e
 from aiprod_components.architectures.ltx2.vae import load_vae
 from aiprod_components.calls import FLOAT, EncodeImage, EncodeTail
 from aiprod_components.media.frames import to_bytes
-from aiprod_components.media.image_cache import ImageMemory
-from aiprod_components.media.images import as_image, guess_pixels, read_whole_picture
+from aiprod_components.media.image_cache import ImageCache
+from aiprod_components.media.images import as_image, guess_pixels, read_whole_image
 from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.reference import FramesCall, PreparedFrames, apply_estimators, count_frame_bytes, prepare_frames, video_of
-from aiprod_components.stages.vae_memory import room_of
+from aiprod_components.stages.vae_memory import memory_budget_of
 from aiprod_components.tensors import Latents
 
 
@@ -60,8 +60,8 @@ class LTX2VAEEncoder:
         self._normalization = Normalization.of_video(family, device=device)
         self._family, self._device = family, device
         self._tiling = family.options.tiling
-        self._room = None if family.options.reference else room_of(family, device)
-        self._images = ImageMemory()
+        self._room = None if family.options.reference else memory_budget_of(family, device)
+        self._images = ImageCache()
 
     def prepared_bytes(self, call: _Call) -> int:
         if isinstance(call, EncodeImage):
@@ -111,7 +111,7 @@ class LTX2VAEEncoder:
 
         One of another aspect is cropped before, so that it gives what its crop would.
         """
-        pixels = read_whole_picture(as_image(call.picture))
+        pixels = read_whole_image(as_image(call.picture))
         if call.antialias:
             pixels = _crop(pixels, height=call.height, width=call.width)
         if min(pixels.shape[:2]) == 1:

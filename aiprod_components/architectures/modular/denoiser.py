@@ -122,7 +122,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         assert after.heading is not None, "a pause follows a step"
         return self._to_decode(after, after.heading)
 
-    def keep(self, state: LoopState) -> TensorTree:
+    def save_checkpoint(self, state: LoopState) -> TensorTree:
         """Return a sampler checkpoint. Of a cached pass it holds the input, not the result, which is many times as large."""
         kept = vars(state.point)
         return TensorTree.of(kept if state.added_at is None else kept | {"added_at": vars(state.added_at)})

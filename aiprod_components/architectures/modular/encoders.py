@@ -21,9 +21,9 @@ from aiprod_components.architectures.modular.networks import load_networks
 from aiprod_components.architectures.modular.references import AUDIOS, IMAGES, VIDEOS, References
 from aiprod_components.calls import FLOAT, EncodePrompt
 from aiprod_components.calls.images import EncodeImages, EncodePromptWithImages, Images
-from aiprod_components.media.audio import STEREO, read_sound
+from aiprod_components.media.audio import STEREO, read_audio
 from aiprod_components.media.footage import read_footage
-from aiprod_components.media.images import as_image, guess_pixels, read_image, read_whole_picture
+from aiprod_components.media.images import as_image, guess_pixels, read_image, read_whole_image
 from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
@@ -89,7 +89,7 @@ class _Encoder:
         stills: list[Image.Image] = []
         for image in images.references:
             watch()
-            stills.append(Image.fromarray(read_whole_picture(image, field=IMAGES)))
+            stills.append(Image.fromarray(read_whole_image(image, field=IMAGES)))
         videos: list[ReadVideo] = []
         for footage in references.videos:
             audio = self._read_audio(references, footage, watch) if references.seconds_of(footage) else None
@@ -151,7 +151,7 @@ class ModularVAEEncoder(_Encoder):
         rate = references.rules.sample_rate
         seconds = max(references.seconds_of(medium), 1 / rate)
         field = VIDEOS if isinstance(medium, Footage) else AUDIOS
-        return torch.from_numpy(read_sound(medium, sample_rate=rate, start=0.0, seconds=seconds, watch=watch, field=field))
+        return torch.from_numpy(read_audio(medium, sample_rate=rate, start=0.0, seconds=seconds, watch=watch, field=field))
 
     def _encode(self, values: Values, watch: Watch) -> Values:
         return self._inputs.encode_media(self._blocks, values, watch)

@@ -34,7 +34,7 @@ Span = tuple[int, int]  # the first frame, and the one after the last
 
 
 @dataclass(frozen=True)
-class Seen:
+class FrameStats:
     """A frame's statistics: its brightest cell, mean colour, difference from the previous frame, and since when nothing has moved."""
 
     brightest: float
@@ -48,7 +48,7 @@ class TechnicalCheck:
 
     def __init__(self, frame_rate: float) -> None:
         self._rate = frame_rate
-        self._frames: list[Seen] = []
+        self._frames: list[FrameStats] = []
         self._first: Cells | None = None
         self._last: Cells | None = None
         self._at_rest: Cells | None = None  # the frame since which nothing has moved
@@ -61,7 +61,7 @@ class TechnicalCheck:
             else:
                 since = self._frames[-1].still_since
             change = 0.0 if self._last is None else _difference(cells, self._last)
-            self._frames.append(Seen(cells.max().item(), tuple(cells.mean(dim=(0, 1)).tolist()), change, since))
+            self._frames.append(FrameStats(cells.max().item(), tuple(cells.mean(dim=(0, 1)).tolist()), change, since))
             self._first, self._last = cells if self._first is None else self._first, cells
 
     def findings(self, *, sound: Waveform | None = None, picture: Cells | None = None) -> tuple[Finding, ...]:
@@ -80,20 +80,20 @@ class TechnicalCheck:
         return Finding(kind, round(start, 3), f"{what} {when}{f', and {more} more' if more else ''}")
 
 
-def find_black(frames: Sequence[Seen], rate: float) -> list[Span]:
+def find_black(frames: Sequence[FrameStats], rate: float) -> list[Span]:
     """Find where the video is black."""
     edges = [place for place, (one, next_) in enumerate(pairwise([False, *map(_is_black, frames), False])) if one != next_]
     return _lasting(list(zip(edges[::2], edges[1::2], strict=True)), BLACK_SECONDS, frames, rate)
 
 
-def find_still(frames: Sequence[Seen], rate: float) -> list[Span]:
+def find_still(frames: Sequence[FrameStats], rate: float) -> list[Span]:
     """Find where nothing moves. What is black is reported as black alone."""
     starts = sorted({frame.still_since for frame in frames if not _is_black(frame)})
     spans = [(start, start + sum(frame.still_since == start for frame in frames)) for start in starts]
     return _lasting(spans, STILL_SECONDS, frames, rate) if len(frames) > 1 else []
 
 
-def find_flicker(frames: Sequence[Seen], rate: float) -> list[Span]:
+def find_flicker(frames: Sequence[FrameStats], rate: float) -> list[Span]:
     """Find frames that are brighter, or darker, than those before and after them."""
 
     def is_odd(before: float, level: float, after: float) -> bool:
@@ -104,7 +104,7 @@ def find_flicker(frames: Sequence[Seen], rate: float) -> list[Span]:
     return [(place, place + 1) for place, three in enumerate(threes, start=1) if any(map(is_odd, *three))]
 
 
-def find_cuts(frames: Sequence[Seen], rate: float) -> list[Span]:
+def find_cuts(frames: Sequence[FrameStats], rate: float) -> list[Span]:
     """Find where the picture becomes another from one frame to the next."""
     changes = [frame.change for frame in frames]
     beside = [max([*changes[max(place - 1, 1) : place], *changes[place + 1 : place + 2]], default=0.0) for place in range(len(changes))]
@@ -112,7 +112,7 @@ def find_cuts(frames: Sequence[Seen], rate: float) -> list[Span]:
 
 
 # Kind of finding -> how it is found in the frames, and its words.
-LOOKS: dict[str, tuple[Callable[[Sequence[Seen], float], list[Span]], str]] = {
+LOOKS: dict[str, tuple[Callable[[Sequence[FrameStats], float], list[Span]], str]] = {
     "black": (find_black, "black"),
     "no_motion": (find_still, "no motion"),
     "flicker": (find_flicker, "the brightness jumps and returns"),
@@ -131,10 +131,10 @@ def _difference(cells: Cells, others: Cells) -> float:
     return (cells - others).square().mean().sqrt().item()
 
 
-def _is_black(frame: Seen) -> bool:
+def _is_black(frame: FrameStats) -> bool:
     return frame.brightest <= BLACK_LEVEL
 
 
-def _lasting(spans: list[Span], seconds: float, frames: Sequence[Seen], rate: float) -> list[Span]:
+def _lasting(spans: list[Span], seconds: float, frames: Sequence[FrameStats], rate: float) -> list[Span]:
     """Keep the spans that last so long, or for the whole video."""
     return [(begin, end) for begin, end in spans if (end - begin) / rate >= seconds or end - begin == len(frames)]

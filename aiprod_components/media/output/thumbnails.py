@@ -36,15 +36,15 @@ class Thumbnails:
                 self.add(self.wanted.index(number), Image.fromarray(frame))
         self._seen += len(frames)
 
-    def add(self, place: int, frame: Image.Image) -> None:
-        """Put the frame `wanted[place]` on the sheet."""
+    def add(self, index: int, frame: Image.Image) -> None:
+        """Put the frame `wanted[index]` on the sheet."""
         across = ceil(sqrt(len(self.wanted)))
         down = ceil(len(self.wanted) / across)
         small = _shrink(frame, width=FRAME_WIDTH, height=SHEET_SIDE // FRAMES_ACROSS)
         if self._sheet is None:
             self._thumbnail = _encode(_shrink(frame, width=THUMBNAIL_WIDTH, height=None), "WEBP")
             self._sheet = Image.new("RGB", (across * small.width, down * small.height))
-        self._sheet.paste(small, (place % across * small.width, place // across * small.height))
+        self._sheet.paste(small, (index % across * small.width, index // across * small.height))
 
     def files(self) -> tuple[bytes, bytes]:
         """Return the first frame as WebP, at most 640 pixels wide, and up to 25 evenly spaced frames, row by row, as one JPEG."""
@@ -56,14 +56,14 @@ class Thumbnails:
 def thumbnail_and_sheet(data: bytes, media_type: str) -> tuple[bytes, bytes]:
     """Return `Thumbnails.files` for a video whose raw frames are not at hand. It is decoded one frame at a time."""
     thumbnails = Thumbnails(_count(data, media_type))
-    for place, frame in enumerate(_frames(data, media_type, set(thumbnails.wanted))):
-        thumbnails.add(place, frame)
+    for index, frame in enumerate(_frames(data, media_type, set(thumbnails.wanted))):
+        thumbnails.add(index, frame)
     return thumbnails.files()
 
 
 def _evenly_spaced(count: int) -> list[int]:
     shown = min(count, FRAMES_ACROSS**2)
-    return [round(place * (count - 1) / max(shown - 1, 1)) for place in range(shown)]
+    return [round(index * (count - 1) / max(shown - 1, 1)) for index in range(shown)]
 
 
 def _count(data: bytes, media_type: str) -> int:

@@ -36,14 +36,14 @@ USUAL_RATE = 25  # frames a second, assumed if the file states no rate
 F = TypeVar("F", VideoFrame, AudioFrame)
 
 
-class Shown(NamedTuple):
+class TimedFrame(NamedTuple):
     """A decoded video frame, and its timestamp in seconds."""
 
     frame: VideoFrame
     at: float
 
 
-class Heard(NamedTuple):
+class TimedAudio(NamedTuple):
     """A decoded audio frame, and its timestamp in seconds."""
 
     frame: AudioFrame
@@ -57,15 +57,15 @@ class Trouble(NamedTuple):
     reason: str
 
 
-def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer | Heard]:
+def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer | TimedAudio]:
     """Yield the video's properties, then its frames, audio and damage reports in file order, then an end marker.
 
     A frame's shorter side has at most `side` pixels. Rotation is not applied. Raises InvalidMediaError if no frame can be decoded.
     """
-    with open_film(descriptor, field=field, with_sound=True) as (container, stream):
+    with open_film(descriptor, field=field, with_audio=True) as (container, stream):
         converter: _Converter | None = None
         for event in _deinterlaced(_decode(container, stream, field=field)):
-            if isinstance(event, Heard):
+            if isinstance(event, TimedAudio):
                 yield event
             elif isinstance(event, Trouble):
                 yield {"trouble": event.track, "reason": event.reason}, b""
@@ -118,7 +118,7 @@ class _Clock(Generic[F]):
         return at if at > self._last else following
 
 
-def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> Iterator[Shown | Heard | Trouble]:
+def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> Iterator[TimedFrame | TimedAudio | Trouble]:
     start = float((stream.start_time or 0) * (stream.time_base or 0))
     video = _Video(stream, start=start)
     audio, audio_clock = find_audio(container, codecs=FILM_AUDIO_CODECS), _Clock[AudioFrame](start)
@@ -137,13 +137,13 @@ def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> It
                 try:
                     for frame in audio.decode(packet):
                         check_frame(frame, field=field)
-                        yield from starmap(Heard, audio_clock.push(frame, frame.pts, period=frame.samples / frame.sample_rate))
+                        yield from starmap(TimedAudio, audio_clock.push(frame, frame.pts, period=frame.samples / frame.sample_rate))
                 except (FFmpegError, InvalidMediaError):
                     yield Trouble("sound", "some of it cannot be decoded")
         check_whole(container, stream, whole=whole, end=float(end), field=field)
     except (FFmpegError, InvalidMediaError):
         is_whole = False
-    yield from starmap(Heard, audio_clock.release())
+    yield from starmap(TimedAudio, audio_clock.release())
     yield from video.release()
     if not is_whole:
         yield Trouble("video", "the file is cut off or unreadable")
@@ -166,7 +166,7 @@ class _Video:
         self._is_damaged = False
         self._awaits_keyframe = False  # among the packets: the decoder may still hold an earlier one
 
-    def decode(self, packet: "Packet[Any]") -> Iterator[Shown | Trouble]:
+    def decode(self, packet: "Packet[Any]") -> Iterator[TimedFrame | Trouble]:
         self._awaits_keyframe &= not packet.is_keyframe
         try:
             frames = self._decoder.decode(packet)
@@ -181,27 +181,27 @@ class _Video:
             elif not self._is_damaged or (frame.key_frame and not self._awaits_keyframe):
                 self._is_damaged = False
                 pts = getattr(frame, "best_effort_timestamp", frame.pts)  # which older versions of PyAV lack
-                yield from starmap(Shown, self._clock.push(frame, pts, period=self._period))
+                yield from starmap(TimedFrame, self._clock.push(frame, pts, period=self._period))
 
-    def release(self) -> Iterator[Shown]:
-        return starmap(Shown, self._clock.release())
+    def release(self) -> Iterator[TimedFrame]:
+        return starmap(TimedFrame, self._clock.release())
 
-    def _begin_damage(self) -> Iterator[Shown | Trouble]:
+    def _begin_damage(self) -> Iterator[TimedFrame | Trouble]:
         if not self._is_damaged:
             self._is_damaged = True
             yield from self.release()
             yield Trouble("video", "frames are damaged")
 
 
-def _deinterlaced(events: Iterator[Shown | Heard | Trouble]) -> Iterator[Shown | Heard | Trouble]:
+def _deinterlaced(events: Iterator[TimedFrame | TimedAudio | Trouble]) -> Iterator[TimedFrame | TimedAudio | Trouble]:
     """Replace the frames that are flagged as interlaced by progressive ones, at the same rate."""
     deinterlacer: _Deinterlacer | None = None
     for event in events:
         is_break = isinstance(event, Trouble) and event.track == "video"
-        if deinterlacer is not None and (is_break or (isinstance(event, Shown) and not deinterlacer.takes(event.frame))):
+        if deinterlacer is not None and (is_break or (isinstance(event, TimedFrame) and not deinterlacer.takes(event.frame))):
             yield from deinterlacer.push(None)
             deinterlacer = None
-        if isinstance(event, Shown) and (deinterlacer is not None or event.frame.interlaced_frame):
+        if isinstance(event, TimedFrame) and (deinterlacer is not None or event.frame.interlaced_frame):
             deinterlacer = deinterlacer or _Deinterlacer(event.frame)
             yield from deinterlacer.push(event)
         else:
@@ -225,7 +225,7 @@ class _Deinterlacer:
     def takes(self, frame: VideoFrame) -> bool:
         return _shape_of(frame) == self._shape
 
-    def push(self, shown: Shown | None) -> Iterator[Shown]:
+    def push(self, shown: TimedFrame | None) -> Iterator[TimedFrame]:
         """Yield the frames that are ready; after None, all the rest."""
         if shown is not None:
             self._times.append(shown.at)
@@ -235,7 +235,7 @@ class _Deinterlacer:
                 frame = self._graph.pull()
             except (NeedsInput, Drained):
                 return
-            yield Shown(cast(VideoFrame, frame), self._times.popleft())
+            yield TimedFrame(cast(VideoFrame, frame), self._times.popleft())
 
 
 def _shape_of(frame: VideoFrame) -> tuple[int, int, str]:

@@ -107,21 +107,21 @@ def _frames_from(container: InputContainer, stream: VideoStream, *, seconds: Fra
 
 def decode_film_audio(descriptor: int, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
     """Do what `decode_audio` does with an upload."""
-    with open_film(descriptor, field=field, with_sound=True) as (container, _):
+    with open_film(descriptor, field=field, with_audio=True) as (container, _):
         if (stream := find_audio(container, codecs=FILM_AUDIO_CODECS)) is None:
             raise InvalidMediaError.about(field, f"has no sound in {CODEC_NAMES}", hint="save it with AAC")
         yield from timed_frames(container, stream, field=field)
 
 
 @contextmanager
-def open_film(descriptor: int, *, field: str, with_sound: bool = False) -> Iterator[tuple[InputContainer, VideoStream]]:
+def open_film(descriptor: int, *, field: str, with_audio: bool = False) -> Iterator[tuple[InputContainer, VideoStream]]:
     """Open a film by its content, with its first video stream. Whatever FFmpeg fails on is refused."""
     file = io.BufferedReader(io.FileIO(descriptor, closefd=False), BUFFER)
     if not (beginning := file.peek(16)[:16]):
         raise InvalidMediaError.about(field, "is empty")
     is_usual = MP4_START.match(beginning) or beginning.startswith(MATROSKA_START)
     reader = reader_of(beginning, field=field) if is_usual else None
-    codecs = (*FILM_DECODERS, *(FILM_AUDIO_CODECS if with_sound else ()))
+    codecs = (*FILM_DECODERS, *(FILM_AUDIO_CODECS if with_audio else ()))
     with ExitStack() as opened:
         try:
             container = opened.enter_context(open_container(file, field=field, reader=reader, readers=FILM_READERS, codecs=codecs))

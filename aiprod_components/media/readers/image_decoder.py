@@ -61,10 +61,10 @@ def load_heic() -> None:
     register_heif_opener(decode_threads=0, thumbnails=False, depth_images=False, aux_images=False)
 
 
-def decode_image(data: bytes, *, field: str, most: int = MAX_PIXELS) -> Image.Image:
-    """Decode a picture of at most `most` pixels; a larger one is refused unread. Raises InvalidMediaError, or MemoryError at the limit."""
+def decode_image(data: bytes, *, field: str, max_pixels: int = MAX_PIXELS) -> Image.Image:
+    """Decode a picture of at most `max_pixels` pixels; a larger one is refused unread. Raises InvalidMediaError or MemoryError."""
     with _refusing_damage(field):
-        image, metadata = _decode_upright(data, field=field, most=most)
+        image, metadata = _decode_upright(data, field=field, max_pixels=max_pixels)
         if image.mode in ("RGB", "RGBA") and "transparency" not in image.info:
             image = _reduced(image)  # before its colours are converted, which takes longer
         return _reduced(_as_rgb(image, profile=metadata.profile or image.info.get("icc_profile")))
@@ -73,7 +73,7 @@ def decode_image(data: bytes, *, field: str, most: int = MAX_PIXELS) -> Image.Im
 def decode_mask(data: bytes, *, field: str, height: int, width: int) -> tuple[Image.Image, bool]:
     """Return a picture as `fit_mask` does, and whether further frames follow it. Raises what `decode_image` raises."""
     with _refusing_damage(field):
-        image, metadata = _decode_upright(data, field=field, most=MAX_PIXELS)
+        image, metadata = _decode_upright(data, field=field, max_pixels=MAX_PIXELS)
         mask = fit_mask(image, height=height, width=width)
         with suppress(Exception):  # Pillow reads on to find out
             return mask, metadata.is_animated or getattr(image, "is_animated", False)
@@ -89,7 +89,7 @@ def is_animated(data: bytes) -> bool:
     return False
 
 
-def _decode_upright(data: bytes, *, field: str, most: int) -> tuple[Image.Image, Metadata]:
+def _decode_upright(data: bytes, *, field: str, max_pixels: int) -> tuple[Image.Image, Metadata]:
     """Return the pixels in the file's own mode and colours."""
     if not data:
         raise InvalidMediaError.about(field, "is empty", hint=f"use one of {', '.join(FORMATS)}")
@@ -99,7 +99,7 @@ def _decode_upright(data: bytes, *, field: str, most: int) -> tuple[Image.Image,
     is_jpeg = bare.startswith(JPEG_START)
     if is_jpeg and (count := count_scans(bare)) > MAX_SCANS:
         raise InvalidMediaError.about(field, f"must have at most {MAX_SCANS} scans, got {count}", hint="save it again as PNG or JPEG")
-    image, *others = (_load(file, field=field, most=most) for file in (with_endings(bare) if is_jpeg else [bare]))
+    image, *others = (_load(file, field=field, max_pixels=max_pixels) for file in (with_endings(bare) if is_jpeg else [bare]))
     if any(other.tobytes() != image.tobytes() for other in others):
         raise ValueError("it ends before its last pixels")
     exif = metadata.exif or image.info.get("exif", b"")  # Pillow states the orientation of an AVIF so
@@ -107,11 +107,11 @@ def _decode_upright(data: bytes, *, field: str, most: int) -> tuple[Image.Image,
     return image if turn is None else image.transpose(turn), metadata
 
 
-def _load(data: bytes, *, field: str, most: int) -> Image.Image:
+def _load(data: bytes, *, field: str, max_pixels: int) -> Image.Image:
     image = Image.open(io.BytesIO(data), formats=[name for name in FORMATS if name in Image.OPEN])
     if max(image.size) > PHOTO_SIDE or image.width * image.height > PHOTO_PIXELS:
         raise _too_large(field, f"{image.width}x{image.height}")
-    if image.width * image.height / _reduction(image) ** 2 > most:
+    if image.width * image.height / _reduction(image) ** 2 > max_pixels:
         raise InvalidMediaError(
             f"{field}: a request's pictures must have at most {MAX_PIXELS_TOGETHER} pixels together", field=field, hint="make them smaller"
         )

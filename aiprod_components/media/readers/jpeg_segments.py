@@ -12,7 +12,7 @@ SEQUENTIAL, PROGRESSIVE = (0xC0, 0xC1, 0xC9), (0xC2, 0xCA)  # markers of a frame
 COEFFICIENTS, RESTARTS = 64, 8
 UNWRITTEN = bytes(64)  # zeros, which end a file that was preallocated but not fully written
 # Two different paddings without markers, for a decoder that reads past the end of the data. See `with_endings`.
-FILLERS = tuple(bytes((step * place + start) % 251 for place in range(256)) for step, start in ((37, 5), (101, 203)))
+FILLERS = tuple(bytes((step * index + start) % 251 for index in range(256)) for step, start in ((37, 5), (101, 203)))
 
 
 class Segment(NamedTuple):

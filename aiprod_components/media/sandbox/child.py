@@ -14,9 +14,9 @@ from aiprod_components.media.sandbox.image_tasks import Answer, ImageReaders, Up
 from aiprod_components.media.sandbox.messages import MAX_ERROR, receive, send
 
 
-def serve(*, cpu_seconds: int, memory_bytes: int, only_pictures: bool = False, has_heic: bool = False) -> None:
+def serve(*, cpu_seconds: int, memory_bytes: int, only_images: bool = False, has_heic: bool = False) -> None:
     """Run all tasks, then exit the process at once: a confined interpreter cannot shut down normally."""
-    readers = ImageReaders() if only_pictures else _all_readers()
+    readers = ImageReaders() if only_images else _all_readers()
     if has_heic:
         load_heic()
     source, sink = os.fdopen(0, "rb"), os.fdopen(1, "wb")

@@ -29,7 +29,7 @@ START_SECONDS = 60.0  # starting takes a tenth of a second, but the machine may 
 END_SECONDS = 5.0  # for the child to exit after it closed its pipe
 # At most this many children at a time, since each may use a whole processor. Further requests wait.
 CHILD_SLOTS = BoundedSemaphore(usable_cores())
-IMAGE_TASKS = ("check_image", "read_image", "read_whole_picture", "read_mask", "watch_image")
+IMAGE_TASKS = ("check_image", "read_image", "read_whole_image", "read_mask", "watch_image")
 # The first box of a HEIC file. Its brand may also be the general one, mif1.
 HEIC_START = re.compile(rb".{4}ftyp(?:he[iv][cxms]|mif1|msf1)", re.DOTALL)
 INTACT_IMAGE = Path(__file__).with_name("intact.png")
@@ -177,7 +177,7 @@ def _converse(tasks: Sequence[Task], *, limits: Limits, descriptors: Sequence[in
     only_images = all(task.kind in IMAGE_TASKS for task in tasks)
     has_heic = any(task.kind in IMAGE_TASKS and HEIC_START.match(task.data) for task in tasks)
     with_files = replace(limits, memory_bytes=limits.memory_bytes + sum(len(task.data) for task in tasks))
-    with start_child(with_files, only_pictures=only_images, has_heic=has_heic, descriptors=descriptors) as process:
+    with start_child(with_files, only_images=only_images, has_heic=has_heic, descriptors=descriptors) as process:
         with _kill_after(process, START_SECONDS):
             await_ready(process)
         with _kill_after(process, limits.wall_seconds) as late:
@@ -187,16 +187,16 @@ def _converse(tasks: Sequence[Task], *, limits: Limits, descriptors: Sequence[in
 
 @contextmanager
 def start_child(
-    limits: Limits, *, only_pictures: bool = False, has_heic: bool = False, descriptors: Sequence[int] = ()
+    limits: Limits, *, only_images: bool = False, has_heic: bool = False, descriptors: Sequence[int] = ()
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Start a child process that inherits no environment, and no open files but `descriptors`; kill and reap it at the end.
 
-    One for `only_pictures` starts in half the time. Only one that `has_heic` may start threads.
+    One for `only_images` starts in half the time. Only one that `has_heic` may start threads.
     """
     arguments = {
         "cpu_seconds": limits.cpu_seconds,
         "memory_bytes": limits.memory_bytes,
-        "only_pictures": only_pictures,
+        "only_images": only_images,
         "has_heic": has_heic,
     }
     command = [sys.executable, "-I", "-S", "-c", CHILD, json.dumps([import_path(), arguments])]

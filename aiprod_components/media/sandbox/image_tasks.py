@@ -23,7 +23,7 @@ class ImageReaders:
         self._pixels = 0  # of all pictures checked so far
 
     def check_image(self, upload: Upload) -> Iterator[Answer]:
-        image = decode_image(upload.data, field=upload.field, most=MAX_PIXELS_TOGETHER - self._pixels)
+        image = decode_image(upload.data, field=upload.field, max_pixels=MAX_PIXELS_TOGETHER - self._pixels)
         self._pixels += image.width * image.height
         yield {"width": image.width, "height": image.height, "is_animated": is_animated(upload.data)}, b""
 
@@ -45,6 +45,6 @@ class ImageReaders:
         yield {"at": 0.0}, image.tobytes()
         yield {"end": 0.0}, b""
 
-    def read_whole_picture(self, upload: Upload) -> Iterator[Answer]:
+    def read_whole_image(self, upload: Upload) -> Iterator[Answer]:
         image = decode_image(upload.data, field=upload.field)
         yield {"height": image.height, "width": image.width}, image.tobytes()

@@ -8,7 +8,7 @@ from itertools import takewhile
 
 from av.audio.frame import AudioFrame
 
-from aiprod_components.media.readers.archive_reader import Heard, read_archive
+from aiprod_components.media.readers.archive_reader import TimedAudio, read_archive
 from aiprod_components.media.readers.audio_probe import SAMPLE_BYTES, decode_audio, measure_audio, measure_audio_of_video
 from aiprod_components.media.readers.film_reader import decode_film_audio, pick_film_frames, watch_film
 from aiprod_components.media.readers.frame_picker import fit_mask_frame, pick_frames
@@ -57,13 +57,13 @@ class Readers(ImageReaders):
 
     def read_archive(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
         for answer in read_archive(descriptor, field=upload.field, side=side):
-            yield _as_block(*answer) if isinstance(answer, Heard) else answer
+            yield _as_block(*answer) if isinstance(answer, TimedAudio) else answer
 
     def check_audio(self, upload: Upload) -> Iterator[Answer]:
         seconds, tracks = measure_audio(upload.data, field=upload.field)
         yield {"seconds": seconds, "tracks": tracks}, b""
 
-    def read_sound(self, upload: Upload) -> Iterator[Answer]:
+    def read_audio(self, upload: Upload) -> Iterator[Answer]:
         yield from _as_blocks(decode_audio(upload.data, field=upload.field))
 
     def read_film_audio(self, upload: Upload, *, descriptor: int, until: float | None = None) -> Iterator[Answer]:

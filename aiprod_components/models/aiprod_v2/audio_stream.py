@@ -108,7 +108,7 @@ class SoundStream(nn.Module):
         tokens: Tokens,
         audio: Tokens,
         context: Context,
-        kept_self_attention: Float[Tensor, "B K"] | None = None,
+        self_attention_scales: Float[Tensor, "B K"] | None = None,
         joined: Float[Tensor, " B"] | None = None,
         hears: bool = True,
     ) -> Velocities:
@@ -118,13 +118,13 @@ class SoundStream(nn.Module):
         """
         x, shared = backbone.begin(tokens, context)
         s, own = self.sound.begin(audio, context)
-        x, s = backbone.relate(0, x, shared, kept_self_attention), self.sound.relate(0, s, own, self.kept_of(kept_self_attention))
-        x, s = self.after_first(backbone, (x, s), (shared, own), Moments.of(tokens, audio), kept_self_attention, joined, hears)
+        x, s = backbone.relate(0, x, shared, self_attention_scales), self.sound.relate(0, s, own, self.scales_of(self_attention_scales))
+        x, s = self.after_first(backbone, (x, s), (shared, own), Moments.of(tokens, audio), self_attention_scales, joined, hears)
         return Velocities(backbone.end(x, shared), self.sound.end(s, own))
 
-    def kept_of(self, kept_self_attention: Float[Tensor, "B K"] | None) -> Float[Tensor, "B k"] | None:
+    def scales_of(self, self_attention_scales: Float[Tensor, "B K"] | None) -> Float[Tensor, "B k"] | None:
         """Return the weights of self-attention for the sound's blocks, which are beside the pictures' last ones."""
-        return None if kept_self_attention is None else kept_self_attention[:, -len(self.look) :]
+        return None if self_attention_scales is None else self_attention_scales[:, -len(self.look) :]
 
     def after_first(
         self,
@@ -132,18 +132,18 @@ class SoundStream(nn.Module):
         streams: Sequence[Tensor],
         shared_by_stream: Sequence[Shared],
         moments: Moments,
-        kept_self_attention: Float[Tensor, "B K"] | None,
+        self_attention_scales: Float[Tensor, "B K"] | None,
         joined: Float[Tensor, " B"] | None,
         hears: bool,
     ) -> tuple[Tensor, Tensor]:
         """Apply all that follows the first block of the pictures and that of the sound, to `streams` in this order."""
         (x, s), (shared, own) = streams, shared_by_stream
-        weight, kept = 1.0 if joined is None else joined[:, None, None], self.kept_of(kept_self_attention)
+        weight, scales = 1.0 if joined is None else joined[:, None, None], self.scales_of(self_attention_scales)
         alone = len(backbone.attention_blocks) - len(self.look)  # blocks of the pictures before the sound's first
         for index in range(len(backbone.attention_blocks)):
-            x = backbone.relate(index, x, shared, kept_self_attention) if index else x
+            x = backbone.relate(index, x, shared, self_attention_scales) if index else x
             if (beside := index - alone) >= 0:
-                s = self.sound.relate(beside, s, own, kept) if beside else s
+                s = self.sound.relate(beside, s, own, scales) if beside else s
                 seen = self.look[beside](x, shared.grid, moments)
                 x = x + weight * self.listen[beside](s, shared.grid, moments, count=x.shape[1]) if hears else x
                 s = s + weight * seen

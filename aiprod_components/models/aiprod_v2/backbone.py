@@ -232,9 +232,9 @@ class AttentionBlock(nn.Module):
         self.cross_gate = nn.Parameter(torch.zeros(config.width)) if config.cross_gate else None
         self.feed_forward = FeedForward(config.width, config.feed_forward)
 
-    def forward(self, x: Tensor, time: Tensor, rope: Rotation, prompt: Prompt, kept: Tensor | None) -> Tensor:
+    def forward(self, x: Tensor, time: Tensor, rope: Rotation, prompt: Prompt, scales: Tensor | None) -> Tensor:
         shift1, scale1, gate1, shift2, scale2, gate2 = self.modulation(time)
-        gate1 = gate1 if kept is None else gate1 * kept[:, None, None]
+        gate1 = gate1 if scales is None else gate1 * scales[:, None, None]
         dtype = self.layer_dtype
         norm = self.cross_attention.norm
         update = self.self_attention(modulated(x, shift1, scale1, dtype), rope)
@@ -324,11 +324,13 @@ class HybridBackbone(nn.Module):
             nn.init.zeros_(layer.weight)
             nn.init.zeros_(layer.bias)
 
-    def forward(self, tokens: Tokens, context: Context, kept_self_attention: Float[Tensor, "B K"] | None = None) -> Float[Tensor, "B G C"]:
-        """`kept_self_attention` weights each attention block's self-attention, one row per sample; None means all of it."""
+    def forward(
+        self, tokens: Tokens, context: Context, self_attention_scales: Float[Tensor, "B K"] | None = None
+    ) -> Float[Tensor, "B G C"]:
+        """`self_attention_scales` weights each attention block's self-attention, one row per sample; None means all of it."""
         x, shared = self.begin(tokens, context)
-        x = self.relate(0, x, shared, kept_self_attention)
-        return self.end(self.after_first(x, shared, kept_self_attention), shared)
+        x = self.relate(0, x, shared, self_attention_scales)
+        return self.end(self.after_first(x, shared, self_attention_scales), shared)
 
     def begin(self, tokens: Tokens, context: Context) -> tuple[Float[Tensor, "B N W"], Shared]:
         """Return the tokens at the backbone's width, and what all blocks share."""
@@ -347,15 +349,15 @@ class HybridBackbone(nn.Module):
             x = x * self.config.input_scale
         return x, Shared(embedded, time, self.rotary(tokens.positions), prompt, tokens.grid, columns, latents)
 
-    def relate(self, index: int, x: Tensor, shared: Shared, kept_self_attention: Float[Tensor, "B K"] | None = None) -> Tensor:
+    def relate(self, index: int, x: Tensor, shared: Shared, self_attention_scales: Float[Tensor, "B K"] | None = None) -> Tensor:
         """Apply one attention block."""
-        kept = None if kept_self_attention is None else kept_self_attention[:, index]
-        return self.attention_blocks[index](x, shared.time, shared.rope, shared.prompt, kept)
+        scales = None if self_attention_scales is None else self_attention_scales[:, index]
+        return self.attention_blocks[index](x, shared.time, shared.rope, shared.prompt, scales)
 
-    def after_first(self, x: Tensor, shared: Shared, kept_self_attention: Float[Tensor, "B K"] | None = None) -> Tensor:
+    def after_first(self, x: Tensor, shared: Shared, self_attention_scales: Float[Tensor, "B K"] | None = None) -> Tensor:
         """Apply all blocks after the first."""
         for index in range(1, len(self.attention_blocks)):
-            x = self.relate(index, x, shared, kept_self_attention)
+            x = self.relate(index, x, shared, self_attention_scales)
         return self.convolve(x, shared)
 
     def convolve(self, x: Tensor, shared: Shared) -> Tensor:

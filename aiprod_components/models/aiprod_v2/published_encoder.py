@@ -11,7 +11,7 @@ from torch import Tensor, nn
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.configs import TextEncoderConfig
-from aiprod_components.models.pretrained import FAULTS, first_sentence, load_pretrained
+from aiprod_components.models.pretrained import LOAD_ERRORS, first_sentence, load_pretrained
 
 ALIGNED = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"
 RESERVED_POSITIONS = 2  # RoBERTa counts its positions from after the padding token
@@ -52,7 +52,7 @@ def describe_published(config: Any, *, name: str, max_tokens: int) -> TextEncode
             network = PublishedEncoder(published).network
         text = network.config
         sizes = text.vocab_size, text.hidden_size, text.num_hidden_layers, text.num_attention_heads
-    except FAULTS as error:
+    except LOAD_ERRORS as error:
         raise CheckpointError(f"{refusal} ({first_sentence(error)}); {way_out}") from error
     if network.main_input_name != "input_ids":
         raise CheckpointError(f"{refusal}; {way_out}")

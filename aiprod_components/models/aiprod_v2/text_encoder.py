@@ -22,7 +22,7 @@ from aiprod_components.models.aiprod_v2.known_words import KnownWords, words_in
 from aiprod_components.models.aiprod_v2.published_encoder import PublishedEncoder, describe_published
 from aiprod_components.models.aiprod_v2.t5 import T5Encoder
 from aiprod_components.models.configs import TextEncoderConfig
-from aiprod_components.models.pretrained import FAULTS, first_sentence, load_pretrained
+from aiprod_components.models.pretrained import LOAD_ERRORS, first_sentence, load_pretrained
 from aiprod_components.models.text.token_counts import can_count, locate_tokenizer
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.models.text.video_vocabulary import NUM_TERMS, match_terms
@@ -71,8 +71,8 @@ class ByteTokenizer:
             terms[starts[match.start] : starts[match.end]] = [match.term + 1] * (starts[match.end] - starts[match.start])
         for word in words_in(prompt):
             words[starts[word.start] : starts[word.end]] = [word.hash] * (starts[word.end] - starts[word.start])
-        kept = self.max_tokens - 1
-        return [*(byte + self.OFFSET for byte in text[:kept]), self.END], [*terms[:kept], 0], [*words[:kept], 0]
+        max_bytes = self.max_tokens - 1
+        return [*(byte + self.OFFSET for byte in text[:max_bytes]), self.END], [*terms[:max_bytes], 0], [*words[:max_bytes], 0]
 
 
 class FolderTokenizer:
@@ -109,7 +109,7 @@ def make_tokenizer(config: TextEncoderConfig, *, beside: Path | None = None) -> 
         raise CheckpointError(f"the text encoder's tokenizer {named} is not there; {way_out}")
     try:
         return FolderTokenizer(str(folder), config.max_tokens)
-    except FAULTS as error:
+    except LOAD_ERRORS as error:
         raise CheckpointError(f"the text encoder's tokenizer {named} is damaged ({first_sentence(error)}); {way_out}") from error
 
 
@@ -138,7 +138,7 @@ def _read_published(name: str, *, option: str) -> Any:
 
     try:
         return AutoConfig.from_pretrained(fetch_folder(name, with_weights=False), local_files_only=True, trust_remote_code=False)
-    except FAULTS as error:
+    except LOAD_ERRORS as error:
         raise CheckpointError(f"{option} {name} is no folder of a model ({first_sentence(error)}); {ANOTHER_T5}") from error
 
 

@@ -23,9 +23,9 @@ def convert_raft(source: Path, folder: Path) -> str:
         raise InvalidRequestError(f"folder {folder.parent} does not exist; make it first", field="folder")
     size, network = read_raft(source)
     folder.mkdir(exist_ok=True)
-    with TemporaryDirectory() as room:
-        save_model(network, Path(room) / "raft")
-        for file in sorted(Path(room).iterdir()):  # the config first: a family has the network as soon as its weights are there
+    with TemporaryDirectory() as temporary:
+        save_model(network, Path(temporary) / "raft")
+        for file in sorted(Path(temporary).iterdir()):  # the config first: a family has the network as soon as its weights are there
             write_file(folder / file.name, file.read_bytes())
     return size
 

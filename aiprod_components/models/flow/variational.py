@@ -79,8 +79,8 @@ def _data_term(own: Tensor, warped: Tensor, is_inside: Tensor) -> tuple[Float[Te
     right, down = _gradient((own + warped) / 2)
     difference = own - warped
     contrast = right.square() + down.square() + FAINT**2  # dividing by it measures a difference in pixels
-    shares = torch.tensor([COLOUR] * 3 + [GRADIENT] * 2, device=own.device).view(5, 1, 1)
-    weight = shares * is_inside * MISMATCH / (difference.square() + MISMATCH**2 * contrast)
+    term_weights = torch.tensor([COLOUR] * 3 + [GRADIENT] * 2, device=own.device).view(5, 1, 1)
+    weight = term_weights * is_inside * MISMATCH / (difference.square() + MISMATCH**2 * contrast)
     by_right, by_down = weight * right, weight * down
     matrix = [by_right * right, by_right * down, by_down * down]
     pull = [by_right * difference, by_down * difference]

@@ -79,7 +79,7 @@ class LanguageModel:
             [message], add_generation_prompt=True, return_tensors="pt", return_dict=True, enable_thinking=False
         )["input_ids"]
 
-    def room_after(self, tokens: Int[Tensor, "1 S"]) -> int | None:
+    def tokens_left_after(self, tokens: Int[Tensor, "1 S"]) -> int | None:
         """Return how many tokens fit after these; None when the model states no limit."""
         context = getattr(self._network.config.get_text_config(), "max_position_embeddings", None)
         return None if context is None else max(context - tokens.shape[1], 0)

@@ -22,7 +22,7 @@ _SCRIPTS = {
     "HALFWIDTH": "KANA",
     "FULLWIDTH": "LATIN",
 }
-KANA_SHARE = 0.1
+KANA_FRACTION = 0.1
 # Evidence per word below this is chance, since related languages share small words.
 EVIDENCE_PER_WORD = 0.2
 FOREIGN_LETTER = -2.0  # evidence of a letter that the language does not have
@@ -49,7 +49,7 @@ def find_script(text: str) -> str | None:
         name = unicodedata.name(character, "UNKNOWN").split()[0]
         size[_SCRIPTS.get(name, name)] += len(character.encode())
     kana = size.pop("KANA", 0)
-    if kana > KANA_SHARE * (kana + size["HAN"]):
+    if kana > KANA_FRACTION * (kana + size["HAN"]):
         size["JAPANESE"] = kana + size.pop("HAN", 0)
     return max(size, key=lambda script: size[script]) if +size else None
 
@@ -65,8 +65,8 @@ def find_language(text: str) -> Language | None:
     best, *others = sorted(rivals, key=lambda language: (-scores[language.code], not language.assumed))
     if best.assumed:
         return best if scores[best.code] >= 0 else None
-    told_apart = all(scores[other.code] < scores[best.code] for other in others)
-    return best if told_apart and scores[best.code] >= EVIDENCE_PER_WORD * len(words) else None
+    is_clear_winner = all(scores[other.code] < scores[best.code] for other in others)
+    return best if is_clear_winner and scores[best.code] >= EVIDENCE_PER_WORD * len(words) else None
 
 
 def _score(words: list[str], language: Language, rivals: list[Language]) -> float:

@@ -22,7 +22,7 @@ SENTENCE = re.compile(r".+?(?:[.!?।؟][\"”]?(?:\s+|$)|[。！？]\s*|$)")
 LABEL = re.compile(r"^(?:\d+[.)]\s|[-•#]+\s|(?:\w+ ){0,2}prompt\W*:)[\s*_\"“]*", re.IGNORECASE)  # a bullet, number or "Prompt:"
 # Matches remarks that a model addresses to its reader or copies from the instruction, in the instruction's language.
 ASIDE = re.compile(r"\b(?:I|[Aa]s an AI|Hope|[Pp]rompts?|[Ss]orry|Sure|[Ll]et me)\b|<\w+>|^Style\b|[:：]$")
-MIN_KEPT = 0.5  # an answer with a smaller fraction of the prompt's words is off topic
+MIN_OVERLAP = 0.5  # an answer with a smaller fraction of the prompt's words is off topic
 SAFETY = 0.9  # fraction of the byte limit that the instruction asks for, since a language model does not count its letters
 
 
@@ -75,7 +75,7 @@ def repair_answer(answer: str, *, prompt: str) -> str:
     text = " ".join(dict.fromkeys(sentence for sentence in sentences if sentence and {*ASIDE.findall(sentence)} <= own))
     is_spaced = find_script(prompt) in SPACED
     wanted, written = (_beginnings(each) if is_spaced else set(filter(str.isalpha, each)) for each in (prompt, text))
-    if not wanted or written <= wanted or len(wanted & written) < MIN_KEPT * len(wanted):
+    if not wanted or written <= wanted or len(wanted & written) < MIN_OVERLAP * len(wanted):
         return ""
     return text if wanted <= written else f"{_one_line(prompt).rstrip('.。')}. {text}"
 

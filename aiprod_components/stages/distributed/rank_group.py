@@ -33,7 +33,7 @@ from aiprod_components.stages.distributed.rank_orders import Order, broadcast, p
 from aiprod_components.stages.distributed.rank_votes import RankMemoryError, together
 from aiprod_components.stages.distributed.subgroup_steps import Message, Stepped, SubgroupMember, dump_message, load_message
 from aiprod_components.stages.distributed.subgroups import Subgroup, make_subgroups
-from aiprod_components.stages.offloaded_state import ParkedState
+from aiprod_components.stages.offloaded_state import OffloadedState
 from aiprod_components.stages.shared_networks import Resident, SharedNetworks
 
 log = logging.getLogger(__name__)
@@ -278,7 +278,7 @@ class RankGroup:
             self._confirm(method, uses_device=True)
             return answer
 
-    def step_on(self, ranks: range, state: ParkedState | None, *, needs_values: bool = True) -> Stepped:
+    def step_on(self, ranks: range, state: OffloadedState | None, *, needs_values: bool = True) -> Stepped:
         """Take a sampler step on a subgroup, from a state or else from the one that it holds. Raises as `call` does.
 
         Other threads may do the same on other subgroups meanwhile.
@@ -294,7 +294,7 @@ class RankGroup:
         """Return the last signs of a rank above 0 in a subgroup's step. Call it from any thread."""
         return self._board.read(rank)
 
-    def release(self, ranks: range, *, is_wanted: bool) -> ParkedState | None:
+    def release(self, ranks: range, *, is_wanted: bool) -> OffloadedState | None:
         """Let a subgroup drop the state that it holds, and return all of that if it `is_wanted`."""
         return self._call_subgroup(ranks, "release", (is_wanted,), to_first=dump_message((is_wanted,)), to_others=dump_message((False,)))
 

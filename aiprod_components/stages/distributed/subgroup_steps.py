@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 from aiprod_components.errors import AiprodError
 from aiprod_components.stages.distributed.rank_votes import together
 from aiprod_components.stages.distributed.subgroups import Subgroup
-from aiprod_components.stages.offloaded_state import ParkedState
+from aiprod_components.stages.offloaded_state import OffloadedState
 
 log = logging.getLogger(__name__)
 
@@ -43,7 +43,7 @@ class Stepping(Protocol):
 class Stepped:
     """A state after a step. Unless it `is_whole`, no step can begin from it."""
 
-    state: ParkedState
+    state: OffloadedState
     is_whole: bool
 
 
@@ -79,14 +79,14 @@ class SubgroupMember:
         self._state: Any = None
 
     @torch.inference_mode()
-    def step(self, size: int, given: ParkedState | None, needs_values: bool) -> Stepped | None:
+    def step(self, size: int, given: OffloadedState | None, needs_values: bool) -> Stepped | None:
         """Take a step from the given state, or else from the one that is held. After a failure that one is as before."""
         subgroup = self._whole.of_size(size)
         step = partial(self._step, given, answers=subgroup.group.rank() == 0, needs_values=needs_values)
         self._state, answer = together(subgroup, step)
         return answer
 
-    def _step(self, given: ParkedState | None, *, answers: bool, needs_values: bool) -> tuple[Any, Stepped | None]:
+    def _step(self, given: OffloadedState | None, *, answers: bool, needs_values: bool) -> tuple[Any, Stepped | None]:
         try:
             (state,) = self._made.step([self._state if given is None else given.restore()])
         except (RuntimeError, AiprodError):
@@ -97,10 +97,10 @@ class SubgroupMember:
         if not answers:
             return state, None
         light = self._made.lighten(state)
-        return state, Stepped(ParkedState(light, has_values=needs_values), is_whole=needs_values and light is state)
+        return state, Stepped(OffloadedState(light, has_values=needs_values), is_whole=needs_values and light is state)
 
     @torch.inference_mode()
-    def release(self, is_wanted: bool) -> ParkedState | None:
+    def release(self, is_wanted: bool) -> OffloadedState | None:
         """Drop the state that is held, and return all of it if it `is_wanted`."""
         state, self._state = self._state, None
-        return ParkedState(state) if is_wanted else None
+        return OffloadedState(state) if is_wanted else None

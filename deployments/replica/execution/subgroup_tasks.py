@@ -16,7 +16,7 @@ from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import AiprodError
 from aiprod_components.stages.distributed.rank_group import RankGroup
 from aiprod_components.stages.distributed.subgroup_steps import Stepped
-from aiprod_components.stages.offloaded_state import ParkedState
+from aiprod_components.stages.offloaded_state import OffloadedState
 from deployments.config.settings import StageConfig
 from deployments.replica.execution.batch_sizes import LIMIT_SECONDS
 from deployments.replica.execution.task import Task
@@ -135,7 +135,7 @@ class SubgroupTasks:
         lack = None if task.state is None else self._too_few.get(task.workload)
         return 0 if lack is None else lack.ranks
 
-    def _step(self, group: RankGroup, ranks: range, state: ParkedState | None, *, needs_values: bool, threads: int) -> Timed | None:
+    def _step(self, group: RankGroup, ranks: range, state: OffloadedState | None, *, needs_values: bool, threads: int) -> Timed | None:
         """Take a step in the thread of its first rank. None: these ranks have too little memory for it."""
         watchdog = self._threads[ranks[0]].watchdog
         watchdog.beat(elsewhere=None if 0 in ranks else partial(group.activity_of, ranks[0]))

@@ -31,7 +31,7 @@ from aiprod_components.stages.base import (
     start_steps,
 )
 from aiprod_components.stages.distributed.rank_group import lost_rank_error
-from aiprod_components.stages.offloaded_state import ParkedState
+from aiprod_components.stages.offloaded_state import OffloadedState
 from aiprod_components.tensors import TensorTree
 from deployments.messages.threads import refuse
 from deployments.replica.execution.host import Host
@@ -123,7 +123,7 @@ class Task:
         self.in_the_way: threading.Event | None = None  # once it is set, the call leaves before its begin or after its next step
         self.on_begun: Callable[[], object] = lambda: None  # once the stage has taken the prepared call
         self._prepared: Any = None
-        self._parked: ParkedState | None = None
+        self._parked: OffloadedState | None = None
         self._step_seconds = 0.0  # duration of its last step on a subgroup
         self._uncharged_seconds = 0.0  # by which its steps on subgroups took longer than their part of the replica's time
         self._begin = begin
@@ -247,11 +247,11 @@ class Task:
     def _has_values(self) -> bool:
         return self._parked is None or self._parked.has_values
 
-    def park(self) -> ParkedState:
+    def park(self) -> OffloadedState:
         """Leave the device's memory to other calls."""
-        return self._parked or self.take_parked(ParkedState(self.state))
+        return self._parked or self.take_parked(OffloadedState(self.state))
 
-    def take_parked(self, parked: ParkedState) -> ParkedState:
+    def take_parked(self, parked: OffloadedState) -> OffloadedState:
         self._parked = parked
         self.state = parked.state
         return parked
@@ -268,7 +268,7 @@ class Task:
         self.seconds += seconds
         self._work(partial(self._note, self.state, state, together))
 
-    def advance_parked(self, parked: ParkedState, *, seconds: float, charged: float) -> None:
+    def advance_parked(self, parked: OffloadedState, *, seconds: float, charged: float) -> None:
         """Take the state after a subgroup's step. It stays in RAM, since the device may be computing for another call.
 
         The step took `seconds`, of which `charged` are this call's part of the replica's time.
@@ -291,7 +291,7 @@ class Task:
                 return NO_ANSWER  # if it is to be checkpointed or moved, the next step brings the values
             must_leave = self._must_leave
             if self._checkpoint is not None and (must_leave or self._checkpoint.is_due(self._computed_seconds)):
-                self._checkpoint.write(self.stage.keep(state), seconds=self._computed_seconds)
+                self._checkpoint.write(self.stage.save_checkpoint(state), seconds=self._computed_seconds)
             if must_leave:
                 raise NotReadyError(GAVE_WAY)
         return self._finish_if_done(before)
@@ -317,7 +317,7 @@ class Task:
         if self.state.done < self.steps:
             return NO_ANSWER
         if isinstance(self.call, Pause):
-            self.paused = self.stage.keep(self.state)
+            self.paused = self.stage.save_checkpoint(self.state)
             self.unpark()
         return end_steps(self.stage, self.call, before, self.state)
 

@@ -15,7 +15,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.local import best_device
 from aiprod_components.stage_table import WITH_VAE
 from aiprod_components.stages import stages_on_ranks
-from aiprod_components.stages.vae_memory import room_in_group, room_of_replica, total_memory
+from aiprod_components.stages.vae_memory import budget_in_group, budget_of_replica, total_memory
 from deployments.machine import has_gpu
 from deployments.replica.gpu.choice import VAE_MEMORY, read_vae_memory, take_gpu
 from deployments.replica.gpu.identity import named_gpu, own_gpu
@@ -76,9 +76,9 @@ def granted_vae_memory(
     if (stated := read_vae_memory(os.environ.get(VAE_MEMORY))) is not None:
         return stated
     if ranks > 1 and len(process) > 1 and stages_on_ranks(family, [stage]):
-        return room_in_group(process, memory=total_memory(device), ranks=ranks)
+        return budget_in_group(process, memory=total_memory(device), ranks=ranks)
     share, gpus = _granted_gpus()
-    return room_of_replica(family, stage, process=process, memory=total_memory(device), share=share, cards=gpus)
+    return budget_of_replica(family, stage, process=process, memory=total_memory(device), share=share, cards=gpus)
 
 
 def granted_ram_fraction(device: torch.device) -> float:

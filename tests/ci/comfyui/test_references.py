@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 import torch
 
-from aiprod_components.media.audio import probe_audio, read_sound
+from aiprod_components.media.audio import probe_audio, read_audio
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.readers import video_probe
 from aiprod_components.media.readers.colour_tags import BT2020, HLG
@@ -93,7 +93,7 @@ def test_a_video_beyond_a_minute_is_refused_unless_it_may_be_cut(pack: Any) -> N
 
 
 def loud_span(data: bytes) -> tuple[float, float]:
-    (loud,) = np.nonzero(np.abs(read_sound(Footage(data), sample_rate=8000, start=0, seconds=1)[0]) > 0.15)
+    (loud,) = np.nonzero(np.abs(read_audio(Footage(data), sample_rate=8000, start=0, seconds=1)[0]) > 0.15)
     return loud[0] / 8000, loud[-1] / 8000
 
 

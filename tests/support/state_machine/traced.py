@@ -90,7 +90,7 @@ class SamplerStandIn:
     def foresee(self, before, after):
         return self.finish(after)
 
-    def keep(self, state):
+    def save_checkpoint(self, state):
         return TensorTree.of((asdict(state.trace), torch.tensor([state.done])))
 
     def resume(self, state, kept):

@@ -15,7 +15,7 @@ from aiprod.training.miniature.judge.reader import find_onsets, read_clip
 from aiprod.training.miniature.objectives.audio import SOUNDING, render_waveforms
 from aiprod.training.miniature.quality.examiner import NUM_FRAMES, Examiner, Figures, held_out_caption, held_out_scenes
 from aiprod.training.miniature.world.scenes import SceneMix
-from aiprod_components.media.audio import read_sound
+from aiprod_components.media.audio import read_audio
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.mel import SILENCE
 from aiprod_components.media.output.encode import encode_audio
@@ -45,7 +45,7 @@ def audio_in_time(examiner: Examiner, *, count: int) -> Figures:
     for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=("bounces",)))):
         record = {"prompt": held_out_caption(scene, index).text, "seed": index}
         video = examiner.make(record)
-        samples = torch.from_numpy(read_sound(Footage(video.data), sample_rate=RATE, start=0.0, seconds=SECONDS))
+        samples = torch.from_numpy(read_audio(Footage(video.data), sample_rate=RATE, start=0.0, seconds=SECONDS))
         made.append((contacts_seen(video), find_onsets(samples, sample_rate=RATE)))
         if index < max(count // 2, 1):
             samples = render_waveforms([scene], seconds=SECONDS, rate=RATE)

@@ -13,7 +13,7 @@ from aiprod_components.errors import CancelledError
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.plan import fill
 from aiprod_components.stages import make_stage
-from aiprod_components.stages.offloaded_state import ParkedState
+from aiprod_components.stages.offloaded_state import OffloadedState
 from testbed.models import tiny_aiprod
 from tests.support import tiny_models
 from tests.support.components.architectures.diffusers.steps import ROUNDING, stored
@@ -92,7 +92,7 @@ def test_a_request_resumes_from_each_checkpoint_on_another_replica(case):
     replica, other = model.denoiser, model.second_replica
     state = replica.start(call)
     for _ in range(state.total):
-        checkpoint = stored(replica.keep(state))
+        checkpoint = stored(replica.save_checkpoint(state))
         replica, other = other, replica
         (state,) = replica.step([replica.resume(replica.start(call), checkpoint)])
     # LTX-2 recomputes the residuals of skipped passes, and their batch may now have fewer rows.
@@ -107,7 +107,7 @@ def test_preemption_and_a_lost_step_change_nothing(case):
     while state.done < state.total:
         if state.done == 2:
             model.denoiser.step([state])
-        parked = ParkedState(state)
+        parked = OffloadedState(state)
         (neighbour,) = model.denoiser.step([neighbour])
         (state,) = model.denoiser.step([parked.restore()])
     assert model.distance(state, alone) == 0

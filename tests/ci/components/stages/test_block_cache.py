@@ -13,7 +13,7 @@ from aiprod_components.architectures.aiprod.state import FlowState
 from aiprod_components.calls import AudioPin, Denoise, DenoiseAudio, Guidance, LoraUse, Pin, Refine, Sampling
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import NoProgress
-from aiprod_components.stages.offloaded_state import ParkedState
+from aiprod_components.stages.offloaded_state import OffloadedState
 from aiprod_components.tensors import AudioLatents, Latents
 from deployments.config.settings import FamilyArgs
 from testbed.instruments.block_cache import Metered
@@ -113,7 +113,11 @@ def test_a_request_goes_on_with_what_it_remembered(way: str):
     stage = stage_with(ALL)
     state = after_steps(1, stage, stage.start(SHORT))
     expected = after_steps(2, stage, state)
-    again = {"kept": stage.resume(stage.start(SHORT), stage.keep(state)), "parked": ParkedState(state).restore(), "repeated": state}[way]
+    again = {
+        "kept": stage.resume(stage.start(SHORT), stage.save_checkpoint(state)),
+        "parked": OffloadedState(state).restore(),
+        "repeated": state,
+    }[way]
     assert torch.equal(latents_of(after_steps(2, stage, again)), latents_of(expected))
 
 

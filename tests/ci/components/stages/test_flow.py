@@ -213,7 +213,7 @@ def test_compiled_blocks_are_captured_whole_and_follow_each_request_s_loras(deno
 def test_a_request_goes_on_from_its_kept_state_as_if_nothing_had_happened(sampler: str, denoiser: Denoiser):
     call = replace(some_call(), sampling=Sampling(SIGMAS, Guidance(3.0), 1, sampler))
     (_, (_, second), (_, last)) = states_of(denoiser, call)
-    resumed = denoiser.resume(denoiser.start(call), denoiser.keep(second))
+    resumed = denoiser.resume(denoiser.start(call), denoiser.save_checkpoint(second))
     assert torch.equal(denoiser.finish(denoiser.step([resumed])[0]).video, denoiser.finish(last).video)
 
 

@@ -123,7 +123,7 @@ def test_a_block_cache_that_skips_nothing_changes_no_bit(result_of, kind):
 def test_a_request_with_guides_and_a_block_cache_goes_on_from_its_kept_state(stage_of, result_of):
     stage, call = stage_of(cache=1e9), call_of("guides", 3)
     (state,) = stage.step([stage.start(call)])
-    state = stage.resume(stage.start(call), stage.keep(state))
+    state = stage.resume(stage.start(call), stage.save_checkpoint(state))
     while state.done < state.total:
         (state,) = stage.step([state])
     assert torch.equal(numbers_in(stage.finish(state)), result_of("guides", 3, cache=1e9))

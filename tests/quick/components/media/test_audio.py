@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from aiprod_components.errors import InvalidMediaError
-from aiprod_components.media.audio import check_audio, probe_audio, read_sound
+from aiprod_components.media.audio import check_audio, probe_audio, read_audio
 from aiprod_components.media.footage import check_footage
 from aiprod_components.media.readers import audio_probe
 from aiprod_components.media.uploads import check_media
@@ -35,7 +35,7 @@ def test_every_accepted_container_gives_the_audio_back(container: str, codec: st
     wave = sweep()
     audio = check_audio(audio_file(wave, container=container, codec=codec), field="sound")
     assert probe_audio(audio) == pytest.approx(1.0, abs=max(slack, 1e-6))
-    heard = read_sound(audio, sample_rate=48_000, start=0.0, seconds=1.0)
+    heard = read_audio(audio, sample_rate=48_000, start=0.0, seconds=1.0)
     likeness = np.fft.irfft(np.fft.rfft(heard[0]) * np.fft.rfft(wave[0]).conj())
     late = (int(likeness.argmax()) + 24_000) % 48_000 - 24_000
     assert abs(late) <= slack * 48_000
@@ -47,7 +47,7 @@ def test_every_accepted_container_gives_the_audio_back(container: str, codec: st
 @pytest.mark.parametrize("channels", [1, 2, 6])
 def test_any_rate_and_channel_count_becomes_stereo_at_the_requested_rate(rate: int, channels: int) -> None:
     audio = InputAudio(audio_file(tone(rate=rate, channels=channels, pitch=1000), rate=rate))
-    heard = read_sound(audio, sample_rate=16_000, start=0.25, seconds=0.5)
+    heard = read_audio(audio, sample_rate=16_000, start=0.25, seconds=0.5)
     assert heard.shape == (2, 8000) and 0.1 < np.abs(heard).max() <= 1
     assert np.abs(np.fft.rfft(heard[0])).argmax() == 500
     if channels == 1:
@@ -58,7 +58,7 @@ def test_any_rate_and_channel_count_becomes_stereo_at_the_requested_rate(rate: i
 
 
 def test_missing_audio_is_filled_with_silence() -> None:
-    heard = read_sound(InputAudio(audio_file(tone(0.5))), sample_rate=16_000, start=0.0, seconds=1.0)
+    heard = read_audio(InputAudio(audio_file(tone(0.5))), sample_rate=16_000, start=0.0, seconds=1.0)
     assert heard.shape == (2, 16_000) and np.abs(heard[:, :7000]).max() > 0.5 and not heard[:, 8100:].any()
 
 
@@ -99,7 +99,7 @@ def test_the_audio_of_a_video_is_measured_and_read(container: str, tmp_path: Pat
     film = check_footage(with_sound(tmp_path, container=container), field="reference_video")
     assert film.shape is not None and film.shape.audio_seconds == pytest.approx(0.125, abs=0.03)
     assert probe_audio(film) == film.shape.audio_seconds
-    assert read_sound(film, sample_rate=16_000, start=0.0, seconds=0.125).shape == (2, 2000)
+    assert read_audio(film, sample_rate=16_000, start=0.0, seconds=0.125).shape == (2, 2000)
     silent = check_footage(footage(), field="reference_video")
     assert silent.shape is not None and silent.shape.audio_seconds == 0 == probe_audio(Footage(footage()))
 
@@ -124,7 +124,7 @@ def plain_wav(wave_form: np.ndarray, *, rate: int) -> bytes:
 @pytest.mark.parametrize("channels", [3, 7, 8])
 def test_many_unnamed_channels_are_mixed_to_stereo(channels: int) -> None:
     audio = check_audio(plain_wav(tone(rate=16_000, channels=channels, pitch=1000), rate=16_000), field="sound")
-    heard = read_sound(audio, sample_rate=16_000, start=0.25, seconds=0.5)
+    heard = read_audio(audio, sample_rate=16_000, start=0.25, seconds=0.5)
     assert heard.shape == (2, 8000) and np.abs(heard).max() > 0.1 and np.abs(np.fft.rfft(heard[0])).argmax() == 500
 
 
@@ -136,7 +136,7 @@ def test_an_inaudible_audio_is_refused_and_read_as_silence(seconds: float, rate:
     data = plain_wav(np.full((2, max(round(seconds * rate), 2)), 0.5), rate=rate)
     assert reason in refusal(data)
     if rate > 1:
-        assert not read_sound(InputAudio(data), sample_rate=16_000, start=0.0, seconds=0.1).any()
+        assert not read_audio(InputAudio(data), sample_rate=16_000, start=0.0, seconds=0.1).any()
 
 
 def test_audio_after_a_pause_starts_at_its_timestamp() -> None:
@@ -155,7 +155,7 @@ def test_audio_after_a_pause_starts_at_its_timestamp() -> None:
         out.mux(stream.encode(None))
     audio = check_audio(file.getvalue(), field="sound")
     assert probe_audio(audio) == pytest.approx(2.5, abs=0.05)
-    loud = np.abs(read_sound(audio, sample_rate=16_000, start=0.0, seconds=2.6)[0]).reshape(-1, 800).max(axis=1)
+    loud = np.abs(read_audio(audio, sample_rate=16_000, start=0.0, seconds=2.6)[0]).reshape(-1, 800).max(axis=1)
     assert (loud[:20] > 0.4).all() and (loud[22:29] < 0.1).all() and (loud[32:49] > 0.4).all()
-    late = read_sound(audio, sample_rate=16_000, start=1.1, seconds=0.3)
+    late = read_audio(audio, sample_rate=16_000, start=1.1, seconds=0.3)
     assert np.abs(late).max() < 0.1

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from PIL import ExifTags, Image
 
-from aiprod_components.media.images import check_image, read_image, read_whole_picture
+from aiprod_components.media.images import check_image, read_image, read_whole_image
 from aiprod_components.media.readers.image_decoder import load_heic
 
 TURN_RIGHT = 6
@@ -39,4 +39,4 @@ def test_a_phones_photo_is_read_upright(size, format, options):
 
 def test_a_panorama_reaches_the_stages_at_half_size():
     photo = check_image(lying_photo((16_000, 40), "PNG"), field="image")
-    assert read_whole_picture(photo).shape == (8000, 20, 3)
+    assert read_whole_image(photo).shape == (8000, 20, 3)

@@ -14,12 +14,12 @@ from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.calls import EncodeFootage
 from aiprod_components.errors import CancelledError, InvalidMediaError
 from aiprod_components.local import NoProgress
-from aiprod_components.media.audio import read_sound
+from aiprod_components.media.audio import read_audio
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.flow_images import draw_flow, draw_grids
 from aiprod_components.media.footage import check_footage, read_footage
 from aiprod_components.media.frames import split_frames, widen
-from aiprod_components.media.image_cache import MIN_BYTES, ImageMemory
+from aiprod_components.media.image_cache import MIN_BYTES, ImageCache
 from aiprod_components.media.readers import video_probe
 from aiprod_components.stages import reference
 from aiprod_components.values import Footage, InputAudio, VideoShape
@@ -71,12 +71,12 @@ def test_reading_can_start_within_a_repeated_frame(tmp_path):
 
 def test_the_beginning_of_an_audio_does_not_depend_on_how_much_is_read():
     audio = InputAudio(audio_file(tone(4.0)))
-    short, whole = (read_sound(audio, sample_rate=22_050, start=0.0, seconds=seconds) for seconds in (1.0, 4.0))
+    short, whole = (read_audio(audio, sample_rate=22_050, start=0.0, seconds=seconds) for seconds in (1.0, 4.0))
     assert np.array_equal(short, whole[:, :22_050])
 
 
 def test_threads_share_an_image_until_newer_ones_take_its_bytes():
-    memory = ImageMemory(2 * MIN_BYTES)
+    memory = ImageCache(2 * MIN_BYTES)
 
     def get(key):
         return memory.get(key, lambda: np.zeros(MIN_BYTES, np.uint8))
@@ -93,7 +93,7 @@ def test_an_image_that_could_not_be_read_is_read_again():
     def refuse():
         raise InvalidMediaError("no", field="image")
 
-    memory = ImageMemory()
+    memory = ImageCache()
     with pytest.raises(InvalidMediaError):
         memory.get("a", refuse)
     assert memory.get("a", lambda: np.ones(1)) == 1

@@ -18,7 +18,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.features.streams import with_parts
 from aiprod_components.plan import cost_of, describe, fill, identify
 from aiprod_components.stages import make_stage
-from aiprod_components.stages.tiny_decoder import TinyDecoding
+from aiprod_components.stages.tiny_decoder import TinyDecoderRunner
 from aiprod_components.tensors import Latents
 from aiprod_components.values import LatentGrid
 from tests.support.components.models.taehv import (
@@ -166,6 +166,6 @@ def test_a_long_video_and_its_stream_show_each_frame_once_and_all_from_the_tiny_
 
 def test_a_preview_has_a_few_small_frames_of_the_video(family):
     latents = noise("wide", 1, 64, 17, 1, 25)
-    preview = TinyDecoding(family, device=CPU).preview(latents)
+    preview = TinyDecoderRunner(family, device=CPU).preview(latents)
     halved = decoded_whole(family, latents)[::8].float().view(9, 8, 2, 200, 2, 3).mean(dim=(2, 4))
     assert preview.shape == halved.shape and (preview - halved).abs().mean() < 1

@@ -11,7 +11,7 @@ import torch
 
 from aiprod_components.stages.activity import Activity
 from aiprod_components.stages.distributed.subgroup_steps import Stepped
-from aiprod_components.stages.offloaded_state import ParkedState
+from aiprod_components.stages.offloaded_state import OffloadedState
 from deployments.replica.execution import subgroup_tasks
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.replica.progress import CallProgress
@@ -35,11 +35,11 @@ class TwoRanks(Counter):
         self._held[ranks] = replace(before, done=before.done + 1)
         if needs_values:
             self.sent.append(self._held[ranks])
-        return Stepped(ParkedState(self._held[ranks], has_values=needs_values), is_whole=needs_values)
+        return Stepped(OffloadedState(self._held[ranks], has_values=needs_values), is_whole=needs_values)
 
     def release(self, ranks, *, is_wanted):
         state = self._held.pop(ranks)
-        return ParkedState(state) if is_wanted else None
+        return OffloadedState(state) if is_wanted else None
 
     def activity_of(self, rank):
         return Activity()

@@ -50,7 +50,7 @@ class Counter:
     def preview(self, before, after):
         return None
 
-    def keep(self, state):
+    def save_checkpoint(self, state):
         return TensorTree.of(state.done)
 
     def resume(self, state, kept):

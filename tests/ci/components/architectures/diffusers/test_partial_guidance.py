@@ -16,7 +16,7 @@ from aiprod_components.calls import Pause, Sample
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.request.storage import dump_request
 from aiprod_components.plan import describe
-from aiprod_components.stages.offloaded_state import ParkedState
+from aiprod_components.stages.offloaded_state import OffloadedState
 from deployments.api.proto.messages import read_body
 from testbed.models.tiny_diffusers import MODELS, VARIANTS
 from tests.support.components.architectures.diffusers.asking import PROMPT, SEED, Served, pattern, sent
@@ -127,8 +127,8 @@ def test_requests_that_take_turns_and_resume_give_the_uninterrupted_latents(opti
     denoiser = served.stages["denoiser"]
     states = [denoiser.start(draft_of(served, **TWO | CASES[letters])) for letters in ("crrcrr", "-crcr-")]
     for _ in range(6):
-        states = [denoiser.resume(denoiser.start(state.call), stored(denoiser.keep(state))) for state in states]
-        states = [denoiser.step([ParkedState(state).restore()])[0] for state in states]
+        states = [denoiser.resume(denoiser.start(state.call), stored(denoiser.save_checkpoint(state))) for state in states]
+        states = [denoiser.step([OffloadedState(state).restore()])[0] for state in states]
     assert all(torch.equal(latents_in(denoiser.finish(state)), drawn(denoiser, state.call)) for state in states)
 
 

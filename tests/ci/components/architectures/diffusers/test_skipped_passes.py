@@ -7,7 +7,7 @@ import torch
 
 from aiprod_components.calibration import calibrate
 from aiprod_components.calls import Sample
-from aiprod_components.stages.offloaded_state import ParkedState
+from aiprod_components.stages.offloaded_state import OffloadedState
 from testbed.models.tiny_diffusers import MODELS, VARIANTS
 from testbed.servers.one_process import OneProcess, Replicas
 from tests.support.components.architectures.diffusers.apart import CPU
@@ -77,8 +77,8 @@ def check_resuming(served, denoiser, **fields):
     """Go on from a stored state after each step. Return how far the result is from that of one process."""
     state = denoiser.start(call := draft_of(served, **FAST, **fields))
     while state.done < state.total:
-        state = denoiser.resume(denoiser.start(call), stored(denoiser.keep(state)))
-        (state,) = denoiser.step([ParkedState(state).restore()])
+        state = denoiser.resume(denoiser.start(call), stored(denoiser.save_checkpoint(state)))
+        (state,) = denoiser.step([OffloadedState(state).restore()])
     assert not state.cached, "nothing is remembered that no step needs"
     return distance(latents_in(denoiser.finish(state)), drawn(served.stages["denoiser"], call))
 

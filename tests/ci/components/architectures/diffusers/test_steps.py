@@ -12,7 +12,7 @@ from aiprod_components.architectures.diffusers.network import Transformers
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import NoProgress
 from aiprod_components.stages import make_stage
-from aiprod_components.stages.offloaded_state import ParkedState
+from aiprod_components.stages.offloaded_state import OffloadedState
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.replica.execution.task import Task
 from deployments.replica.progress import CallProgress
@@ -39,8 +39,8 @@ def test_requests_that_take_turns_and_go_on_from_stored_states_give_the_uninterr
     expected, needed = [drawn(denoiser, call) for call in calls], len(passes)
     states = [denoiser.start(call) for call in calls]
     while states[0].done < states[0].total:
-        states = [denoiser.resume(denoiser.start(state.call), stored(denoiser.keep(state))) for state in states]
-        states = [denoiser.step([ParkedState(state).restore()])[0] for state in states]
+        states = [denoiser.resume(denoiser.start(state.call), stored(denoiser.save_checkpoint(state))) for state in states]
+        states = [denoiser.step([OffloadedState(state).restore()])[0] for state in states]
     assert all(torch.equal(latents_in(denoiser.finish(state)), each) for state, each in zip(states, expected, strict=True))
     assert len(passes) == 2 * needed, "no pass is computed twice"
 
@@ -130,9 +130,9 @@ def test_with_a_cache_a_request_goes_on_from_each_stored_state_as_uninterrupted(
     call = draft_of(served)
     state = denoiser.start(call)
     while state.done < state.total:
-        resumed = denoiser.resume(denoiser.start(call), stored(denoiser.keep(state)))
+        resumed = denoiser.resume(denoiser.start(call), stored(denoiser.save_checkpoint(state)))
         assert resumed.done == state.done and resumed.cached.keys() == state.cached.keys()
-        (state,) = denoiser.step([ParkedState(resumed).restore()])
+        (state,) = denoiser.step([OffloadedState(resumed).restore()])
     assert torch.equal(latents_in(denoiser.finish(state)), drawn(denoiser, call))
 
 

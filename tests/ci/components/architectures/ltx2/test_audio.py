@@ -9,7 +9,7 @@ import pytest
 import torch
 
 from aiprod_components.calls import DecodeAudio, Denoise, Refine
-from aiprod_components.media.audio import read_sound
+from aiprod_components.media.audio import read_audio
 from aiprod_components.media.mel import log_mel, mel_filters
 from aiprod_components.pipelines import parse_request
 from aiprod_components.pipelines.request.derived import extend_request
@@ -107,7 +107,7 @@ def test_a_given_audio_is_held_in_both_stages_and_heard_as_it_is(version: str, d
     assert (request.pipeline, request.num_frames, heard.shape) == ("audio_to_video", 25, (1, 8, 26, 16))
     assert close(audio_of(results["draft"]), heard) and close(audio_of(results["refined"]), heard)
     audio, length = cast(Waveform, results["sound"]), 50_000  # of 25 frames at 24 a second
-    assert (audio.samples[0].numpy() == read_sound(AUDIO, sample_rate=48_000, start=0.0, seconds=25 / 24)).all()
+    assert (audio.samples[0].numpy() == read_audio(AUDIO, sample_rate=48_000, start=0.0, seconds=25 / 24)).all()
     with av.open(io.BytesIO(cast(Video, results["video"]).data)) as container:
         (stream,) = container.streams.audio
         assert stream.sample_rate == audio.sample_rate and audio.samples.shape[2] == length

@@ -316,5 +316,5 @@ def test_a_request_goes_on_from_each_kept_state_as_uninterrupted(threshold: floa
     state = here.start(**fields)
     while state.done < state.total:
         (state,) = here.step(state)
-        state = here.stage.resume(here.start(**fields), here.stage.keep(state))
+        state = here.stage.resume(here.start(**fields), here.stage.save_checkpoint(state))
     assert same(cast(Latents, here.stage.finish(state)), here.run(**fields))

@@ -10,7 +10,7 @@ import torch
 
 from aiprod_components.calls import Denoise
 from aiprod_components.errors import InvalidMediaError
-from aiprod_components.media.audio import read_sound
+from aiprod_components.media.audio import read_audio
 from aiprod_components.tensors import AudioLatents, Latents, Waveform
 from aiprod_components.values import Footage
 from tests.support.components.architectures.ltx2.desk import Desk, Results, audio_of, calls_of, close
@@ -60,7 +60,7 @@ def test_an_audio_that_is_kept_is_held_wholly_and_heard_as_it_was(desk: Callable
     results = retake(here, keep_sound=True)
     assert close(audio_of(results["draft"]), cast(AudioLatents, results["source_sound"]).audio)
     audio = cast(Waveform, results["sound"])
-    as_it_was = read_sound(film(), sample_rate=audio.sample_rate, start=0.0, seconds=25 / 24)
+    as_it_was = read_audio(film(), sample_rate=audio.sample_rate, start=0.0, seconds=25 / 24)
     assert audio.samples.shape == (1, 2, 50_000) and (audio.samples[0].numpy() == as_it_was).all()
     with av.open(io.BytesIO(results["video"].data)) as container:
         assert len(container.streams.audio) == 1

@@ -51,7 +51,7 @@ def test_a_skipped_pass_adds_the_last_residuals_and_computes_no_block(reference,
 def resumed(stage, call):
     state = stage.start(call)
     while state.done < state.total:
-        (state,) = stage.step([stage.resume(stage.start(call), stored(stage.keep(state)))])
+        (state,) = stage.step([stage.resume(stage.start(call), stored(stage.save_checkpoint(state)))])
     return stage.finish(state)
 
 

@@ -45,7 +45,7 @@ def resumed_after_every_step(denoiser, call):
     state = denoiser.start(call)
     while state.done < state.total:
         (state,) = denoiser.step([state])
-        state = denoiser.resume(denoiser.start(call), denoiser.keep(state))
+        state = denoiser.resume(denoiser.start(call), denoiser.save_checkpoint(state))
     return denoiser.finish(state)
 
 

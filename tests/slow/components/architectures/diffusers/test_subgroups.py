@@ -138,7 +138,7 @@ class TestOnFourRanks:
         state = alone.start(call)
         for _ in range(2):
             (state,) = alone.step([state])
-        resumed = WatchedTurn(call, shared, checkpoint=SimpleNamespace(found=alone.keep(state), is_due=lambda seconds: False))
+        resumed = WatchedTurn(call, shared, checkpoint=SimpleNamespace(found=alone.save_checkpoint(state), is_due=lambda seconds: False))
         thread, others = dividing_thread(shared), [WatchedTurn(draft_of(served, steps=12, seed=seed), shared) for seed in (1, 2)]
         others[1].after[2] = lambda: thread.answer(resumed)
         arriving(thread, *others)

@@ -8,7 +8,7 @@ import time
 import pytest
 import torch
 
-from aiprod_components.media.audio import read_sound
+from aiprod_components.media.audio import read_audio
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.stages import stages_of
 from aiprod_components.values import Footage
@@ -90,5 +90,5 @@ def test_after_a_killed_denoiser_the_frames_and_the_audio_are_those_of_diffusers
     assert job["frames_sha256"] == original.frames_digest(expected)
     alone = run_steps(model.read(**body | {"model": None}).plan, model.stages)
     assert torch.equal(alone["sound"].samples, expected["audio"])
-    heard, meant = (read_sound(Footage(file), sample_rate=32_000, start=0.0, seconds=5.0) for file in (resumed, alone["video"].data))
+    heard, meant = (read_audio(Footage(file), sample_rate=32_000, start=0.0, seconds=5.0) for file in (resumed, alone["video"].data))
     assert heard.any() and (heard == meant).all()
