@@ -6,7 +6,8 @@
         prompt = "a big red ball bounces on a navy background"
         generator.generate(prompt, VideoSettings(seed=7)).save("ball.mp4")
 
-The names in `__all__` are public; the modules of this package are not.
+The names in `__all__` are public; the modules of this package are not. `local` implements this Python API, and `cli` the `aiprod`
+command. `training` trains models, `capacity` plans GPUs and replicas, and `kubernetes` deploys the server.
 """
 
 from importlib import import_module

@@ -1,4 +1,4 @@
-"""The Python client of an AIPROD server.
+"""Call an AIPROD server from Python.
 
     from aiprod_client import Client, VideoSettings
 

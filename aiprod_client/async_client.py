@@ -1,4 +1,4 @@
-"""`AsyncClient`, and every call of the API as a coroutine; `client.py` makes the blocking `Client` of the same calls"""
+"""Define every call of the HTTP API as a coroutine, and `AsyncClient`. `client.py` wraps the same calls for the blocking `Client`."""
 
 import logging
 import time
@@ -22,7 +22,7 @@ from aiprod_client.settings import VideoSettings
 from aiprod_client.video import Content, Event, GeneratedVideo, VideoEvent, VideoJob, VideoLinks, VideoPage, time_of
 
 RUNNING, DEPLOY_FAILED = "RUNNING", "DEPLOY_FAILED"  # states of an application, in Ray Serve's words
-CANCEL_SECONDS = 10.0  # a cancellation is answered once the work has stopped
+CANCEL_SECONDS = 10.0  # the timeout of a cancellation; the server responds only once the work has stopped
 
 log = logging.getLogger("aiprod_client")
 
@@ -32,7 +32,7 @@ T = TypeVar("T")
 
 
 class Calls(OperatorCalls, BatchCalls):
-    """The calls of the API.
+    """Implements the calls of the API for both clients.
 
     Each raises AiprodClientError if the server refuses the request, and NoAnswerError if it cannot be reached or does not answer.
     """

@@ -1,8 +1,8 @@
-"""What the two clients do differently: `AsyncBackend` awaits, `BlockingBackend` blocks.
+"""Define how the two clients do I/O: `AsyncBackend` awaits, and `BlockingBackend` blocks.
 
-Every call of the API is written once, as a coroutine that awaits nothing but a backend. Over a BlockingBackend such a coroutine never
-suspends, so `run` takes it to its end in the caller's own thread, without an event loop. Ctrl-C is then raised where the call is, and
-neither a loop that runs already nor a fork matters, as they would with a loop in a thread of the client's own.
+Each API call is written once, as a coroutine that awaits only its backend. With a BlockingBackend that coroutine never suspends, so `run`
+can finish it in the caller's thread, without an event loop. Unlike with a loop in a background thread, Ctrl-C is raised inside the call,
+and neither a running event loop nor a fork causes trouble.
 """
 
 import inspect
@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 class AsyncBackend:
-    """For tasks of an event loop. `options` and `request` are httpx2's arguments for a client and for `build_request`."""
+    """Does I/O in an event loop. `options` are the arguments of httpx2's client, and `request` those of its `build_request`."""
 
     def __init__(self, options: dict[str, Any]) -> None:
         self._http = httpx2.AsyncClient(**options, transport=AsyncTransport())
@@ -59,7 +59,7 @@ class AsyncBackend:
 
 
 class BlockingBackend:
-    """For plain functions. Its coroutines never suspend."""
+    """Does blocking I/O behind the same interface. Its coroutines never suspend."""
 
     def __init__(self, options: dict[str, Any]) -> None:
         self._http = httpx2.Client(**options, transport=BlockingTransport())

@@ -1,4 +1,4 @@
-"""Batches: many videos that the server makes while it has nothing else to do. `Client` and `AsyncClient` have these calls."""
+"""Define the batch calls of `Client` and `AsyncClient`. A batch is a set of videos that the server makes when it is otherwise idle."""
 
 import json
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
@@ -16,8 +16,8 @@ from aiprod_client.routes import VIDEOS, id_of
 from aiprod_client.settings import Media, read_media
 from aiprod_client.video import JobError, VideoJob
 
-MAX_LINES, MOST_BYTES = 50_000, 200_000_000  # of a batch
-ENDS = ("completed", "expired", "failed", "cancelled")
+MAX_LINES, MOST_BYTES = 50_000, 200_000_000  # the server's limits on the requests and bytes of one batch
+ENDS = ("completed", "expired", "failed", "cancelled")  # the final statuses of a batch
 POLL_SECONDS = 1.0
 
 
@@ -40,7 +40,7 @@ class Batch:
 
 @dataclass(frozen=True)
 class BatchResult:
-    """What became of a line of a batch: a complete `video`, or an `error`."""
+    """The result of one line of a batch: a complete `video`, or an `error`."""
 
     custom_id: str | None
     video: VideoJob | None
@@ -48,7 +48,7 @@ class BatchResult:
 
 
 class BatchCalls:
-    """The calls of files and batches."""
+    """Implements the calls for files and batches."""
 
     _connection: Connection
 
@@ -151,7 +151,7 @@ class BatchCalls:
         if (error := record["error"]) is not None:
             return BatchResult(record["custom_id"], None, JobError(error["code"], error["message"]))
         made = record["response"]["body"]
-        if "status" not in made:  # a batch of pictures only names their jobs
+        if "status" not in made:  # in a batch of images, a result holds only the job's id
             try:
                 made = await self._record(Request("GET", f"{VIDEOS}/{id_of(made['data'][0]['id'])}"))
             except AiprodClientError as gone:

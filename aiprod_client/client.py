@@ -1,4 +1,4 @@
-"""`Client`: the calls of `async_client.py`, run to their end while the caller waits"""
+"""Define the blocking `Client`, which runs the coroutines of `async_client.py` to completion in the caller's thread."""
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from functools import wraps
@@ -18,6 +18,8 @@ T = TypeVar("T")
 
 
 def _blocking(call: Callable[Concatenate[Calls, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate["Client", P], T]:
+    """Wrap a coroutine of `Calls` as a blocking method of `Client`."""
+
     @wraps(call)
     def method(self: "Client", *args: P.args, **kwargs: P.kwargs) -> T:
         return run(call(self.calls, *args, **kwargs))
@@ -29,7 +31,7 @@ class Client:
     """A client of an AIPROD server.
 
     Every method raises AiprodClientError if the server refuses the request, and NoAnswerError if it cannot be reached or does not answer.
-    Requests that fail for the moment are repeated; that is safe, since each creation has an idempotency key.
+    Requests that fail with a transient error are retried; that is safe, since each creation has an idempotency key.
 
     Args:
       base_url: The server's URL. By default $AIPROD_SERVER, or this machine.

@@ -1,4 +1,7 @@
-"""a request -> the server's answer, repeated while that may help; whatever keeps an answer from coming is a NoAnswerError"""
+"""Send HTTP requests to the server, and retry them after transient errors.
+
+Any failure to get a response, such as a timeout or a refused connection, becomes a NoAnswerError.
+"""
 
 import math
 import os
@@ -22,7 +25,7 @@ CONNECT_SECONDS = 10.0
 
 @dataclass(frozen=True)
 class Request:
-    """An HTTP request that has the same effect if it is sent twice. `timeout` replaces the client's, in seconds."""
+    """An idempotent HTTP request, which is safe to retry. `timeout` overrides the client's, in seconds."""
 
     method: str
     path: str
@@ -33,7 +36,7 @@ class Request:
 
 
 class Connection:
-    """A server, reached through a backend of the given kind. The other arguments are those of `Client`."""
+    """Sends requests to one server through an async or blocking backend. The other arguments are those of `Client`."""
 
     def __init__(self, backend: type[Backend], base_url: str | None, *, api_key: str | None, timeout: float, retries: Retries) -> None:
         self.server = (os.environ.get("AIPROD_SERVER") or DEFAULT_SERVER) if base_url is None else base_url
@@ -42,7 +45,7 @@ class Connection:
         self._timeout = timeout or math.inf
 
     async def send(self, request: Request, *, deadline: Deadline = NO_DEADLINE, retries: Retries | None = None) -> httpx2.Response:
-        """Return the whole answer. Raises AiprodClientError with the words of the last refusal."""
+        """Return the complete response, retrying if that may help. Raises AiprodClientError with the last failure's message."""
         for failures in count(1):
             answer = None
             try:
@@ -59,7 +62,7 @@ class Connection:
         raise AssertionError("counting has no end")
 
     async def try_once(self, request: Request, *, deadline: Deadline = NO_DEADLINE) -> httpx2.Response:
-        """Return the whole answer, a refusal too."""
+        """Send the request once, and return the complete response, whatever its status."""
         async with self.open(request, deadline=deadline, follow_redirects=False) as answer:
             with self._no_answer_errors():
                 await answer.aread()
@@ -69,7 +72,7 @@ class Connection:
     async def open(
         self, request: Request, *, deadline: Deadline = NO_DEADLINE, follow_redirects: bool = True
     ) -> AsyncIterator[httpx2.Response]:
-        """Give an answer to be read with `chunks` or `events`, and close it after the block. Of a refusal the body is there."""
+        """Yield a response to stream with `chunks` or `events`, and close it after the block. An error's body is already read."""
         arguments = {
             "method": request.method,
             "url": request.path,
@@ -114,7 +117,7 @@ class Connection:
             raise NoAnswerError(f"{self._asked(error)} cannot be reached ({error})", code="unreachable") from error
 
     def _asked(self, error: Exception) -> str:
-        """Return who was asked: the server, or the bucket that it pointed to."""
+        """Name the host that failed: the server, or the bucket that it redirected to."""
         mine = url = httpx2.URL(self.server)
         if isinstance(error, httpx2.RequestError):
             with suppress(RuntimeError):  # it has no request

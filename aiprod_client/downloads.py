@@ -1,4 +1,4 @@
-"""a video's content -> memory or a file; a download that breaks is continued"""
+"""Download a video's content into memory or a file, and resume if the connection breaks."""
 
 import io
 import os
@@ -16,11 +16,14 @@ from aiprod_client.files import writing
 from aiprod_client.responses import error_of
 from aiprod_client.video import Content
 
-Target = str | os.PathLike[str] | IO[bytes]
+Target = str | os.PathLike[str] | IO[bytes]  # a path, or an open binary file
 
 
 async def download(connection: Connection, request: Request, target: Target | None) -> Content:
-    """Raises AiprodClientError if the server refuses, or if the connection breaks too often without any progress."""
+    """Download into `target`, or into memory if it is None.
+
+    Raises AiprodClientError if the server refuses, or if the connection breaks too often without any progress.
+    """
     with _opened(target) as file:
         part, failures = _Part(file), 0
         while True:

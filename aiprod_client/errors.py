@@ -1,9 +1,9 @@
-"""The errors of the client"""
+"""Define the client's errors. All derive from AiprodClientError."""
 
 from aiprod_client.video import CANCELLED, FAILED, JobError, VideoJob
 
-_NOT_THE_REQUEST = {401, 403, 408, 409, 429}  # statuses that another request would get too
-# Codes that mean bad input, whatever the status.
+_NOT_THE_REQUEST = {401, 403, 408, 409, 429}  # 4xx statuses that do not mean bad input: any other request would get them too
+# Error codes that mean bad input, whatever the status.
 _THE_REQUEST = {"invalid_request", "invalid_media", "model_not_found", "not_finite", "out_of_memory", "moderation_blocked"}
 
 
@@ -18,7 +18,7 @@ class AiprodClientError(Exception):
       request_id: The request's id in the server's log.
       retry_after: The seconds that the server has asked to wait before another try, if it has.
       subcode: Which of the errors with this code it is, for the few that say so.
-      hint: The way out with which `message` ends, if there is a `subcode`.
+      hint: The suggested fix with which `message` ends, if there is a `subcode`.
     """
 
     def __init__(

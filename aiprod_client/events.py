@@ -1,4 +1,7 @@
-"""a video's id -> every change until it is finished: from its event stream, opened again when it breaks, or by polling"""
+"""Follow a video job, and yield each change until it ends.
+
+The changes come from the job's event stream, which is reopened when it breaks. If that keeps failing, the job is polled.
+"""
 
 import logging
 import time
@@ -15,21 +18,21 @@ from aiprod_client.responses import event_of, read_video
 from aiprod_client.retries import NO_DEADLINE, NO_RETRIES, Deadline, is_outage, pause_for
 from aiprod_client.video import Event, VideoEvent, VideoJob
 
-POLL_SECONDS = 1.0
-SHORTEST_POLL, LONGEST_POLL = 0.1, 60.0
+POLL_SECONDS = 1.0  # between two polls, unless the server asks for another interval
+SHORTEST_POLL, LONGEST_POLL = 0.1, 60.0  # bounds on the interval that the server asks for, in seconds
 
 log = logging.getLogger("aiprod_client")
 
-Detail = Literal["previews", "changes", "end"]  # the least that the caller needs: previews and polls cost the server
+Detail = Literal["previews", "changes", "end"]  # which events the caller needs; previews and polls cost the server work
 
 
 async def follow(
     connection: Connection, video: str | VideoJob, *, wanted: Detail, deadline: Deadline = NO_DEADLINE, patience: float = 0.0
 ) -> AsyncGenerator[Event, None]:
-    """Yield every change once, the last one with a final status.
+    """Yield every change of a job once; the last one has a final status.
 
-    A server that stops answering once it has, gets `patience` seconds to return: its jobs outlive it. Raises VideoTimeoutError, or
-    AiprodClientError if the server refuses or does not answer.
+    If the server goes down after it has responded, wait up to `patience` seconds for it, since jobs survive a restart. Raises
+    VideoTimeoutError, or AiprodClientError if the server refuses or does not respond.
     """
     last: VideoJob | None = None
     gone_at: float | None = None
@@ -57,7 +60,7 @@ async def follow(
 
 
 def is_away(error: AiprodClientError) -> bool:
-    """Whether no AIPROD server answers, or one that is starting or ending: a proxy before it then answers in its own words."""
+    """Return whether an error means that the server is down, starting or stopping. A proxy may then send its own error page."""
     return isinstance(error, NoAnswerError) or error.code == "http_error" or is_outage(error)
 
 
@@ -110,7 +113,7 @@ async def _poll(connection: Connection, video: str | VideoJob, *, can_wait: bool
 
 
 def _poll_seconds(answer: httpx2.Response) -> float:
-    """The pause that the server asks for."""
+    """Return the polling interval that the server asks for."""
     try:
         seconds = int(answer.headers["openai-poll-after-ms"]) / 1000
     except (KeyError, ValueError):

@@ -1,6 +1,6 @@
-"""Write the file that a caller names, whole or not at all.
+"""Write a file atomically: whole or not at all.
 
-The client is installed without `aiprod_components`, so this repeats the least of its `user_files`. One test covers both.
+The client can be installed without `aiprod_components`, so this repeats a small part of its `user_files`. One test covers both.
 """
 
 import errno
@@ -15,7 +15,7 @@ from typing import BinaryIO
 
 @contextmanager
 def writing(path: Path) -> Iterator[BinaryIO]:
-    """Open a file that takes the path's place when the block has ended. Pipes and devices get the bytes at once."""
+    """Open a temporary file that replaces `path` when the block ends. Pipes and devices are written directly."""
     is_replaceable = not path.exists() or (path.is_file() and os.access(path, os.W_OK))
     if not is_replaceable or str(path).startswith(("/dev/std", "/dev/fd/")):
         with path.open("ab") as stream:  # which raises the usual error for a folder or a read-only file

@@ -1,4 +1,4 @@
-"""The gRPC client
+"""Call an AIPROD server over gRPC.
 
     with GrpcClient("127.0.0.1:9000") as client:
         video = client.create(ask_for("a big red ball bounces on a navy background", VideoSettings(seed=7)))
@@ -39,15 +39,16 @@ try:
 except ImportError as error:
     raise ImportError(f"the gRPC client needs more packages ({error}); install them with: pip install 'aiprod-client[grpc]'") from error
 
+# The settings with a protobuf field of their own.
 _TYPED = {field.name for field in pb.CreateVideoRequest.DESCRIPTOR.fields} - {"settings", "files"}
 STATUSES = [name.lower() for name, number in pb.Video.Status.items() if number]
-SENT_AHEAD = 16  # requests of `create_many` without a result: they hide the round trip, and each is held in memory
-PIECE_BYTES = 2**20  # of a file in one message
+SENT_AHEAD = 16  # requests that `create_many` keeps in flight; they hide the round trip, but each is held in memory
+PIECE_BYTES = 2**20  # bytes of an upload per message
 CHANNEL_OPTIONS = {
     # A stream may be silent for hours. Pings find a connection that died unnoticed; servers refuse more than one in five minutes.
     "grpc.keepalive_time_ms": 360_000,
     "grpc.http2.max_pings_without_data": 0,
-    "grpc.max_reconnect_backoff_ms": 5_000,  # two minutes by default, for which a server that has returned would be missed
+    "grpc.max_reconnect_backoff_ms": 5_000,  # gRPC's default of two minutes would notice a restarted server late
 }
 
 

@@ -1,4 +1,7 @@
-"""`create_many` and `follow` over gRPC: each is one stream in both directions, opened again when it breaks"""
+"""Carry `create_many` and `follow` over gRPC: each uses one bidirectional stream, which is reopened when it breaks.
+
+The classes here implement the `Exchange` protocol of `many.py`.
+"""
 
 import threading
 import time
@@ -16,10 +19,10 @@ from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_client.many import log, not_found
 from aiprod_client.retries import is_outage
 
-Q = TypeVar("Q")
-Results = list[tuple[str, pb.Video | None, AiprodClientError | None]]
-Answers = SimpleQueue[Any]  # messages, and at last an AiprodClientError
-Take = Callable[[Answers], Awaitable[Any]]
+Q = TypeVar("Q")  # the type of a request
+Results = list[tuple[str, pb.Video | None, AiprodClientError | None]]  # each request's key, video and error
+Answers = SimpleQueue[Any]  # the server's messages, followed by an AiprodClientError when the stream ends
+Take = Callable[[Answers], Awaitable[Any]]  # waits for the next of them, blocking or asynchronously
 
 
 async def take_blocking(answers: Answers) -> Any:
@@ -27,17 +30,20 @@ async def take_blocking(answers: Answers) -> Any:
 
 
 async def take_async(answers: Answers) -> Any:
-    # A limiter of its own: this may take hours, and anyio's is shared by the whole program.
+    # Use a separate thread limiter: this wait may take hours, and anyio's default one is shared by the whole program.
     return await anyio.to_thread.run_sync(answers.get, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1))
 
 
 class _Stream:
-    """One call. gRPC sends `requests` in a thread of its own, and ours fills `answers`; what is in flight bounds both."""
+    """Wraps one streaming call. A thread of gRPC sends `requests`, and one of ours fills `answers`.
+
+    The caller's limit on requests in flight bounds both queues.
+    """
 
     def __init__(self, start: Callable[[Iterator[Any]], Any], explain: Callable[[Any], AiprodClientError]) -> None:
         self.requests: SimpleQueue[Any] = SimpleQueue()
         self.answers: Answers = SimpleQueue()
-        self.sent: dict[str, None] = {}  # the keys without a result, in order
+        self.sent: dict[str, None] = {}  # the keys of the sent requests that have no result yet, in order
         self.results_read = 0
         self._call = start(iter(self.requests.get, None))
         threading.Thread(target=self._read, args=(explain,), name="aiprod-stream", daemon=True).start()
@@ -56,7 +62,10 @@ class _Stream:
 
 
 class StreamExchange(ABC, Generic[Q]):
-    """`start` begins a call with these requests, `explain` turns its error into ours, and `take` waits for an answer."""
+    """Sends requests and collects their results over one stream.
+
+    `start` opens the stream, `explain` converts a gRPC error into ours, and `take` waits for a response.
+    """
 
     def __init__(self, start: Callable[[Iterator[Any]], Any], *, explain: Callable[[Any], AiprodClientError], take: Take) -> None:
         self._start, self._explain, self._take = start, explain, take
@@ -101,7 +110,7 @@ class StreamExchange(ABC, Generic[Q]):
 
 
 class Creating(StreamExchange[pb.CreateVideoRequest]):
-    """CreateVideos. The keys are idempotency keys, and results come in the order of the requests."""
+    """Creates videos through CreateVideos. The keys are idempotency keys, and results come in the order of the requests."""
 
     def _send(self, stream: _Stream, new: Mapping[str, pb.CreateVideoRequest]) -> None:
         for key, request in new.items():
@@ -127,7 +136,7 @@ class Creating(StreamExchange[pb.CreateVideoRequest]):
 
 
 class Following(StreamExchange[None]):
-    """FollowVideos. The keys are ids."""
+    """Waits for videos to end through FollowVideos. The keys are their ids."""
 
     def _send(self, stream: _Stream, new: Mapping[str, None]) -> None:
         stream.requests.put(pb.FollowVideosRequest(ids=list(new), results_read=stream.results_read))

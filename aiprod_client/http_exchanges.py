@@ -1,4 +1,7 @@
-"""`create_many` and `follow` over HTTP, whose requests cannot stream both ways: one POST for each video, one that waits for many"""
+"""Carry `create_many` and `follow` over HTTP: one POST creates each video, and one long poll waits for many.
+
+HTTP requests cannot stream both ways, as those of gRPC do. The classes here implement the `Exchange` protocol of `many.py`.
+"""
 
 import time
 from collections.abc import Mapping
@@ -14,14 +17,16 @@ from aiprod_client.responses import read_record, read_video, video_of
 from aiprod_client.retries import LONGEST_RETRY_AFTER, pause_for
 from aiprod_client.video import VideoJob
 
-BUSY_SECONDS = 1.0  # to pause after the client's own retries, unless `retry-after` asks for more
-# Refusals of one request. 500 is one too: the same request would stop every later run at the same place.
+BUSY_SECONDS = 1.0  # the pause after a 429 that outlasted the client's retries, unless `retry-after` asks for more
+# Statuses that fail only their own request. 500 is included, or the same request would stop every later run at the same point.
 OF_THE_REQUEST = (400, 404, 409, 413, 415, 422, 429, 500)
 
-Results = list[tuple[str, VideoJob | None, AiprodClientError | None]]
+Results = list[tuple[str, VideoJob | None, AiprodClientError | None]]  # each request's key, video and error
 
 
 class _Exchange:
+    """Sends requests, and records when the server last responded."""
+
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self.answered_at: float | None = None
@@ -30,7 +35,7 @@ class _Exchange:
         return is_away(error)
 
     async def _send(self, request: Request) -> httpx2.Response:
-        """Return the answer, however long a full queue or a rate limit puts it off."""
+        """Return the response, retrying for as long as the queue is full or the rate limit applies."""
         while True:
             try:
                 answer = await self._connection.send(request)
@@ -46,7 +51,7 @@ class _Exchange:
 
 
 class Creating(_Exchange):
-    """Sends the first request."""
+    """Creates one video per call, from the first pending request."""
 
     async def __call__(self, pending: Mapping[str, Request], *, wait: bool) -> Results:
         key, request = next(iter(pending.items()))
@@ -59,7 +64,7 @@ class Creating(_Exchange):
 
 
 class Following(_Exchange):
-    """Asks for all ids at once."""
+    """Asks in one request which of the pending videos have ended."""
 
     async def __call__(self, pending: Mapping[str, None], *, wait: bool) -> Results:
         # The first request does not wait: only a server that has answered is given time to return.

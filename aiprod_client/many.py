@@ -1,4 +1,4 @@
-"""an iterable of any length -> one Result for each item, with a bounded number in flight
+"""Process an iterable of any length with a bounded number of requests in flight, and yield one Result per item.
 
 `each_result` is the loop of `create_many` and `follow`, for HTTP and gRPC. They differ in their Exchange.
 """
@@ -17,9 +17,9 @@ from aiprod_client.retries import pause_for
 from aiprod_client.settings import VideoSettings
 
 IN_FLIGHT, MAX_IN_FLIGHT = 100, 1000  # videos that are followed at once: by default, and by the server's limit
-LONGEST_KEY = 200  # characters; the server takes 255, with the index
-TIMEOUT = 300.0
-GATHER_SECONDS = 1.0  # for which `follow` reads ids before it looks at those that it has
+LONGEST_KEY = 200  # characters of an idempotency key; the server allows 255, and the item's index is appended
+TIMEOUT = 300.0  # the default `patience`: seconds to wait for a stopped server to come back
+GATHER_SECONDS = 1.0  # how long `follow` collects ids from the iterable before it asks about them
 AWAY_SECONDS = 1.0  # between two tries to reach a server that has stopped
 
 log = logging.getLogger("aiprod_client")
@@ -35,7 +35,7 @@ Wanted = str | tuple[str, VideoSettings]  # a prompt, alone or with its settings
 
 @dataclass(frozen=True)
 class Result(Generic[V]):
-    """What became of one item of `create_many` or `follow`: its `index` in the iterable, its `video`, and its `error` or None.
+    """The outcome of one item of `create_many` or `follow`: its `index` in the iterable, its `video`, and its `error` or None.
 
     A refused request and an unknown id have no `video`. A video that failed or was cancelled has both.
     """
@@ -46,7 +46,7 @@ class Result(Generic[V]):
 
 
 class Exchange(Protocol[Q_contra, V]):
-    """A way to the server. `answered_at` is the `time.monotonic()` of its last answer, None before the first."""
+    """Carries requests over HTTP or gRPC. `answered_at` is the `time.monotonic()` of the last response, or None."""
 
     answered_at: float | None
 

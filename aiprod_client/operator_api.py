@@ -1,6 +1,6 @@
-"""The operator's calls, and reports of usage. `Client` and `AsyncClient` have these calls.
+"""Define the operator and usage calls of `Client` and `AsyncClient`.
 
-They return the server's answers as dictionaries, which the reference of the HTTP API describes.
+They return the server's responses as dictionaries, which the reference of the HTTP API describes.
 """
 
 import json
@@ -14,9 +14,9 @@ from aiprod_client.responses import read_record
 from aiprod_client.routes import JSON, id_of
 
 ROOT = "/v1/operator"
-SLOW_SECONDS = 90.0  # for a large report, or until cancelled jobs have stopped
-MAX_IDS = 500  # of one request
-NAMES = ("tenant", "key", "user", "model", "error")  # of a filter
+SLOW_SECONDS = 90.0  # the timeout for a large report, or for cancelled jobs to stop
+MAX_IDS = 500  # ids per request
+NAMES = ("tenant", "key", "user", "model", "error")  # the fields of a JobFilter that `resolve_names` checks
 
 Record = dict[str, Any]
 

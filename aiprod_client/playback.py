@@ -1,4 +1,4 @@
-"""a video's id -> the bytes of its stream as they are made; a connection that breaks is continued at the byte where it was"""
+"""Stream a video's bytes while it is being made, and resume at the same offset if the connection breaks."""
 
 import time
 from collections.abc import AsyncGenerator
@@ -17,7 +17,10 @@ from aiprod_client.video import VideoJob
 
 
 class Failures:
-    """The failed requests for a stream since its server last answered. After the retries, one that is away gets `patience` seconds."""
+    """Counts a stream's consecutive failures, and decides how long to wait before the next request.
+
+    Once the retries are used up, a server that is down gets `patience` more seconds to come back.
+    """
 
     def __init__(self, retries: Retries, *, patience: float) -> None:
         self._retries, self._timeout = retries, patience

@@ -1,4 +1,4 @@
-"""HTTP answers and the JSON in them -> values of `video.py`, or an AiprodClientError"""
+"""Parse the server's HTTP responses into the dataclasses of `video.py`, or into an AiprodClientError."""
 
 import base64
 import json
@@ -17,7 +17,7 @@ _PAGE = TypeAdapter(VideoPage)
 
 
 def error_of(answer: httpx2.Response) -> AiprodClientError:
-    """Return a refusal as an error, in the server's words if it has any."""
+    """Convert an error response into an AiprodClientError, with the server's message if it has one."""
     request_id = answer.headers.get("x-request-id")
     try:
         document = answer.json()

@@ -1,4 +1,4 @@
-"""failures so far -> how long to wait before the next try, if there is one; and how long a video may take altogether"""
+"""Decide whether and when a failed request is retried, and track the deadline of a whole video."""
 
 import math
 import random
@@ -13,7 +13,7 @@ import httpx2
 
 from aiprod_client.errors import AiprodClientError, VideoTimeoutError
 
-LONGEST_RETRY_AFTER = 120.0  # seconds; a server that asks for a longer pause is not asked again
+LONGEST_RETRY_AFTER = 120.0  # seconds; if the server's `retry-after` is longer, the client gives up
 
 
 @dataclass(frozen=True)
@@ -34,7 +34,7 @@ class Retries:
     def delay(self, failures: int, answer: httpx2.Response | None = None) -> float | None:
         """Return the seconds to wait after `failures` failures in a row, or None to give up.
 
-        `answer` is the server's last refusal, None if it did not answer.
+        `answer` is the server's last error response, or None if there was none.
         """
         if failures > self.most or (answer is not None and not is_temporary(answer)):
             return None
@@ -56,12 +56,12 @@ def is_temporary(answer: httpx2.Response) -> bool:
 
 
 def pause_for(error: AiprodClientError, usual: float, *, left: float = math.inf) -> float:
-    """Return the `usual` seconds, or those that the server asks for, as far as patience is `left`."""
+    """Return the `usual` pause, or the server's `retry-after` if that is longer, capped at the `left` seconds."""
     return max(usual, min(error.retry_after or 0.0, left))
 
 
 def is_outage(error: AiprodClientError) -> bool:
-    """Whether a status says that the server is in trouble which waiting may end. A full disk stays."""
+    """Return whether the status is a server error that waiting may fix. A full disk is not one."""
     return (error.status or 0) >= 500 and error.status != HTTPStatus.INSUFFICIENT_STORAGE
 
 

@@ -1,4 +1,4 @@
-"""One function a route of the API -> its HTTP request"""
+"""Build the HTTP request for each route of the API, with one function per route."""
 
 import base64
 import re
@@ -18,11 +18,11 @@ VIDEOS = "/v1/videos"
 JSON = "application/json"
 DATA_URL = re.compile(r"data:[^,]*;base64,")
 MODELS = Request("GET", "/v1/models")
-MOST_BYTES = 35_000_000  # of a request; a larger one could break the connection before the server refuses it
-MAX_FORM_BYTES = 535_000_000  # of one that has its videos and sounds as files
-SILENCE_SECONDS = 45.0  # after which an event stream counts as broken; the server sends something every 15 s
-STREAM_BYTES = 4 * 2**20  # of a stream in one answer: the server holds no more for a slow reader
-WAIT_SECONDS = 30  # for which the server holds a request that waits; proxies end silent requests after a minute
+MOST_BYTES = 35_000_000  # the largest JSON body; a larger one could break the connection before the server refuses it
+MAX_FORM_BYTES = 535_000_000  # the largest multipart form, which carries videos and audio as files
+SILENCE_SECONDS = 45.0  # an event stream that is silent this long counts as broken; the server sends something every 15 s
+STREAM_BYTES = 4 * 2**20  # bytes of a video stream per response, which bounds what the server buffers for a slow reader
+WAIT_SECONDS = 30  # how long the server holds a long poll; proxies end silent requests after a minute
 
 
 def plan(body: Mapping[str, Any]) -> Request:
@@ -35,7 +35,7 @@ def ready(*, timeout: float) -> Request:
 
 
 def new_video(body: Mapping[str, Any], *, key: str | None, path: str = "") -> Request:
-    """Create a video by any of the POST routes. The idempotency key (None: a new one) makes it safe to repeat."""
+    """Build a request that creates a video. The idempotency `key`, by default a new one, makes it safe to retry."""
     return _keyed(path, *_encode(body), key=key)
 
 
@@ -44,7 +44,7 @@ def edit(body: Mapping[str, Any], video: bytes, *, key: str | None) -> Request:
 
 
 def _encode(body: Mapping[str, Any]) -> tuple[bytes, str]:
-    """Return a body and its type: JSON, or a form where videos and sounds make that too large."""
+    """Return a body and its type: JSON, or a form where videos and audio make that too large."""
     # Not httpx2's encoding, which raises on NaN: the server refuses it and names the field.
     content = dumps(body).encode()
     if len(content) <= MOST_BYTES or not (files := dict(_large_files(body))):
@@ -58,7 +58,7 @@ def _encode(body: Mapping[str, Any]) -> tuple[bytes, str]:
 
 
 def _large_files(body: Mapping[str, Any]) -> Iterator[tuple[str, bytes]]:
-    """Yield the videos and sounds that a body has as data URLs, by their places in it."""
+    """Yield the videos and audio that a body has as data URLs, by their places in it."""
     media = [(name, key, body.get(name)) for name, key in FILES.values()]
     for name, key in FILE_LISTS.items():
         if isinstance(listed := body.get(name), list):
@@ -90,12 +90,12 @@ def retrieve(video: str | VideoJob) -> Request:
 
 
 def retrieve_ended(video: str | VideoJob) -> Request:
-    """Answered when the job has ended, or after WAIT_SECONDS."""
+    """Build a long poll that returns when the job has ended, or after WAIT_SECONDS."""
     return Request("GET", _path_of(video), params={"wait": WAIT_SECONDS}, timeout=SILENCE_SECONDS)
 
 
 def ended(ids: Iterable[str], *, wait: bool) -> Request:
-    """Those of the jobs that have ended; with `wait`, answered when there is one, or after WAIT_SECONDS."""
+    """Build a request for those jobs that have ended. With `wait`, it returns when there is one, or after WAIT_SECONDS."""
     params, content = {"wait": WAIT_SECONDS if wait else 0}, dumps({"ids": list(ids)}).encode()
     return Request("POST", f"{VIDEOS}/wait", params, {"content-type": "application/json"}, content, timeout=SILENCE_SECONDS)
 
@@ -137,7 +137,7 @@ def _path_of(video: str | VideoJob) -> str:
 
 
 def id_of(video: str | VideoJob) -> str:
-    """Raises AiprodClientError for a text that is not an id and could lead to another path."""
+    """Return a video's id. Raises AiprodClientError for text that is not an id, and could lead to another path."""
     name = video if isinstance(video, str) else video.id
     if not re.fullmatch(r"[A-Za-z0-9_-]{1,128}", name):
         raise AiprodClientError(f"{name!r} is not a video's id, such as video_0123456789abcdef", code="invalid_request", param="video")

@@ -1,4 +1,4 @@
-"""settings of a video -> the body of an HTTP request
+"""Define the settings of a video, and convert them into the body of an HTTP request.
 
 The client needs no code of the server: `more` passes any field on. A setting that has a name here is an option of the command line too,
 with its line of the docstring as help. tests/quick/client/test_settings.py checks that the server knows each.
@@ -14,10 +14,10 @@ from typing import Any
 Track = Sequence[tuple[int, float, float]]  # points of frame, x and y
 Media = bytes | str | os.PathLike[str]  # the content of a file, or its path
 
-# How a file begins. This only labels the data URL; the server checks the file itself.
+# Media types by a file's first bytes. This only labels the data URL; the server checks the file itself.
 _MEDIA_TYPES = {b"\x89PNG": "image/png", b"\xff\xd8\xff": "image/jpeg", b"RIFF": "image/webp", b"\x1aE\xdf\xa3": "video/webm"}
 _ANY = "application/octet-stream"
-# A setting that is a file -> its field in a body, and the key of its URL there.
+# For each setting that is a file: its field in the request body, and the key of its URL there.
 FILES = {
     "image": ("input_reference", "image_url"),
     "last_frame": ("last_frame", "image_url"),
@@ -26,7 +26,7 @@ FILES = {
     "mask_video": ("mask_video", "video_url"),
     "sound": ("sound", "audio_url"),
 }
-# A setting that is a list of files -> the key of each one's URL.
+# For each setting that is a list of files: the key of each file's URL.
 FILE_LISTS = {"reference_images": "image_url", "reference_videos": "video_url", "reference_sounds": "audio_url"}
 
 
@@ -61,7 +61,7 @@ class VideoSettings:
       guidance_scale_2: The same for the second transformer of Wan 2.2.
       boundary_ratio: The noise level below which that transformer denoises.
       guidance_interval: The lowest and the highest noise level, from 0 to 1, at which guidance applies.
-      guidance_reuse_after: The share of the steps after which Wan reuses its last guidance, and saves a pass in each step.
+      guidance_reuse_after: The fraction of the steps after which Wan reuses its last guidance, and saves a pass in each step.
       flow_shift: How far the steps crowd towards high noise.
       negative_prompt: What the video should not show. `""` turns the model's own off.
       seed: The same seed and settings give the same frames, but for rounding.

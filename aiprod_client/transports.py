@@ -1,6 +1,6 @@
-"""a request's URL -> the transport for it: this machine is reached directly, others by the proxies and certificates of the environment
+"""Choose each request's HTTP transport: direct to this machine, and with the environment's proxy and certificates to others.
 
-The environment is read when another machine is first asked. So a broken setting keeps nobody from the server on this one.
+The environment is read only at the first request to another machine, so a broken setting cannot block a local server.
 """
 
 import os
@@ -28,7 +28,7 @@ def is_this_machine(host: str) -> bool:
 
 
 class _Transports(Generic[T]):
-    """Transports of one kind, one for each way out."""
+    """Creates and caches one transport for each combination of proxy and TLS."""
 
     def __init__(self, kind: Callable[..., T]) -> None:
         self._kind = kind
@@ -38,7 +38,7 @@ class _Transports(Generic[T]):
         return iter(self._made.values())
 
     def to(self, url: httpx2.URL) -> T:
-        """Raises AiprodClientError if the environment names a proxy or certificates that cannot be used."""
+        """Return the transport for a URL. Raises AiprodClientError if the environment's proxy or certificates are unusable."""
         proxy = None if is_this_machine(url.host) else _proxy_for(url)
         needs_certificates = "https" in (url.scheme, (proxy or "").partition(":")[0])
         way = proxy, needs_certificates
@@ -59,7 +59,7 @@ class _Transports(Generic[T]):
 
     @cached_property
     def _certificates(self) -> ssl.SSLContext:
-        """One for all transports: making it reads every certificate of the machine."""
+        """Create one SSL context for all transports, since that reads every certificate of the machine."""
         name = "SSL_CERT_FILE" if os.environ.get("SSL_CERT_FILE") else "SSL_CERT_DIR"
         path = os.environ.get(name)
         if path and name == "SSL_CERT_DIR" and not Path(path).is_dir():

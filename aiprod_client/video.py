@@ -1,4 +1,4 @@
-"""What the server answers, as values: jobs, their steps and events, pages of jobs, files"""
+"""Define the dataclasses for the server's responses: jobs, their steps and events, pages of jobs, and files."""
 
 import base64
 import logging
@@ -167,7 +167,7 @@ class PreviewEvent:
     media_type: str = "image/webp"
 
     def _repr_html_(self) -> str:
-        """Show the picture in a notebook."""
+        """Show the image in a notebook."""
         return as_html(self.image, self.media_type)
 
 
@@ -239,7 +239,7 @@ class GeneratedVideo:
         return Path(path)
 
     def _repr_html_(self) -> str:
-        """Show the video, picture or sound in a notebook, with its warnings."""
+        """Show the video, image or audio in a notebook, with its warnings."""
         return as_html(self.data, self.media_type) + "".join(f"<p>{escape(warning)}</p>" for warning in self.warnings)
 
 

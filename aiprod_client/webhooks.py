@@ -1,4 +1,4 @@
-"""a webhook's body and headers -> its event, if the signature is valid: https://www.standardwebhooks.com"""
+"""Verify a webhook's signature and return its event, as https://www.standardwebhooks.com specifies."""
 
 import base64
 import binascii
@@ -11,8 +11,8 @@ from typing import Any
 
 from aiprod_client.errors import WebhookVerificationError
 
-TOLERANCE_SECONDS = 300.0
-PREFIX = "whsec_"
+TOLERANCE_SECONDS = 300.0  # how far a webhook's timestamp may be from now, which limits replays
+PREFIX = "whsec_"  # every webhook secret begins with this
 
 
 def verify_webhook(payload: bytes, headers: Mapping[str, str], secret: str) -> dict[str, Any]:

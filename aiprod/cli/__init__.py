@@ -1,1 +1,1 @@
-"""The `aiprod` command, with a package for each subject. `main.py` has the table of commands."""
+"""Implement the `aiprod` command, with one package per subject. Start at `main.py`, which has the table of commands."""

@@ -1,6 +1,6 @@
-"""Start a server, ask it for a video over HTTP, write demo.mp4, stop the server.
+"""Implement `aiprod demo`: start a server, request a video over HTTP, write demo.mp4, and stop the server.
 
-python -m aiprod.cli.demo
+It also runs as `python -m aiprod.cli.demo`.
 """
 
 from contextlib import ExitStack
@@ -30,7 +30,7 @@ def make_demo(as_json: AsJson = False) -> None:
     with ExitStack() as stack:
         log = stack.enter_context(NamedTemporaryFile(prefix="aiprod-demo-", suffix=".log", delete=False))
         err.say(f"starting a server; its log is {log.name}")
-        # Jobs of its own: a server that runs beside it shall neither take them nor lend its.
+        # A temporary data folder keeps the demo's jobs apart from those of any other server on this machine.
         data = Path(stack.enter_context(TemporaryDirectory()))
         starting = partial(startup_progress, console=err)
         server = stack.enter_context(running_server(CONFIG, port=free_port(), log=log, data=data, starting=starting))
@@ -48,7 +48,7 @@ def make_demo(as_json: AsJson = False) -> None:
 
 
 if __name__ == "__main__":
-    app = group("aiprod", help="Make demo.mp4.")  # which turns errors into messages and exit codes
+    app = group("aiprod", help="Make demo.mp4.")  # a group turns errors into messages and exit codes
     app.callback()(lambda: None)
     app.command("demo")(make_demo)
     app(["demo"])

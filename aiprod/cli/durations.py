@@ -1,10 +1,10 @@
-"""Read the option `--expires-in` of keys and links."""
+"""Parse `--expires-in`, the lifetime of an API key or a signed link."""
 
 import re
 
 from aiprod_components.errors import InvalidRequestError
 
-UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400}
+UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400}  # seconds per unit
 
 
 def read_expires_in(text: str) -> int:

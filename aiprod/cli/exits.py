@@ -1,4 +1,4 @@
-"""How commands end: data on stdout, an error as one line on stderr, an exit code"""
+"""Print a command's results on stdout and its errors as one line on stderr, and choose its exit code."""
 
 import io
 import json
@@ -18,11 +18,11 @@ from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_components.errors import AiprodError, ConfigError, ConflictError, InvalidRequestError, Subcode, with_hint
 from aiprod_components.extras import explain_import
 
-BAD_INPUT, FAILED = 2, 1
-NO_BARS = "HF_HUB_DISABLE_PROGRESS_BARS"
-RETURN_SECONDS = 600.0  # that a server which stops while it makes a video has to return
+BAD_INPUT, FAILED = 2, 1  # exit codes
+NO_BARS = "HF_HUB_DISABLE_PROGRESS_BARS"  # the environment variable that hides the progress bars of downloads
+RETURN_SECONDS = 600.0  # how long a command waits for a server that stopped during its job to come back
 
-# The command line's hints, in the place of those of the API.
+# Hints by error subcode. They replace the API's hints, which name headers and routes instead of commands.
 HINTS: dict[str, str] = {
     Subcode.FILTER_MISSING: "name jobs by their ids, --tenant, --model or the like, or add --all",
     Subcode.KEY_MISSING: "set AIPROD_API_KEY to one, which `aiprod keys create TENANT` makes",
@@ -30,7 +30,7 @@ HINTS: dict[str, str] = {
     Subcode.BATCH_NOT_FOUND: "`aiprod batches list` shows those there are",
     Subcode.FIELD_UNKNOWN: "`aiprod models --json` lists the fields",
 }
-# What `json` leaves as it is, although it ends a line, steers a terminal, or is no UTF-8.
+# Characters that `json.dumps` does not escape, although they break a line, control a terminal, or are invalid in UTF-8.
 UNESCAPED = re.compile(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
 err = Terminal(stderr=True)
@@ -45,7 +45,7 @@ def warn(text: str) -> None:
 
 
 def report(text: str) -> None:
-    """Print what a lower layer reports. With --quiet, only its warnings remain."""
+    """Print a message of a lower layer on stderr. With --quiet, print it only if it is a warning."""
     if text.startswith("warning: "):
         warn(text)
     else:
@@ -85,7 +85,7 @@ def exit_codes() -> Iterator[None]:
 
 
 def _for_the_shell(error: AiprodClientError | AiprodError) -> str:
-    """Return the message with a way out that is a command, where the API's own is a header or a route."""
+    """Return an error's message with a hint that names a command, where the API's hint names a header or a route."""
     if hint := HINTS.get(error.subcode or ""):
         return with_hint(error.message.removesuffix(f"; {error.hint}"), hint)
     if isinstance(error, NoAnswerError) and error.code == "unreachable":
@@ -103,14 +103,14 @@ def _say_error(message: str) -> None:
 
 
 class Refusals:
-    """The ids that a command has not changed. One of them does not keep it from the others."""
+    """Collects the errors of a command that changes several ids, so that one refused id does not stop the others."""
 
     def __init__(self) -> None:
         self._exit_code = 0
 
     @contextmanager
     def noting(self) -> Iterator[None]:
-        """Print why the block's id is refused, and go on. What would stop every id is raised."""
+        """Print an error that concerns only the block's id, and continue. Re-raise an error that would affect every id."""
         try:
             yield
         except InvalidRequestError as error:
@@ -144,7 +144,7 @@ def print_result(text: object, record: Any, *, as_json: bool) -> None:
 
 @contextmanager
 def json_result(as_json: bool) -> Iterator[dict[str, Any]]:
-    """Yield a record to fill in. With --json print it last, and the block's output as progress."""
+    """Yield a record to fill in. With --json, redirect the block's output to stderr, and then print the record."""
     record: dict[str, Any] = {}
     if not as_json:
         yield record

@@ -1,6 +1,6 @@
-"""What all commands share: help, `--quiet`, and errors as exit codes.
+"""Define the typer classes that give all commands the same help layout, `--quiet`, and exit codes for errors.
 
-It imports only typer, so that `aiprod --help` starts at once.
+This module imports only typer, so that `aiprod --help` starts at once.
 """
 
 import re
@@ -14,8 +14,8 @@ from typing import Annotated, Any, NamedTuple
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-QUIET = "aiprod.quiet"  # the key in the contexts' shared `meta`
-ARGUMENTS = ContextVar[Mapping[str, Any]]("ARGUMENTS")  # of the command that runs, by the names of its parameters
+QUIET = "aiprod.quiet"  # the key in click's `context.meta` that records --quiet
+ARGUMENTS = ContextVar[Mapping[str, Any]]("ARGUMENTS")  # the running command's arguments, by parameter name
 
 
 class Command(TyperCommand):
@@ -78,7 +78,7 @@ def group(name: str, *, help: str, add_completion: bool = False, cls: type[Comma
 
 
 class Entry(NamedTuple):
-    """A command's function or group as MODULE:NAME below `aiprod.cli`, and its line in the help."""
+    """Names a command's function or group, as MODULE:NAME below `aiprod.cli`, and gives its summary for the help."""
 
     source: str
     summary: str
@@ -135,7 +135,7 @@ def _note_quiet(context: typer.Context, is_given: bool) -> None:
 
 @cache
 def _quiet_option() -> Any:
-    """Make the option, which no command's function gets. typer makes options only of signatures."""
+    """Build the --quiet option, which is not passed to commands. typer builds options only from function signatures."""
     meaning = "Print only results, warnings and errors."
     option = typer.Option("--quiet", "-q", callback=_note_quiet, expose_value=False, help=meaning)
 

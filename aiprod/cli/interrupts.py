@@ -17,10 +17,10 @@ from types import FrameType
 from typing import NoReturn
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM)
-HANDLED = 0  # on the pipe, where all other bytes are numbers of signals
-HANDLER_SECONDS = 10.0  # for native code to return
-CLEANUP_SECONDS = 60.0  # from then on; a Ray cluster may have to stop
-SHOW_CURSOR = "\x1b[?25h"  # which progress bars hide
+HANDLED = 0  # written to the pipe when Python's handler has run; all other bytes there are signal numbers
+HANDLER_SECONDS = 10.0  # time for native code to return after a signal, so that the handler can run
+CLEANUP_SECONDS = 60.0  # time to exit after the handler has run; a Ray cluster may have to stop
+SHOW_CURSOR = "\x1b[?25h"  # the escape sequence that restores the cursor, which progress bars hide
 
 
 @contextmanager

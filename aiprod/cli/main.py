@@ -1,7 +1,7 @@
-"""`aiprod`: the table of commands
+"""Define the `aiprod` command and the table of its subcommands.
 
 A command's module is imported only when it is used, and imports torch or Ray only inside the
-functions that need them. So help and the client of a server start at once.
+functions that need them. So help, and commands that only call a server, start at once.
 """
 
 from typing import Annotated, Any

@@ -1,4 +1,4 @@
-"""progress, plans, jobs and times -> what a person reads in a terminal"""
+"""Print progress, plans, jobs and timings in a terminal, with control characters removed."""
 
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -17,30 +17,31 @@ from rich.text import Text
 from aiprod_client.video import GeneratedVideo, StageReceipt, StageTime, VideoJob
 from deployments.server_events import Event, JobEnded, QueuePaused, StageState, StartWaiting, receiving_events
 
-# A job's fields that are shown as they are, and those that are times.
+# The fields of a job that are printed as they are. Those of TIMES are printed as local time.
 PLAIN = (
     *("id", "status", "progress", "queue_position", "queue_hold", "model", "pipeline", "prompt", "size", "num_frames", "fps"),
     *("seconds", "seed", "priority", "deadline_seconds", "cost"),
     *("remixed_from_video_id", "finished_from_video_id", "media_type", "frames_sha256", "quality"),
 )
 TIMES = ("created_at", "completed_at", "expires_at")
-# What a terminal would obey: control characters but tab and newline, and those that reorder a line.
+# Characters that a terminal would interpret: control characters except tab and newline, and bidirectional overrides.
 CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
-CONTINUED = "| "
+CONTINUED = "| "  # the prefix of a text's second and later lines
+# Explains each value of a job's `queue_hold`.
 HOLDS = {
     "paused": "the server is paused, until an operator resumes it",
     "tenant_held": "your tenant is held, until an operator lets it run jobs",
 }
-SHORTEST_CUT = 16  # characters of a value that is cut
-WIDEST = 10_000  # columns of a table in a pipe or a file
+SHORTEST_CUT = 16  # a truncated value keeps at least this many characters
+WIDEST = 10_000  # the line width in a pipe or a file, so that nothing wraps
 
 Warn = Callable[[Sequence[str]], None]
 
 
 class Terminal(Console):
-    """Prints texts as they are: markup, emoji codes and numbers get no meaning, and control characters are left out.
+    """Prints text literally: it interprets no markup or emoji codes, highlights nothing, and drops control characters.
 
-    The further lines of a text are marked, so that a user's text in it cannot pass for a line of output.
+    Continuation lines are marked, so that a user's text cannot pass for a line of the command's own output.
     In a pipe or a file nothing is cut or wrapped.
     """
 

@@ -1,1 +1,1 @@
-"""The Python API: load a model in the caller's process, and make videos with it."""
+"""Implement the Python API, which loads a model in the caller's process and makes videos with it. Start at `generator.py`."""

@@ -1,6 +1,6 @@
-"""Keep a family's stages on one device, as a server's shared process does.
+"""Load and run all stages of a model family on one device, as a server does when its stages share a process.
 
-Where the GPU is too small for all of them, the weights of idle stages wait in main memory.
+If the GPU is too small for all of them, the weights of idle stages are offloaded to RAM.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -29,7 +29,7 @@ from deployments.replica.gpu.residency import GPU
 
 
 def find_device(named: str | torch.device | None) -> torch.device:
-    """Return the named device, or the best one. Raises ConfigError if it is not here."""
+    """Return the named device, or by default the best one. Raises ConfigError if it is not available."""
     if named is None:
         return best_device()
     known = ["cpu"]
@@ -45,10 +45,10 @@ def find_device(named: str | torch.device | None) -> torch.device:
 
 
 class DeviceStages:
-    """The stages of a family, for `run_plan`. Use it in one thread at a time."""
+    """Loads a family's stages on demand, and runs their calls for `run_plan`. Use it in one thread at a time."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
-        """Raises ConfigError for a precision that the card lacks."""
+        """Check the stages against the device, and load nothing yet. Raises ConfigError for a precision that the GPU lacks."""
         for name in stages_of(family):
             check_gpu(family, name, device)
         self.device = device
@@ -79,7 +79,7 @@ class DeviceStages:
         self._loaded.clear()
         load_depth_model.cache_clear()
         load_pose_model.cache_clear()
-        self._gpu = GPU(self.device)  # the old one holds the weights that wait in main memory
+        self._gpu = GPU(self.device)  # the old one holds the weights that are offloaded to RAM
         self._gpu.recover()
 
     def _answer(self, name: str, call: Any, progress: Progress) -> Any:

@@ -1,4 +1,4 @@
-"""prompt and settings -> request -> plan -> a finished video, in this process
+"""Turn a prompt and its settings into a request, plan it, and run the plan in this process.
 
 Settings are turned into the body of an HTTP request and read by the server's own reader, so that
 both give the same request and the same errors.
@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from aiprod_components.local import StageTable
     from aiprod_components.stages.base import Progress
 
-WRONG_TYPE = (TypeError, AttributeError)
+WRONG_TYPE = (TypeError, AttributeError)  # what encoding a setting of the wrong type raises
 
 
 def read_request(prompt: str, settings: VideoSettings, *, reader: RequestReader) -> PlannedRequest:
-    """Return the request and its plan. Raises InvalidRequestError with the field at fault."""
+    """Return the request and its plan. Raises InvalidRequestError that names the invalid field."""
     try:
         text = json.dumps(settings.body(prompt))
     except WRONG_TYPE:

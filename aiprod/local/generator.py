@@ -1,6 +1,6 @@
-"""`VideoGenerator`: a model that is loaded once and makes many videos
+"""Define `VideoGenerator`, which loads a model once and makes many videos.
 
-The methods import what takes seconds, so that `import aiprod` is quick.
+Slow imports are inside the methods, so that importing the class is quick.
 """
 
 import os
@@ -105,14 +105,14 @@ class VideoGenerator:
         *,
         on_progress: OnProgress | None = None,
     ) -> GeneratedVideo:
-        """Make a video, a picture or a sound.
+        """Make a video, an image or audio.
 
         Args:
           prompt: What the video shows.
           settings: Size, length, seed and so on; the model's defaults fill in the rest.
           on_progress: Called when a step starts or advances. An error in it cancels the video.
 
-        Raises InvalidRequestError with the field at fault, and DeviceMemoryError.
+        Raises InvalidRequestError that names the invalid field, and DeviceMemoryError.
         """
         from aiprod.local.generation import generate
 

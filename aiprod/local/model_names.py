@@ -1,4 +1,4 @@
-"""a model's name or folder, with options -> the args of its family"""
+"""Resolve a model's name or folder, with its options, into the args from which its model family is built."""
 
 import os
 from collections.abc import Callable, Mapping
@@ -13,13 +13,13 @@ if TYPE_CHECKING:
     from deployments.config.settings import FamilyArgs
 
 DEFAULT_FAMILY = "miniature"
-# The files that mark a model's folder. Their own modules take too long to import for a command that only asks a server.
+# The files that mark a model's folder. They are repeated here, because the modules that define them are slow to import.
 INDEX = "model_index.json"
 MODULAR_INDEX = "modular_model_index.json"
 MODEL_FILE = "model.json"
 DENOISER_CONFIG = "denoiser.json"
 
-Spell = Callable[[str], str]  # the name of an arg -> how its user writes it, for errors
+Spell = Callable[[str], str]  # returns an arg's name as the user writes it, such as `--weights`, for error messages
 
 
 def split_name(model: str) -> tuple[str | None, str]:

@@ -26,8 +26,8 @@ from deployments.config.settings import ApiArgs
 from deployments.version import find_version
 
 PACKAGES = ("torch", "ray", "av", "transformers", "diffusers", "xformers")
-MEGABYTE, GIGABYTE = 1e6, 1e9
-# Readers of the sandbox, with their arguments: those of uploads, of `data check` and of `data split`.
+MEGABYTE, GIGABYTE = 1e6, 1e9  # in bytes
+# The sandboxed media decoders to test, with their arguments. Uploads, `aiprod data check` and `aiprod data split` use them.
 READERS: dict[str, dict[str, object]] = {
     "read_whole_image": {},
     "check_footage": {},
@@ -40,11 +40,11 @@ READERS: dict[str, dict[str, object]] = {
 
 @dataclass(frozen=True)
 class Report:
-    """Versions of packages, and sizes in bytes; None where something is missing or unknown.
+    """Holds what `aiprod doctor` found. Sizes are in bytes; None means missing or unknown.
 
-    `free` is the room on the disk of each of `folders`. `extras` has the packages that each lacks. `weights` has an entry for each
-    component of a family; a family that ships no weights has none. `mismatches` says why an installed package cannot be used.
-    `decoder_error` says why the sandbox cannot read an intact image or video.
+    `free` is the free disk space for each of `folders`. `extras` lists the missing packages of each optional install. `weights` has the
+    file size of each network, by model family; it is empty for a family that ships no weights. `mismatches` says why an installed package
+    cannot be used. `decoder_error` says why the sandbox cannot read an intact image or video.
     """
 
     device: str
@@ -66,6 +66,7 @@ class Report:
 
 
 def examine() -> Report:
+    """Inspect this machine, and return the report."""
     device, memory = best_device(), total_bytes()
     folders = {"videos": ApiArgs.model_validate({"families": [{"name": "miniature"}]}).folder, "models": cache_of("").parent}
     with Client() as client:
@@ -99,7 +100,7 @@ def examine() -> Report:
 
 
 def facts_of(report: Report) -> list[tuple[str, str]]:
-    """Describe the report, one fact a line: first what decides what can be done here."""
+    """Return the report as (label, text) lines. Those that limit what this machine can do come first."""
     extras = {"installed": [extra for extra, missing in report.extras.items() if not missing]}
     extras["missing"] = [extra for extra in report.extras if extra not in extras["installed"]]
     return [
@@ -156,7 +157,7 @@ def _describe(sizes: dict[str, int | None]) -> str:
 
 
 def _free_bytes(folder: Path) -> int:
-    """Return the room for a folder, which may not be there yet."""
+    """Return the free disk space for a folder, which may not exist yet."""
     return shutil.disk_usage(next(each for each in (folder, *folder.absolute().parents) if each.is_dir())).free
 
 

@@ -1,4 +1,4 @@
-"""The command `aiprod doctor`."""
+"""Implement `aiprod doctor`, which prints the report of `doctor.py`, or with `--gpu` runs the checks of `gpu_check`."""
 
 from dataclasses import asdict
 from pathlib import Path
@@ -16,8 +16,9 @@ from aiprod_components.errors import InvalidRequestError
 if TYPE_CHECKING:
     from aiprod.cli.gpu_check.named_model import NamedModel
 
-REPORT = Path("aiprod-gpu-report.json")
-MODEL = "With --gpu, measure this model's default video in the place of the small ones: a short name, ORG/NAME, or a folder."
+REPORT = Path("aiprod-gpu-report.json")  # the default file for the report of --gpu
+# The help texts of --model and --request.
+MODEL = "With --gpu, measure this model's default video instead of the small ones: a short name, ORG/NAME, or a folder."
 REQUEST = "A field in which the request to --model differs from the default one, such as num_inference_steps=4. Can be repeated."
 
 
@@ -68,7 +69,7 @@ def _check_gpus(file: Path, *, only: str, model: "NamedModel | None", as_json: b
     from aiprod.cli.gpu_check import check_gpus
     from aiprod.cli.interrupts import interruptible
 
-    with interruptible():  # so that the process on the card ends too
+    with interruptible():  # so that the child process on the GPU ends too
         report = check_gpus(file, only=only, model=model, show=err.say if as_json else typer.echo)
     if as_json:
         print_json(report.record())

@@ -11,7 +11,7 @@ from aiprod_components.extras import install_command
 
 
 def describe_mismatch() -> str | None:
-    """Say why xFormers cannot be used, and the way out. None: it fits, or is not installed."""
+    """Say why xFormers cannot be used, and how to fix that. Return None if it works, or is not installed."""
     spec = find_spec("xformers")
     if spec is None or spec.origin is None:
         return None

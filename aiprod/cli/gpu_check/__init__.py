@@ -1,4 +1,4 @@
-"""`aiprod doctor --gpu`: the table of checks -> a process that runs them on a card -> one report
+"""Implement `aiprod doctor --gpu`: run each check of `checks.py` on the GPUs in a child process, and write one report.
 
 This process never touches a GPU. So a check that crashes or hangs ends only its own process, and the next check gets a new one.
 """
@@ -27,16 +27,17 @@ from aiprod_components.files.user_files import numbered, write_file
 if TYPE_CHECKING:
     from aiprod.cli.gpu_check.named_model import NamedModel
 
-CHECKER = f"{__name__}.checks:Checker"
+CHECKER = f"{__name__}.checks:Checker"  # the class that the child process instantiates
 TIMEOUT = 600.0  # seconds for one check; compiling takes minutes
-FOR_A_MODEL = 6  # times as long for a check of a named model, which loads its weights and makes a whole video
-SECRET = re.compile("KEY|TOKEN|SECRET|PASSWORD|PEPPER|CREDENTIAL", re.IGNORECASE)  # in the name of a variable
-SHORTEST_SECRET = 6  # characters; a shorter value, such as `false`, is a setting
+FOR_A_MODEL = 6  # factor on TIMEOUT for a check of --model, which loads real weights and makes a whole video
+# Matches the names of environment variables whose values the report must not show.
+SECRET = re.compile("KEY|TOKEN|SECRET|PASSWORD|PEPPER|CREDENTIAL", re.IGNORECASE)
+SHORTEST_SECRET = 6  # characters; a shorter value, such as `false`, is a setting and is not redacted
 
 
 @dataclass
 class Report:
-    """What is written to the file. `fault` says why no check could run. `card` has the speeds of the first card that was measured."""
+    """Holds the content of the report file. `fault` says why no check could run. `card` has the speeds of the first measured GPU."""
 
     machine: Machine | None = None
     fault: str | None = None
@@ -64,7 +65,7 @@ class Report:
 
 
 def default_file(usual: Path) -> Path:
-    """Return the file for a report that the user has not named: the usual one, unless that is anything but an unedited report."""
+    """Return the default path of the report: `usual`, or a numbered name if that holds anything but an unedited report."""
     return next(path for path in numbered(usual) if not os.path.lexists(path) or _is_unedited(path))
 
 
@@ -89,9 +90,9 @@ def check_gpus(
     checker: str = CHECKER,
     patience: float = TIMEOUT,
 ) -> Report:
-    """Run the checks whose names contain `only` on each kind of card. The file is written after each, and `show` gets a line.
+    """Run the checks whose names contain `only` on each kind of GPU. After each check, write the file and `show` a line.
 
-    With a `model`, its checks take the place of all but the card's speeds.
+    With a `model`, only its checks and the measurement of the GPU's speeds run.
     Raises InvalidRequestError when no name contains `only`, and OSError when the file cannot be written.
     """
     report, began = Report(), time.monotonic()
@@ -128,12 +129,12 @@ def _run(process: "_Restarted", names: list[str], machine: Machine, *, show: Cal
             except ChildError as error:
                 result = Result(name, FAILED, reason=str(error), details=error.output)
             if result.details:
-                process.close()  # after an error its context on the card may be broken
+                process.close()  # after an error its CUDA context may be broken
             yield replace(result, card=gpu)
 
 
 class _Restarted:
-    """The process that checks. It starts when it is asked, and again after its end or for another card."""
+    """Runs the checker in a child process. The child starts on first use, and again after `close` or for another GPU."""
 
     def __init__(self, checker: str, folder: Path, timeout: float, model: "NamedModel | None") -> None:
         self._checker, self._folder, self._timeout = checker, folder, timeout

@@ -1,6 +1,7 @@
-"""The table of checks, and the process that runs them. Most checks compute the same thing in two ways: their own, and a plain one.
+"""Define the checks of `aiprod doctor --gpu` (`CHECKS`), and the `Checker` that runs them in a child process.
 
-Models are checked as they are served: the stages of a family, with the options of a config, take the steps of a request.
+Most checks compute a result twice, with an optimization and with a plain reference, and compare the two. Models are checked as they are
+served: a family's stages, built with a config's options, run the steps of a request.
 """
 
 import gc
@@ -57,23 +58,25 @@ from aiprod_components.tensors import Latents, PromptEmbeds, TensorTree, Wavefor
 from deployments.replica.gpu.device import set_up_torch
 from deployments.version import find_version
 
-# Packages, beside those of `aiprod doctor`.
+# The packages whose versions the report lists, in addition to those of `aiprod doctor`.
 KERNELS = ("diffusers", "triton", "flash-attn", "flash-attn-3", "flash-attn-4", "sageattention")
 VISIBLE = "CUDA_VISIBLE_DEVICES"
-VARIABLES = (VISIBLE, CHOICE, *ALLOCATOR)  # the only ones that the report has
-COMPILING = ("cpu", "cuda", "mps", "xpu")  # the types of devices that PyTorch compiles for
-LOUDNESS_WINDOW = 2048  # samples
-# Tolerances. Rounding leaves about a third of each after a few layers; a wrong kernel is off by about 1.
-FLOAT32 = 0.02  # cards convolve and multiply it with 10 bits (TF32), and frames have 8
-BFLOAT16 = 0.1  # 7 bits
-NARROW = 0.4  # float8 has 3 bits, and sage rounds to 8 in all
+VARIABLES = (VISIBLE, CHOICE, *ALLOCATOR)  # the only environment variables that the report includes
+COMPILING = ("cpu", "cuda", "mps", "xpu")  # the device types that torch.compile supports
+LOUDNESS_WINDOW = 2048  # audio samples that are averaged before two waveforms are compared
+# Tolerances for the relative error. After a few layers, rounding causes about a third of each; a wrong kernel is off by about 1.
+FLOAT32 = 0.02  # GPUs compute it in TF32, with 10 bits of mantissa, and frames are rounded to 8 bits
+BFLOAT16 = 0.1  # 7 bits of mantissa
+NARROW = 0.4  # FP8 has 3 bits of mantissa, and SageAttention quantizes to 8 bits in total
 
 Options = Mapping[str, Any]
 Results = Iterator[tuple[str, Tensor]]
-Work = Callable[[], Results]
+Work = Callable[[], Results]  # runs one side of a comparison, and yields its named results
 
 
 class Check(Protocol):
+    """Compares an optimized computation with the plain one that `reference` names."""
+
     @property
     def tolerance(self) -> float: ...
 
@@ -81,13 +84,13 @@ class Check(Protocol):
     def reference(self) -> str: ...
 
     def prepare(self, place: Place) -> tuple[Work, Work]:
-        """Return its own way and the plain one. Raises CannotRunError."""
+        """Return the optimized computation and the plain one. Raises CannotRunError."""
         ...
 
 
 @dataclass(frozen=True)
 class Kernel:
-    """One operation. `forms` returns it and its plain form."""
+    """Checks a single operation. `forms` returns its optimized and its plain implementation."""
 
     forms: Callable[[Place], tuple[Callable[[], Tensor], Callable[[], Tensor]]]
     tolerance: float = FLOAT32  # one rounding to bfloat16 stays below that too
@@ -157,7 +160,10 @@ def _attention(place: Place, *, is_masked: bool) -> tuple[Callable[[], Tensor], 
 
 @dataclass(frozen=True)
 class Model:
-    """A family and its requests: a small one, one that keeps a card busy, and one with several tiles. Videos are frames, height, width."""
+    """Describes a family to check, and its videos as (frames, height, width).
+
+    `small` is for devices without CUDA, `large` keeps a GPU busy, and `tiled` needs several VAE tiles.
+    """
 
     architecture: str
     plain: Options
@@ -180,9 +186,9 @@ MODELS = {
 
 @dataclass(frozen=True)
 class Served:
-    """A request to a model with the options `own`, beside one without them. Both have the options `both`.
+    """Compares a request to a model with the options `own` against one without them. Both sides get the options `both`.
 
-    With `on_cpu` the reference is computed there. `shared` is the stage whose work is shared by ranks, `max_ranks` at most.
+    With `on_cpu` the reference runs on the CPU. `shared` names the stage that is split across ranks, at most `max_ranks`.
     """
 
     model: str
@@ -192,8 +198,8 @@ class Served:
     on_cpu: bool = False
     shared: str | None = None
     max_ranks: int = 8
-    fields: Options = field(default_factory=dict[str, Any])  # of the request, beside the model's
-    folder: str | None = None  # another small model of its kind
+    fields: Options = field(default_factory=dict[str, Any])  # request fields, in addition to the model's
+    folder: str | None = None  # the name of another small model of the same family
 
     @property
     def reference(self) -> str:
@@ -217,7 +223,7 @@ class Served:
         count = 2 ** int(math.log2(min(place.cards, heads, self.max_ranks)))
         try:
             work = _load(own, plan, place, ranks={} if self.shared is None else {self.shared: Ranks(count, _start_rank)})
-        except UnsupportedOptionError as error:  # any other refusal to start is a fault
+        except UnsupportedOptionError as error:  # any other error at the start fails the check
             raise CannotRunError(error.message) from error
         if self.own.get("cuda_graphs"):
             work = partial(_replaying, work)
@@ -235,7 +241,7 @@ def _load(family: Family, plan: Plan, place: Place, *, ranks: Mapping[str, Ranks
         results: dict[str, Any] = {}
         for step in plan.steps:
             stage, call = stages[step.call.stage], fill(step.call, results)
-            if isinstance(call, DecodeVideo):  # encoding the file is no work of the card
+            if isinstance(call, DecodeVideo):  # skip encoding the file, which does not use the GPU
                 yield step.name, torch.cat(list(stage.frames(call, NoProgress())), dim=1) - 127.5
             else:
                 results[step.name] = stage.run(call, NoProgress())
@@ -260,7 +266,7 @@ def _numbers(result: Any) -> Tensor:
             return result.embeds
         case Latents():
             return result.video
-        case Waveform():  # how loud it is over time: the phases that a vocoder finds change with the last bits
+        case Waveform():  # compare loudness over time, since a vocoder's phases change with rounding
             return F.avg_pool1d(result.samples.abs(), LOUDNESS_WINDOW)
         case TensorTree():
             return _numbers(result.open(CPU))
@@ -271,7 +277,7 @@ def _numbers(result: Any) -> Tensor:
 
 
 def _start_rank(factory: Factory, setup: RankSetup) -> Child:
-    """Start a rank that sees its own card alone, as one of Ray does. CUDA may read the variable at the rank's first import."""
+    """Start a rank that sees only its own GPU, as a Ray actor does. CUDA may read the variable at the rank's first import."""
     before = os.environ.get(VISIBLE)
     gpus = before.split(",") if before else [str(gpu) for gpu in range(setup.count)]
     os.environ[VISIBLE] = gpus[setup.rank % len(gpus)]
@@ -286,7 +292,7 @@ def follow(factory: Factory, setup: RankSetup) -> RankWorker:
     return RankWorker(factory, setup, device=usable_gpu())
 
 
-# Model -> its savings, each with the request or the small model that adds it to the fused blocks.
+# The optimizations of each model, each with the request or the small model that triggers it in addition to the fused blocks.
 SAVINGS: Mapping[str, Mapping[str, Options]] = {
     "miniature": {"fused blocks": {}},
     "wan": {
@@ -350,7 +356,7 @@ CHECKS: Mapping[str, Check | Measurement] = {
 
 
 class Checker:
-    """Runs checks on one card, in this process. With a `model` these are the card's speeds and the checks of that model."""
+    """Runs checks on one GPU, in this process. With a `model`, it runs only that model's checks and measures the GPU's speeds."""
 
     checks = CHECKS
 
@@ -380,7 +386,7 @@ class Checker:
                 device = usable_gpu()
                 if self._gpu:
                     torch.accelerator.set_device_index(self._gpu)
-                # Ranks take the cards in their order, so only the first can lead them.
+                # Ranks take the GPUs in order, so only the first can lead them.
                 place = Place(device, 1 if self._gpu else _count(device), self._folder, held)
                 check = self.checks[name]
                 return _judge(name, check.measure(place)) if isinstance(check, Measurement) else _compare(name, check, place)
@@ -449,7 +455,7 @@ def _time(work: Work, place: Place) -> tuple[dict[str, Tensor], dict[str, float]
 
 
 def _distance(made: Tensor, expected: Tensor) -> float | None:
-    """Return the root mean square of the difference over that of what is expected, or None where there is no such number."""
+    """Return the relative RMS error, or None if the shapes differ or the error is not finite."""
     if made.shape != expected.shape:
         return None
     made, expected = made.cpu().float(), expected.cpu().float()

@@ -1,4 +1,4 @@
-"""Describe where a check runs, and the error of one that cannot run there."""
+"""Define the context that each GPU check receives, and the error by which a check is skipped."""
 
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -14,7 +14,10 @@ class CannotRunError(Exception):
 
 @dataclass(frozen=True)
 class Place:
-    """Says where a check runs, and how many `cards` may share its work. A device without CUDA gets small sizes, and one timed run."""
+    """Gives a check its device, the number of GPUs that it may use, and a temporary folder.
+
+    `held` is closed when the check ends. A device without CUDA gets small tensors, and a single timed run.
+    """
 
     device: torch.device
     cards: int

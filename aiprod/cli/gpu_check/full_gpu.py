@@ -1,7 +1,7 @@
-"""Fill the card, and see how an allocation and a convolution fail there.
+"""Fill the GPU's memory, and check how an allocation and a convolution fail then.
 
-A stage makes room and tries again only after an error that `is_out_of_memory` knows. Where just the workspace of a convolution is
-lacking there may be no error: torch takes cuDNN's next engine, and keeps it for that shape.
+A stage frees memory and retries only after an error that `is_out_of_memory` recognizes. If only a convolution's workspace does not fit,
+there may be no error: torch falls back to cuDNN's next engine, and caches that choice for the shape.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -17,20 +17,20 @@ from aiprod.cli.gpu_check.context import CannotRunError, Place
 from aiprod.cli.gpu_check.measurements import Measured, Measurement, free_bytes, need_cuda, need_room, rounded, seconds_of, sixteen_bits
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 
-# The last block of LTX-2's decoder for 1536x1024, with fewer frames.
+# The shape of the test convolution: the last block of LTX-2's decoder at 1536x1024, with fewer frames.
 CHANNELS = 128
 FRAMES = 34
 SIDES = (256, 384)
-NEEDED = 5e9  # bytes: input, result, and a workspace with a copy of each
-TIGHT = 1.3  # free memory for each byte of the input: enough for the result, and not for a workspace
-LEFT = 1e9  # bytes that stay free for an allocation of twice as many
-SLOWER = 1.5  # the ratio of seconds from which a difference is not noise
-LASTING = 0.3  # seconds of timing
+NEEDED = 5e9  # free bytes that the check needs: the input, the output, and a workspace with a copy of each
+TIGHT = 1.3  # free bytes left per byte of input: enough for the output, but not for a workspace
+LEFT = 1e9  # bytes left free before the check tries to allocate twice as many
+SLOWER = 1.5  # a slowdown above this factor is not measurement noise
+LASTING = 0.3  # seconds for which each convolution is timed
 
 
 @dataclass(frozen=True)
 class Refusal:
-    """The first line of an error on a full card, and whether a stage would take it for a lack of memory."""
+    """Holds the first line of an error on a full GPU, and whether stages recognize it as out of memory."""
 
     words: str
     is_recognised: bool
@@ -45,7 +45,7 @@ class Refusal:
 
 @dataclass(frozen=True)
 class Convolved:
-    """What a convolution took. Engines differ in their workspaces."""
+    """Holds a convolution's time and workspace size. The workspace tells cuDNN's engines apart."""
 
     seconds_per_frame: float
     workspace_gb: float

@@ -1,6 +1,6 @@
-"""Measure the speeds that a card reaches, with the tensors of Wan 2.2 5B's default video.
+"""Measure a GPU's matmul, attention, convolution and memory speeds, with the tensor shapes of Wan 2.2 5B's default video.
 
-All numbers are random: a card multiplies zeros with less power, and so at a higher clock.
+All inputs are random: a GPU multiplies zeros with less power, and therefore at a higher clock.
 """
 
 import warnings
@@ -25,16 +25,16 @@ from aiprod_components.kernels.frame_convolution import convolve_frames
 
 TOKENS = 27_280
 HEADS = 24
-HEAD = 128
+HEAD = 128  # channels per attention head
 WIDTH = HEADS * HEAD
 FEED_FORWARD = 14_336
-FRAMES = (6, 352, 640, 256)  # in the last block of the VAE's decoder, with the two frames before
-COPIED = 500_000_000  # bytes, far more than a card's caches hold
-NEEDED = 3e9  # bytes; the product in float32 takes the most
-LASTING = 1.0  # seconds for each figure, so that the clock has fallen to what the power limit allows
-LAUNCHES = 500  # in a round; with more than the driver's queue holds, the host would wait for the card
-ROUNDS = 11
-FIRST_WITH_TF32 = 8  # compute capability
+FRAMES = (6, 352, 640, 256)  # frames, height, width and channels in the VAE decoder's last block, including two earlier frames
+COPIED = 500_000_000  # bytes per copy, far more than a GPU's caches hold
+NEEDED = 3e9  # free bytes that the check needs; the float32 matmul takes the most
+LASTING = 1.0  # seconds for which each speed is timed, so that the clock settles at the power limit
+LAUNCHES = 500  # kernel launches per round; with more than the driver's queue holds, the host would wait for the GPU
+ROUNDS = 11  # rounds of launches; their median counts
+FIRST_WITH_TF32 = 8  # the first compute capability that supports TF32
 
 FUSED: Mapping[str, SDPBackend] = {
     "cudnn": SDPBackend.CUDNN_ATTENTION,
@@ -44,7 +44,7 @@ FUSED: Mapping[str, SDPBackend] = {
 
 
 def check_speeds(place: Place) -> Measured:
-    """Measure the card, and keep the result for `recall_speeds`."""
+    """Measure the GPU, and store the result for `recall_speeds`."""
     need_cuda(place)
     need_room(NEEDED)
     known = torch.cuda.get_device_properties(place.device)
@@ -65,7 +65,7 @@ def check_speeds(place: Place) -> Measured:
 
 
 def recall_speeds(place: Place) -> MeasuredGPU | None:
-    """Return what this run has measured on the card, also in an earlier process, or None."""
+    """Return what this run has measured on the GPU, also in an earlier process, or None."""
     if place.device.type != "cuda" or not (file := _file_of(place)).exists():
         return None
     return MeasuredGPU.model_validate_json(file.read_text(encoding="utf-8"))
@@ -101,7 +101,7 @@ def _time_attention(dtype: torch.dtype) -> dict[str, float]:
     flops = 4 * TOKENS * q.numel()
 
     def reached(*backends: SDPBackend) -> float:
-        with sdpa_kernel(list(backends)), warnings.catch_warnings(action="ignore"):  # which say why a backend is not used
+        with sdpa_kernel(list(backends)), warnings.catch_warnings(action="ignore"):  # torch warns a backend is not used
             seconds = seconds_of(partial(F.scaled_dot_product_attention, q, k, v), lasting=LASTING)
         return rounded(flops / seconds / 1e12)
 
@@ -109,7 +109,7 @@ def _time_attention(dtype: torch.dtype) -> dict[str, float]:
     for name, backend in FUSED.items():
         try:
             speeds[name] = reached(backend)
-        except RuntimeError as error:  # the card or the build of torch lacks it
+        except RuntimeError as error:  # the GPU or the build of torch lacks this backend
             if is_out_of_memory(error):
                 raise
     # torch may choose among the fused ones only: its plain form would write out a matrix of 71 GB.

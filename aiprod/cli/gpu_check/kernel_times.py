@@ -1,4 +1,4 @@
-"""Find where the time of a step goes, with torch's profiler. On a CPU its operations stand for kernels."""
+"""Time each kernel of a step with torch's profiler. On a CPU, torch's operators count as kernels."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,12 +10,12 @@ from torch.profiler import ProfilerActivity, profile
 
 from aiprod.cli.gpu_check.measurements import rounded
 
-LONGEST_NAME = 160  # characters; the rest of a kernel's name is the types of its template
+LONGEST_NAME = 160  # characters kept of a kernel's name; the rest is template arguments
 
 
 @dataclass(frozen=True)
 class KernelTime:
-    """The seconds of all calls of one kernel, or of one kind of copy."""
+    """Holds the total time of all calls of one kernel, or of one kind of memory copy."""
 
     name: str
     calls: int
@@ -24,7 +24,7 @@ class KernelTime:
 
 @contextmanager
 def timing_kernels(device: torch.device) -> Iterator[list[KernelTime]]:
-    """Yield a list that has the kernels of the block after its end, the longest first."""
+    """Profile the block. The yielded list is filled when the block ends, with the slowest kernel first."""
     is_cuda = device.type == "cuda"
     times: list[KernelTime] = []
     with profile(activities=[ProfilerActivity.CUDA if is_cuda else ProfilerActivity.CPU]) as profiler:

@@ -1,6 +1,7 @@
-"""Run Triton's kernels on tensors of true size, and on tensors whose offsets need 64 bits.
+"""Check the Triton kernels on tensors of the real models' sizes, and on tensors whose offsets need 64 bits.
 
-The plain form of so many tokens would not fit on most cards. Kernels compute each token by itself, so evenly spaced ones are compared.
+The plain PyTorch reference would not fit on most GPUs at these sizes. The kernels compute each token independently, so only a few evenly
+spaced tokens are compared.
 """
 
 import math
@@ -21,27 +22,28 @@ from aiprod_components.kernels.tokens import Angles, Norm
 
 AnyKernel = fused.Kernel[..., Any]
 Arguments = tuple[Any, ...]
-Case = tuple[Trial, int]  # with its number of tokens, which no other dimension of its tensors has
+Case = tuple[Trial, int]  # a function that builds a kernel's arguments, and a token count that differs from all other dimensions
 
 NO_FLOAT8 = "this device does not multiply float8 by rows, as an H100 does"
-SAMPLES = 16  # tokens that are compared; it divides all numbers of tokens, and the groups that share a scale
-BEYOND = 1.1 * 2**31  # numbers in the first argument
-SPARE = 1.2  # memory for each byte of arguments and results
-LASTING = 0.1  # seconds of timing
-ROUNDING = 0.02  # of 16 bits; a wrong kernel is off by about 1
-FLOAT8_ROUNDING = 0.07
-HEAD = 128
+SAMPLES = 16  # tokens that are compared; it must divide every token count, and the groups that share a scale
+BEYOND = 1.1 * 2**31  # elements in a kernel's first argument, so that 32-bit offsets overflow
+SPARE = 1.2  # free bytes needed per byte of arguments and results
+LASTING = 0.1  # seconds for which each kernel is timed
+ROUNDING = 0.02  # tolerated relative error with 16-bit floats; a wrong kernel is off by about 1
+FLOAT8_ROUNDING = 0.07  # the same with FP8
+HEAD = 128  # channels per attention head
 EPSILON = 1e-6
-# Model -> its heads and the tokens of its default video.
+# Each model's number of attention heads, and the tokens of its default video.
 TRANSFORMERS = {"Wan 5B": (24, 27_280), "Wan 14B": (40, 75_600), "LTX-2": (32, 24_576)}
-FEED_FORWARDS = {"Wan 5B": 14_336, "Wan 14B": 13_824, "LTX-2": 16_384}
+FEED_FORWARDS = {"Wan 5B": 14_336, "Wan 14B": 13_824, "LTX-2": 16_384}  # hidden widths
+# The sizes of MiniMax-H3.
 H3_TOKENS = 37_760
 H3_WIDTH = 5376
 H3_GROUPS = 9
 H3_HEADS = 56
 H3_ANGLES = 48
 H3_FEED_FORWARD = 14_336
-# Height, width and channels in Wan's decoders. The rows of a frame stand for its tokens.
+# Height, width and channels in Wan's VAE decoders. A frame's pixel rows count as its tokens.
 FRAMES = {"Wan 5B, 256 channels": (352, 640, 256), "Wan 5B, 512 channels": (352, 640, 512), "Wan 14B": (720, 1280, 96)}
 
 

@@ -1,4 +1,4 @@
-"""What the checks that measure have in common: their result, a timer, and the card's numbers and memory."""
+"""Provide what the measuring GPU checks share: their result type, a timer, and tests for CUDA and free GPU memory."""
 
 import gc
 from collections.abc import Callable, Mapping
@@ -11,12 +11,12 @@ import torch
 from aiprod.cli.gpu_check.context import CannotRunError, Place
 from aiprod_components.devices.detection import lacks_bfloat16
 
-MAX_REPEATS = 1000
+MAX_REPEATS = 1000  # calls in one timing
 
 
 @dataclass(frozen=True)
 class Measured:
-    """What a check has found: a `summary` to print, and `figures` for the report. A `fault` fails it."""
+    """Holds a check's findings: a `summary` to print, and `figures` for the report. If `fault` is set, the check has failed."""
 
     summary: str
     figures: Mapping[str, Any]
@@ -25,36 +25,37 @@ class Measured:
 
 @dataclass(frozen=True)
 class Measurement:
-    """A check that returns its own findings. `measure` raises CannotRunError."""
+    """Wraps a check that reports its own findings instead of comparing two results. `measure` may raise CannotRunError."""
 
     measure: Callable[[Place], Measured]
 
 
 def need_cuda(place: Place) -> None:
+    """Raise CannotRunError unless the device is a CUDA GPU."""
     if place.device.type != "cuda":
         raise CannotRunError(f"this needs CUDA, and the device is {place.device.type}")
 
 
 def need_room(nbytes: float) -> None:
-    """Raise CannotRunError unless the card has so many bytes free."""
+    """Raise CannotRunError unless the GPU has `nbytes` free."""
     if (free := free_bytes()) < nbytes:
         raise CannotRunError(f"this needs {nbytes / 1e9:.1f} GB of GPU memory, and {free / 1e9:.1f} GB are free")
 
 
 def free_bytes() -> int:
-    """Give the allocator's spare memory back to the driver, and return what that has."""
+    """Empty torch's allocator cache, and return the free GPU memory."""
     gc.collect()
     torch.cuda.empty_cache()
     return torch.cuda.mem_get_info()[0]
 
 
 def sixteen_bits() -> torch.dtype:
-    """Return the dtype of 16 bits that the current card multiplies."""
+    """Return bfloat16 if the current GPU supports it, else float16."""
     return torch.float16 if lacks_bfloat16("cuda") else torch.bfloat16
 
 
 def seconds_of(work: Callable[[], object], *, lasting: float) -> float:
-    """Return the mean seconds of a call that is repeated for about so long. The first call, which compiles, does not count."""
+    """Repeat a call for about `lasting` seconds, and return its mean time. The first call, which compiles, does not count."""
     work()
     once = _mean_seconds(work, repeats=1)
     repeats = min(round(lasting / once), MAX_REPEATS)

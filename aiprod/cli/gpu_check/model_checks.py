@@ -1,6 +1,6 @@
-"""Check a model that the user names, with its own weights and at true size.
+"""Check the model of `aiprod doctor --gpu --model`, with its real weights and at full size.
 
-Its stages share the card as in a server's shared process. They stay loaded from one check to the next.
+Its stages share one GPU, as they do when a server runs them in one process. They stay loaded from one check to the next.
 """
 
 import math
@@ -34,17 +34,17 @@ from aiprod_components.stages.vae_memory import budget_of_replica, total_memory
 
 T = TypeVar("T")
 
-OTHER_PROMPT = "a big red ball bounces on a navy background"  # so that the warm video finds nothing in a cache
+OTHER_PROMPT = "a big red ball bounces on a navy background"  # differs from the cold video's prompt, so no cache has it
 LONGER_PROMPT = f"{OTHER_PROMPT}, while the camera slowly moves closer and the light fades"
-LISTED_KERNELS = 16  # of each step, in the report
-SHOWN_KERNELS = 3
-SHOWN_NAME = 90  # characters
-MIN_PSNR = 20.0  # dB; a wrong kernel leaves less
-MIN_DEVIATION = 10.0  # of 255; flatter frames would agree even after a wrong kernel
+LISTED_KERNELS = 16  # kernels per step in the JSON report
+SHOWN_KERNELS = 3  # kernels per step in the printed summary
+SHOWN_NAME = 90  # characters printed of a kernel's name
+MIN_PSNR = 20.0  # dB against the reference frames; a wrong kernel scores lower
+MIN_DEVIATION = 10.0  # standard deviation of the pixels (0 to 255); flatter frames would match even with a wrong kernel
 
 
 class ModelChecks:
-    """The checks of one model on one card."""
+    """Runs the checks of one model on one GPU. `table` returns them by name."""
 
     def __init__(self, model: NamedModel) -> None:
         self._model = model
@@ -77,7 +77,7 @@ class ModelChecks:
         return self._measure_video(plan, self._warm(place), place)
 
     def _check_new_length(self, place: Place) -> Measured:
-        """Measure what a prompt's length costs the first time, as for a plan of cuDNN's attention."""
+        """Measure the one-time cost of a new prompt length, such as cuDNN building an attention plan."""
         stages = self._warm(place)
         plan = self._model.short_plan(self._family, prompt=LONGER_PROMPT)
         runs = [_watch_steps(plan, stages, partial(measuring_step, place.device)) for _ in range(2)]
@@ -165,7 +165,7 @@ def _run(step: Step, results: Mapping[str, Any], stages: DeviceStages) -> Any:
 
 
 def _with_room(family: Family, device: torch.device) -> Family:
-    """Return the family whose VAE takes the tiles that it takes in a shared process."""
+    """Return the family with the VAE's memory budget in a shared process, so that it uses the same tiles as there."""
     process = [(family, stage) for stage in stages_of(family)]
     return replace(family, room=budget_of_replica(family, "vae_decoder", process=process, memory=total_memory(device)))
 

@@ -1,4 +1,7 @@
-"""the model and the request of the command -> its family and plans, in either process"""
+"""Describe the model and the request of `aiprod doctor --gpu --model`.
+
+Both the command and its child process build the model family and its plans from this description.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -11,22 +14,22 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Plan
 
-FEW_STEPS = 2
+FEW_STEPS = 2  # denoising steps of a short plan
 
 
 @dataclass(frozen=True)
 class NamedModel:
-    """The args of a family, and the fields in which the request differs from its default one."""
+    """Holds a model family's args, and the request fields that differ from its defaults."""
 
     args: Mapping[str, Any]
     request: Mapping[str, Any] = field(default_factory=dict[str, Any])
 
     def family(self, **more: Any) -> Family:
-        """Make the family, with more args. Raises AiprodError."""
+        """Build the family, with additional args. Raises AiprodError."""
         return make_with({**self.args, **more})
 
     def plan(self, family: Family, **more: Any) -> Plan:
-        """Plan the request, with more fields. Raises InvalidRequestError."""
+        """Plan the request, with additional fields. Raises InvalidRequestError."""
         ((asked, _),) = plan_requests([({"seed": 0, **self.request, **more}, 1.0)], [family])
         if other := next((step.place for step in asked.plan.steps if step.other is not None), None):
             raise InvalidRequestError(f"{other} is another model's stage, and only one model is checked", field="request")

@@ -1,4 +1,7 @@
-"""An object in a process of its own, which is asked through a pipe. It serves as a rank too (`RankHandle`), in the place of Ray's actor."""
+"""Run an object in a child process, and call its methods through a pipe.
+
+The GPU checks run in such a child. It also implements `RankHandle`, so multi-GPU checks use it instead of a Ray actor.
+"""
 
 import faulthandler
 import multiprocessing
@@ -13,12 +16,12 @@ from typing import Any
 from aiprod_components.errors import UnavailableError
 
 PROCESSES = multiprocessing.get_context("spawn")  # CUDA does not survive a fork
-LAST_OUTPUT = 4000  # characters
-LEAVING = 10.0  # seconds
+LAST_OUTPUT = 4000  # characters from the end of the child's log that an error includes
+LEAVING = 10.0  # seconds that an idle child gets to exit before it is killed
 
 
 class ChildError(UnavailableError):
-    """The process has ended, or does not answer. `output` is the last that it wrote."""
+    """The child process has ended, or does not respond. `output` is the end of its log."""
 
     def __init__(self, message: str, *, output: str = "") -> None:
         super().__init__(message)
@@ -26,7 +29,10 @@ class ChildError(UnavailableError):
 
 
 class Child:
-    """Makes `package.module:name` of the arguments. With a `log` its output goes there, and the processes that it starts end with it."""
+    """Starts a process that calls `maker`, given as `package.module:name`, with the arguments, and serves the resulting object.
+
+    With a `log`, the child's output goes to that file, and the processes that it starts end with it.
+    """
 
     def __init__(self, maker: str, *arguments: Any, log: Path | None = None) -> None:
         self._line, theirs = PROCESSES.Pipe()
@@ -34,10 +40,10 @@ class Child:
         os.environ["PYTHONSAFEPATH"] = "1"  # multiprocessing starts `python -c`, which would import from the current folder
         self._process.start()
         theirs.close()
-        self._asked = 1  # it says when it is made
+        self._asked = 1  # calls without a reply yet; the child also replies once the object is built
 
     def send(self, method: str, *arguments: Any) -> None:
-        with suppress(OSError):  # `wait` says that it has ended
+        with suppress(OSError):  # if the child has ended, `wait` reports that
             self._line.send((method, arguments))
         self._asked += 1
 

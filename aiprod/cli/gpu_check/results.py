@@ -1,13 +1,13 @@
-"""What the process that checks a GPU tells the one that reports."""
+"""Define the records that the checking child process sends back to `aiprod doctor --gpu`."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
-SPEEDS = "card speeds"  # the check whose figures are a `MeasuredGPU`
-OF_MODEL = "model "  # how the names of a named model's checks begin
-INDENT = 10 * " "  # of a summary's later lines
+SPEEDS = "card speeds"  # the name of the check whose figures are a `MeasuredGPU`
+OF_MODEL = "model "  # the prefix of the names of the checks for --model
+INDENT = 10 * " "  # for the continuation lines of a summary
 
 
 @dataclass(frozen=True)
@@ -19,7 +19,7 @@ class GPU:
 
 @dataclass(frozen=True)
 class Machine:
-    """`versions` are None where something is missing. `fault` says why torch cannot use a GPU."""
+    """Describes the machine. A version is None if the package is missing. `fault` says why torch cannot use a GPU."""
 
     system: str
     versions: Mapping[str, str | None]
@@ -30,12 +30,12 @@ class Machine:
 
 @dataclass(frozen=True)
 class Result:
-    """How a check went.
+    """Holds the outcome of one check.
 
-    errors             by result, its distance from that of the `reference`, as a share of the reference's size
-    seconds            of a run after the first, in all and by result; `first_seconds` includes compiling
+    errors             the relative error of each result against the `reference`
+    seconds            the time of a warm run, in total and by result; `first_seconds` includes compiling
     reason, details    why it failed or was skipped; a traceback, or the last output of a process that has ended
-    summary, figures   what a check that measures has found, in words and as JSON
+    summary, figures   the findings of a measuring check, in words and as JSON
     """
 
     name: str

@@ -1,4 +1,7 @@
-"""Write folders of Wan and LTX-2 with random weights and few layers. Their heads are as wide as the published ones, which kernels go by."""
+"""Write small Wan and LTX-2 checkpoints with random weights, for the GPU checks.
+
+Their attention heads are as wide as those of the published models, because kernels depend on that width.
+"""
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -9,9 +12,11 @@ from typing import Any
 
 import torch
 
-HEAD, TEXT, LAYERS = 128, 64, 2  # the widths of a head and of the text encoder
-SHARPNESS = 2.0  # of queries and keys: with less, attention averages all tokens alike, and a wrong one would go unnoticed
-LOUDNESS = 3.0  # of the prediction, so that the result shows it rather than the noise
+HEAD = 128  # channels per attention head
+TEXT = 64  # the width of the text encoder
+LAYERS = 2
+SHARPNESS = 2.0  # scales queries and keys; with less, attention averages all tokens alike, which would hide a wrong kernel
+LOUDNESS = 3.0  # scales the prediction, so that it dominates the initial noise in the result
 
 
 def _wan(heads: int, *, expand_timesteps: bool = False) -> Any:
@@ -85,7 +90,7 @@ def small_model(name: str, parent: Path, *, heads: int) -> Path:
         for key, weight in pipeline.transformer.named_parameters():
             if key.endswith(("norm_q.weight", "norm_k.weight")):
                 weight.data *= SHARPNESS
-            elif "scale_shift_table" in key:  # whose gates begin nearly shut
+            elif "scale_shift_table" in key:  # by default its gates are nearly zero
                 weight.data.normal_()
             elif key == "proj_out.weight":
                 weight.data *= LOUDNESS

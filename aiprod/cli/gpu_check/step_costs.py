@@ -1,4 +1,4 @@
-"""Measure the steps of a plan on the device, and compute what `aiprod fit` would say of them."""
+"""Measure the time and GPU memory of a plan's steps, and compute the estimates of `aiprod fit` for comparison."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -15,11 +15,11 @@ from aiprod_components.errors import InvalidRequestError
 
 @dataclass
 class StepCost:
-    """What a step took. Only CUDA tells of memory.
+    """Holds the measured cost of a step. Memory is measured only on CUDA.
 
-    peak_gb        the most that was allocated on the card, with the weights of other stages
+    peak_gb        the peak of allocated GPU memory, including the weights of other stages
     working_gb     the part of it that was free again after the step
-    out_of_memory  how often the allocator had no room, also where torch or the stage then found another way
+    out_of_memory  how often an allocation failed, even if torch or the stage then recovered
     """
 
     seconds: float = 0.0
@@ -30,7 +30,7 @@ class StepCost:
 
 @dataclass(frozen=True)
 class ComputedCost:
-    """What a step should take: `seconds` by the card's measured speeds, and by its data sheet. None: these are not known."""
+    """Holds a step's estimated cost: `seconds` from the GPU's measured speeds, `sheet_seconds` from its data sheet (None: unknown)."""
 
     seconds: float | None
     sheet_seconds: float | None

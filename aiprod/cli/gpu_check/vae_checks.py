@@ -1,4 +1,4 @@
-"""Check and time the savings of Wan's VAE: one stage by itself, beside the same stage without the saving."""
+"""Check and time the optimizations of Wan's VAE, by running one stage with each optimization and without it."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -23,17 +23,18 @@ from aiprod_components.stages import make_stage
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import InputImage, VideoShape
 
-Form = Callable[[], Tensor]
+Form = Callable[[], Tensor]  # runs the stage once
 Size = tuple[int, int, int]  # frames, height, width
 
-LARGE: Size = (49, 480, 832)
-CHANNELS = 16  # of the latents
-SPACE = 8  # pixels along a latent's side
-ROUNDING = 0.025  # the frames of random weights vary by 20 to 30 levels, so this is 50 dB or more
-SEAMS = 0.4  # random weights look further than tiles overlap, which leaves about 0.1
+LARGE: Size = (49, 480, 832)  # the video on a CUDA GPU
+CHANNELS = 16  # latent channels
+SPACE = 8  # the VAE's spatial compression: pixels per latent along each side
+ROUNDING = 0.025  # tolerated relative error; these frames vary by 20 to 30 levels, so it means a PSNR of 50 dB or more
+SEAMS = 0.4  # the same for tiling; with random weights the receptive field exceeds the tiles' overlap, which causes about 0.1
 
 
 def _decode(family: Family, size: Size, device: torch.device) -> Form:
+    """Return a function that decodes random latents to frames."""
     frames, height, width = size
     shape = (1, CHANNELS, 1 + frames // family.grid.time, height // SPACE, width // SPACE)
     latents = torch.randn(shape, generator=torch.Generator().manual_seed(0))
@@ -44,6 +45,7 @@ def _decode(family: Family, size: Size, device: torch.device) -> Form:
 
 
 def _encode(family: Family, size: Size, device: torch.device) -> Form:
+    """Return a function that encodes a random first frame, as image-to-video does."""
     frames, height, width = size
     pixels = torch.randint(256, (height, width, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
     image = {"picture": InputImage(encode_still(pixels, format="png"))}
@@ -60,7 +62,7 @@ def _encode(family: Family, size: Size, device: torch.device) -> Form:
 
 
 def _write_model(folder: Path, *, is_large: bool) -> Path:
-    """Write a small Wan that begins with a picture, unless it is there. A large one has the VAE of Wan 2.1 at its published size."""
+    """Write a small image-to-video Wan, unless it exists. With `is_large`, its VAE has the published size of Wan 2.1's."""
     if not folder.exists():
         diffusers = import_module("diffusers")
         torch.manual_seed(0)
@@ -75,7 +77,7 @@ def _write_model(folder: Path, *, is_large: bool) -> Path:
 
 @dataclass(frozen=True)
 class VAESaving:
-    """A stage's work in a precision, and the option that turns the saving off. `small` is the video for a device without CUDA."""
+    """Describes one optimization to check. `without` is the option that turns it off; `small` is the video size without CUDA."""
 
     load: Callable[[Family, Size, torch.device], Form]
     small: Size

@@ -1,6 +1,7 @@
-"""`aiprod k8s …`: the graph on a Kubernetes cluster
+"""Implement `aiprod k8s`, which deploys and operates the server on Kubernetes.
 
-The commands import the modules beside this one when they run: these need the extra `k8s`.
+`init` and `render` are in `overlay_commands.py`; the other commands are here. Each imports its modules only when it runs, because they need
+the `k8s` extra.
 """
 
 import os

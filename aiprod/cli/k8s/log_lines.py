@@ -1,4 +1,4 @@
-"""the output of pods -> the lines of a deployment, of a job, or all of them"""
+"""Read the logs of pods for `aiprod k8s logs`, and filter them by deployment or by job."""
 
 import json
 import re
@@ -15,17 +15,17 @@ from aiprod.kubernetes.cluster.causes import COLOUR
 from aiprod.kubernetes.cluster.service import HEAD, Pod, Service, find_service, read_pods
 from aiprod_components.errors import InvalidRequestError
 
-JOB = re.compile(r"video_\w+")
+JOB = re.compile(r"video_\w+")  # a job's id
 SERVE_RECORD = re.compile(r"[A-Z]+ \d{4}-\d\d-\d\d \S+ (?P<component>\S+) ")  # a replica's component is APPLICATION_DEPLOYMENT
-# How the records of Serve, of Ray's Python and of its C++ begin. Other lines, such as a traceback's, go on with the record before them.
+# The start of a log record of Serve, or of Ray's Python or C++ code. Other lines, such as a traceback's, continue the previous record.
 RECORD = re.compile(r'[A-Z]+ \d{4}-\d\d-\d\d |\[?\d{4}-\d\d-\d\d |\{"|:[a-z_]+:')
 
-Wanted = Callable[[str], bool]
+Wanted = Callable[[str], bool]  # decides from its first line whether a log record is shown
 
 
 @dataclass(frozen=True)
 class Selection:
-    """Pods, and which of their records are wanted; None: all."""
+    """Names the pods to read, and a filter for their log records. Without a filter, all records are shown."""
 
     pods: Sequence[Pod]
     wanted: Wanted | None = None
@@ -33,7 +33,7 @@ class Selection:
 
 @dataclass(frozen=True)
 class Line:
-    """`time` is the kubelet's, with nanoseconds in UTC, so that texts sort as times do."""
+    """Holds one log line. `time` is the kubelet's UTC timestamp with nanoseconds, so the strings sort chronologically."""
 
     time: str
     source: str
@@ -44,7 +44,7 @@ class Line:
 
 
 def select(server: ApiServer, who: str, *, namespace: str, name: str) -> Selection:
-    """Select by a job, a deployment, a pool or a pod's name. A pool of the service never means the pods of another Ray cluster."""
+    """Select the logs of `who`: a job, a deployment, a pool or a pod. The service's pools never match another Ray cluster's pods."""
     service, everyone = find_service(server, namespace=namespace, name=name), read_pods(server, namespace=namespace)
     if service and JOB.fullmatch(who):
         return Selection([pod for pod in service.pods if pod.has_started], lambda record: who in record)

@@ -1,4 +1,4 @@
-"""`aiprod k8s init` and `render`, which write an overlay and need no cluster"""
+"""Implement `aiprod k8s init` and `aiprod k8s render`, which write a kustomize overlay and need no cluster."""
 
 import re
 import shlex

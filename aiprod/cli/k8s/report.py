@@ -1,4 +1,4 @@
-"""Service and its verdict -> what `aiprod k8s status` prints, as JSON or as tables"""
+"""Format the state of a RayService for `aiprod k8s status`, as JSON or as tables."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any
@@ -8,12 +8,12 @@ from aiprod.kubernetes.cluster.service import Cluster, Event, Pod, Service
 from aiprod.kubernetes.cluster.verdict import Verdict
 
 HEALTHY = "healthy"
-MAX_PROBLEMS = 6  # on the screen; JSON has all
+MAX_PROBLEMS = 6  # problems printed above the tables; JSON lists all
 POD_FIELDS = ("name", "pool", "cluster", "phase", "is_ready", "restarts", "node", "waits_for")
 
 
 def word_for(service: Service, verdict: Verdict) -> str:
-    """Return the verdict in one word."""
+    """Summarize the service's health in one word: failed, starting, changing, degraded or healthy."""
     if verdict.outcome == "fails" or (service.active and service.active.is_lost):
         return "failed"
     if service.active is None:
@@ -26,7 +26,7 @@ def word_for(service: Service, verdict: Verdict) -> str:
 
 
 def as_json(service: Service, verdict: Verdict, warnings: Sequence[Event]) -> dict[str, Any]:
-    """Describe a service for scripts."""
+    """Return the service's state as JSON, for scripts."""
     clusters = {
         role: {"name": cluster.name, "applications": cluster.applications, "groups": _groups(service, cluster)}
         for role, cluster in service.clusters.items()

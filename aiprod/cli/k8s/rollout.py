@@ -1,4 +1,4 @@
-"""Follow a RayService until it serves what was applied, or cannot"""
+"""Wait until a RayService serves the applied manifests, or has failed, for `aiprod k8s apply --wait`."""
 
 from collections import Counter
 from collections.abc import Collection
@@ -11,17 +11,17 @@ from aiprod.kubernetes.cluster.companions import read_companions
 from aiprod.kubernetes.cluster.service import Service, find_service, read_service, read_warnings
 from aiprod.kubernetes.cluster.verdict import Verdict, judge
 
-POLL_SECONDS = 2.0  # as often as KubeRay looks
+POLL_SECONDS = 2.0  # the interval at which KubeRay itself reconciles
 # KubeRay reads the applications' states and then sends the new Serve config, so its first status of a new generation is about the old
-# config. Nothing in the status tells the two apart: an outcome counts when so many polls in a row have seen it.
+# config. Nothing in the status tells the two apart: an outcome counts only when this many polls in a row have seen it.
 AGREEING_POLLS = 6
-LASTING_POLLS = 15  # after which a problem is printed; a normal start has some that pass, such as a claim without its volume
+LASTING_POLLS = 15  # polls that a problem must last to be printed; a normal start has transient ones, such as an unbound volume claim
 
 
 class Rollout:
-    """The change of one RayService, with the `jobs` that are applied beside it.
+    """Follows the change of one RayService, and of the Kubernetes `jobs` that are applied with it.
 
-    Make it before applying: what was said until then is not about this change.
+    Create it before applying, so that it can ignore the statuses and warnings from before this change.
     """
 
     def __init__(self, server: ApiServer, *, namespace: str, name: str, jobs: Collection[str] = ()) -> None:

@@ -1,1 +1,1 @@
-"""Name, fetch and convert models."""
+"""Implement `aiprod pull`, `convert` and `calibrate`, and resolve the model names that all commands accept."""

@@ -1,4 +1,7 @@
-"""`aiprod calibrate`: measure the table of magnitudes by which a model's fast requests skip passes"""
+"""Implement `aiprod calibrate`, which measures a model's MagCache table.
+
+Requests with `--acceleration regular` use that table to decide which denoising steps to skip.
+"""
 
 import math
 from dataclasses import replace
@@ -21,7 +24,8 @@ if TYPE_CHECKING:
     from aiprod_components.families.base import Family
 
 OUTPUT = "The JSON file. It keeps one table for each number of steps with guidance, and one without."
-OF_SERVERS = ("split", "magnitudes")  # one process holds both transformers, and the file of tables may not exist yet
+# Family args that are ignored here: one process holds both transformers, and the tables' file may not exist yet.
+OF_SERVERS = ("split", "magnitudes")
 
 
 @with_settings
@@ -32,7 +36,9 @@ def calibrate(
     arg: FamilyArg = None,
     threshold: Annotated[float, typer.Option(min=0, help="The estimated error up to which steps are skipped.")] = 0.06,
     most_in_a_row: Annotated[int, typer.Option(min=1, help="The most steps in a row that are skipped.")] = 2,
-    retention: Annotated[float, typer.Option(min=0, max=1, help="The share of a transformer's first steps that is never skipped.")] = 0.2,
+    retention: Annotated[
+        float, typer.Option(min=0, max=1, help="The fraction of a transformer's first steps that is never skipped.")
+    ] = 0.2,
     as_json: AsJson = False,
     *,
     settings: VideoSettings,

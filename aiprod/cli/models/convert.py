@@ -1,4 +1,7 @@
-"""`aiprod convert`: a single file of LTX-2 -> a diffusers folder that can be served; torchvision's RAFT -> files for a family's folder"""
+"""Implement `aiprod convert`, which turns a single-file LTX-2 checkpoint into a diffusers folder that can be served.
+
+It also converts torchvision's RAFT weights, and adds them to a model's folder.
+"""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -11,7 +14,7 @@ from aiprod.cli.exits import AsJson, err, print_result
 from aiprod.cli.interrupts import killed_if_stuck
 from aiprod_components.errors import InvalidRequestError
 
-COLUMNS = (TextColumn("{task.description}"), BarColumn(), DownloadColumn(), TimeElapsedColumn())
+COLUMNS = (TextColumn("{task.description}"), BarColumn(), DownloadColumn(), TimeElapsedColumn())  # the layout of the progress bar
 
 Source = Annotated[Path, typer.Argument(help="The checkpoint, a .safetensors file; or weights of RAFT, a .pth file.", show_default=False)]
 Folder = Annotated[

@@ -1,4 +1,4 @@
-"""`aiprod pull`, and what a person types for a model -> the args of its family"""
+"""Implement `aiprod pull`, and turn a command's MODEL, `--weights` and `--arg` into the args of a model family."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from aiprod_components.families.base import Family
     from deployments.config.settings import FamilyArgs
 
+# Help texts and options that several commands share.
 MODEL = "A short name of `aiprod models`, ORG/NAME[@REVISION] on the Hugging Face Hub, or a folder. NAME=MODEL names it."
 FamilyArg = Annotated[
     list[str] | None,
@@ -56,7 +57,7 @@ def pull(model: Annotated[str, typer.Argument(help=MODEL, show_default=False)], 
 
 
 def _pull_part(model: str, pulled: Pull) -> Path | None:
-    """Check the files that the cache has of a name. If it is no whole model, fetch them at its new commit and return their place."""
+    """Verify the cached files of a hub name. If it is not a whole model, fetch them at its newest commit and return their folder."""
     if (name := find_name(model)) is None:
         return None
     here = name.files_here()
@@ -70,7 +71,7 @@ def _pull_part(model: str, pulled: Pull) -> Path | None:
 def _store_digests(family: "Family") -> None:
     files = [*family.hashed_files(), *(file for file in family.lora_files.values() if file not in family.named)]
     try:
-        store_beside(file for file in files if file.resolve().parent.name != "blobs")  # the hub's cache is its library's
+        store_beside(file for file in files if file.resolve().parent.name != "blobs")  # leave huggingface_hub's cache alone
     except OSError as error:
         err.say(f"the digests are not stored beside the weights ({error}); other machines hash them at their first start")
 
@@ -116,7 +117,7 @@ def args_of_models(models: Sequence[str], more: Sequence[str] = ()) -> list[dict
 
 
 def _distinct_names(models: Sequence[str], found: Sequence[dict[str, Any]]) -> list[str]:
-    """Return the models' names. Those whose default names are equal are called as their folders."""
+    """Return the models' names. Models with the same default name are named after their folders."""
     from aiprod_components.architectures import name_after_folder
 
     counts = Counter(args["name"] for args in found)
@@ -135,7 +136,7 @@ def _distinct_names(models: Sequence[str], found: Sequence[dict[str, Any]]) -> l
 
 
 def make_with(args: dict[str, Any]) -> "Family":
-    """Make a family of what `family_args` returns. Raises AiprodError."""
+    """Build a family from the result of `family_args`. Raises AiprodError."""
     return checked(args).make()
 
 

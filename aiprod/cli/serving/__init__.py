@@ -1,1 +1,1 @@
-"""Configure, start and administer a server."""
+"""Implement `aiprod serve` (start at `serve.py`), and the commands that administer a server."""

@@ -1,6 +1,6 @@
-"""`aiprod drain`: tell the dispatchers of a cluster to finish their jobs and claim no more
+"""Implement `aiprod drain`, which tells a cluster's dispatchers to finish their jobs and claim no new ones.
 
-The order goes through the API. A node of a Ray cluster needs no API key, since it can ask the head.
+The order normally goes through the HTTP API. On a node of the Ray cluster it can go through Ray instead, and needs no API key.
 """
 
 import logging
@@ -22,13 +22,13 @@ from aiprod_components.errors import UnavailableError
 if TYPE_CHECKING:
     from deployments.head.drain import DrainState
 
-ANSWER_SECONDS = 60.0  # for all dispatchers to take the order
-API_SECONDS = 15.0
+ANSWER_SECONDS = 60.0  # time for all dispatchers to confirm the order
+API_SECONDS = 15.0  # the timeout of one HTTP request
 POLL_SECONDS = 1.0
-OF_A_NODE = ("RAY_ADDRESS", "RAY_AUTH_MODE", "RAY_AUTH_TOKEN")
+OF_A_NODE = ("RAY_ADDRESS", "RAY_AUTH_MODE", "RAY_AUTH_TOKEN")  # environment variables that indicate a node of a Ray cluster
 THIS_MACHINE = ("auto", "localhost", "127.0.0.1", "::1")
 
-# Returns the jobs that the cluster holds, or None until all dispatchers follow the order.
+# Returns how many jobs the cluster holds, or None until all dispatchers have confirmed the order.
 CountJobs = Callable[[], int | None]
 
 
@@ -70,7 +70,7 @@ def _is_node() -> bool:
 
 
 def _can_drain_this_node(client: Client) -> bool:
-    """Return whether the API is this node's, and takes orders. In an upgrade it may be another's."""
+    """Return whether the API belongs to this node and accepts operator calls. During an upgrade it may be another cluster's."""
     hosts = (urlsplit(url).hostname for url in (client.base_url, f"//{_ray_address()}"))
     if all(host in THIS_MACHINE for host in hosts):
         with suppress(AiprodClientError):

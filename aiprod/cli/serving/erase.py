@@ -1,4 +1,4 @@
-"""`aiprod tenants erase`: remove all that is stored of a tenant, or of some of its end users"""
+"""Implement `aiprod tenants erase`, which deletes all stored data of a tenant, or of some of its end users."""
 
 import sys
 from typing import TYPE_CHECKING, Annotated

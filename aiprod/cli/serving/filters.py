@@ -1,4 +1,4 @@
-"""The options that select jobs, for `aiprod operator` and `aiprod usage`"""
+"""Define the options that filter jobs in `aiprod operator` and `aiprod usage`."""
 
 from typing import Annotated
 

@@ -1,4 +1,7 @@
-"""the costs of models and the GPUs of one machine -> a serve config with the planner's layout"""
+"""Generate a Serve config for one machine, from the models' costs and the machine's GPUs.
+
+The layout planner of `aiprod.capacity` decides which stages run on which GPU.
+"""
 
 import json
 import math
@@ -32,10 +35,10 @@ from aiprod_components.stages import stages_of
 from deployments.config.serve_config import with_api_args
 
 CORES = usable_cores()
-CPU_SLOTS = 2
-APPLE = "Apple"  # how the names of GPUs begin that have no memory of their own, no float8 and no offloading
+CPU_SLOTS = 2  # jobs of each family that run at once on a machine without GPUs
+APPLE = "Apple"  # the name prefix of Apple's GPUs, which have unified memory, no FP8 and no offloading
 
-# Asked in a process of its own, since torch and CUDA would stay in this one for as long as the server runs.
+# A script that lists the GPUs. It runs in a child process, or torch and CUDA would stay loaded here while the server runs.
 FIND_GPUS = """
 import json, torch
 from aiprod_components.devices.detection import lacks_bfloat16
@@ -53,7 +56,7 @@ print(json.dumps(found))
 
 @dataclass(frozen=True)
 class MadeConfig:
-    """A serve config, a sentence on how it uses the machine, and its layout if it has GPUs."""
+    """Holds a generated Serve config, a one-line summary of it, and the planner's chosen layout if the machine has GPUs."""
 
     config: dict[str, Any]
     summary: str
@@ -64,7 +67,7 @@ class MadeConfig:
         return replace(self, config=with_api_args(self.config, args))
 
     def write(self, path: Path) -> None:
-        """Write the config. Raises InvalidRequestError for a file that has been edited, or is somebody else's."""
+        """Write the config. Raises InvalidRequestError if the file has been edited, or was not written by AIPROD."""
         check_output(path, field="save")
         text = yaml.safe_dump(self.config, sort_keys=False, allow_unicode=True, width=140)
         serve = f"aiprod serve --config {path}"
@@ -82,12 +85,12 @@ def find_gpus() -> list[GPUKind]:
 
 
 def gpus_to_use(gpus: Sequence[GPUKind]) -> list[GPUKind]:
-    """Leave out the cards without bfloat16 beside newer ones: they would force the whole model into float32."""
+    """Leave out GPUs without bfloat16 if others have it: they would force the whole model into float32."""
     return [gpu for gpu in gpus if gpu.has_bfloat16] or list(gpus)
 
 
 def check_bfloat16(family: Family, gpus: Sequence[GPUKind]) -> None:
-    """Raise UnsupportedOptionError if a family samples in bfloat16, and none of the cards has that."""
+    """Raise UnsupportedOptionError if a family samples in bfloat16, and none of the GPUs supports it."""
     if any(gpu.has_bfloat16 for gpu in gpus):
         return
     if error := family.options.error_without_bfloat16(gpus[0].name):
@@ -95,7 +98,7 @@ def check_bfloat16(family: Family, gpus: Sequence[GPUKind]) -> None:
 
 
 def precision_for(gpus: Sequence[GPUKind], family: Family, args: Mapping[str, Any]) -> dict[str, str]:
-    """Return the arg that a model needs on cards without bfloat16, or none.
+    """Return the arg that a model needs on GPUs without bfloat16, or none.
 
     Raises UnsupportedOptionError if its own `args` name a precision that they lack.
     """
@@ -127,7 +130,7 @@ def make_config(
     pools: bool = False,
     goal: Slo | None = None,
 ) -> MadeConfig:
-    """Make a config for a machine's cards. With `pools` each stage is a deployment, whatever that costs.
+    """Make a config for a machine's GPUs. With `pools` each stage is a deployment, whatever that costs.
 
     Raises ServerError if the models do not fit, and AiprodError if no layout keeps the latency `goal`.
     """
@@ -153,7 +156,7 @@ def make_config(
         raise ServerError(f"{error.message}; AIPROD_DEVICE=cpu uses the CPU instead") from error
     check_goal(choice)
     layout = choice.layout
-    # Unused cards come last. Since they are counted, the deployments name their own.
+    # Unused GPUs come last. Since they are counted, the deployments name their own.
     by_kind = sorted(range(len(cards)), key=lambda number: (cards[number] not in used, cards.index(cards[number])))
     threads = max(int(min(MAX_THREADS, cpus / 2)), 1)
     applications = machine_applications(layout, by_kind, threads=threads)

@@ -1,6 +1,6 @@
-"""`aiprod keys …`, `tenants …`, `webhooks …`: API keys, limits and lost webhooks in the database that a config names
+"""Implement `aiprod keys`, `tenants` and `webhooks`, which manage API keys, tenants' limits and undelivered webhooks.
 
-These commands open the database itself, so they need no server and no key.
+These commands directly open the database that a Serve config names, so they need no server and no key.
 """
 
 import sys
@@ -38,7 +38,7 @@ class Scope(StrEnum):
 
 
 keys = group("keys", help="API keys and webhook secrets.")
-tenants = group("tenants", help="Shares and limits of tenants.")
+tenants = group("tenants", help="Weights and limits of tenants.")
 webhooks = group("webhooks", help="Webhooks that could not be delivered.")
 
 LISTS_TENANTS = "`aiprod tenants list` shows their names"
@@ -141,7 +141,7 @@ def set_tenant(
     config: Config = CONFIG,
     as_json: AsJson = False,
 ) -> None:
-    """Set a tenant's share and limits. Options that are left out keep their values."""
+    """Set a tenant's weight and limits. Options that are left out keep their values."""
     storage = open_storage(config)
     from deployments.jobs.tenants import Tenant
 

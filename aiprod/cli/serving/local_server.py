@@ -1,4 +1,4 @@
-"""Start the graph of a serve config on this machine, wait until it is ready, and stop it whatever happens.
+"""Start the Serve graph of a config on this machine, wait until it is ready, and always stop it afterwards.
 
 The cluster runs in a child process, `deployments/local/cluster.py`.
 """
@@ -38,13 +38,14 @@ if TYPE_CHECKING:
     from deployments.config.settings import ApiArgs
     from deployments.config.view import ServeConfig
 
-START_SECONDS = 600  # without progress
-READY_SECONDS = 1.0  # between two questions; for each, Serve describes all deployments, on the cores that start them
-# A config may name the first. The second adds admission control to it.
+START_SECONDS = 600  # a start fails after this long without progress
+READY_SECONDS = 1.0  # between two readiness polls; each makes Serve describe all deployments, which takes CPU time from the start
+# A config may name the generated gRPC servicer. It is replaced by GRPC_FRONT, which wraps it with admission control.
 GENERATED_SERVICER = "deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server"
 GRPC_FRONT = "deployments.api.front.grpc.add_video_service"
 NICENESS = "RAY_worker_niceness"
 TOKEN = "RAY_AUTH_TOKEN"
+# The environment variables of the local Ray cluster.
 ENVIRONMENT = {
     # Whoever can call Ray can run code, and other users of this machine reach its ports.
     "RAY_AUTH_MODE": "token",
@@ -53,26 +54,26 @@ ENVIRONMENT = {
     # In spite of its name: with 0 every address of the cluster is a loopback one, on Linux too.
     "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
     "RAY_USAGE_STATS_ENABLED": "0",
-    # Ray starts workers ahead that fit no deployment here.
+    # Ray would prestart workers that no deployment here can use.
     "RAY_prestart_worker_first_driver": "0",
-    # Ray lowers its workers' priority, and then every other process of the machine goes before the stages.
+    # Ray lowers its workers' priority, so every other process on the machine would get the CPU before the stages.
     NICENESS: "0",
-    # Admission control, and downloads at the client's speed.
+    # Adds our middlewares to the HTTP proxy: admission control, and backpressure for downloads.
     "RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH": "deployments.api.front.http.middlewares",
-    # Serve takes gRPC messages of up to two gigabytes before anything of ours sees them.
+    # By default Serve reads gRPC messages of up to 2 GB before our code can refuse them.
     "RAY_SERVE_GRPC_MAX_MESSAGE_SIZE": "40000000",
     # Serve gives its HTTP proxy three times 5 s to import itself, then gives up for good; a busy machine needs longer.
     "RAY_SERVE_PROXY_READY_CHECK_TIMEOUT_S": "60",
     "RAY_SERVE_PROXY_HEALTH_CHECK_TIMEOUT_S": "60",
-    # Else every process does something ten times a second. Serve's switches for throughput do not pay: with user code in the main thread
-    # a job costs the same, and a router in the caller's loop cannot be made in a thread, which a lost head needs.
+    # By default every process wakes up ten times a second. Serve's throughput options stay off: running user code in the main thread
+    # makes no job cheaper, and a router in the caller's loop cannot be created in a thread, which recovery from a lost head needs.
     "RAY_SERVE_CONTROL_LOOP_INTERVAL_S": "0.3",  # 1 saves a fiftieth of a core, and the start takes 3 s longer
     "RAY_SERVE_METRICS_EXPORT_INTERVAL_MS": "10000",  # as often as Ray collects them
-    "REPORTER_UPDATE_INTERVAL_MS": "15000",  # after which Ray's agent looks at every process of the machine again
-    # From how many log files on Ray looks for new ones twice a second, instead of ten times.
+    "REPORTER_UPDATE_INTERVAL_MS": "15000",  # how often Ray's agent scans all processes of the machine
+    # Above this many log files, Ray scans for new ones twice a second instead of ten times.
     "RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "0",
 }
-# Each of these switches needs ports of replicas on all addresses, which `deployments/head/listeners.py` closes.
+# Each of these switches needs replicas to listen on all addresses, which `deployments/head/listeners.py` closes.
 WITHOUT_WIDE_PORTS = {
     "RAY_SERVE_USE_GRPC_BY_DEFAULT": "0",
     "RAY_SERVE_PROXY_USE_GRPC": "0",
@@ -84,19 +85,20 @@ WITHOUT_DASHBOARD = {
     "RAY_enable_metrics_collection": "0",
     "RAY_task_events_report_interval_ms": "0",
 }
-SHORT_TEMP, LONGEST_TEMP = "/tmp", 35  # a folder whose name is short, and the most characters that leave room for Ray's own
+SHORT_TEMP = "/tmp"  # holds a link to the temporary folder if that folder's path is too long
+LONGEST_TEMP = 35  # characters; a longer path leaves too few for the names of Ray's sockets
 HOSTS = "name an address of this machine, or 0.0.0.0 for all"
-ANSWER_SECONDS = 10.0  # for the graph to say what is not ready
+ANSWER_SECONDS = 10.0  # time for the child process to report why the graph is not ready
 # The signals that stop the graph, each with the seconds it then has to end; on the first one Serve drains its replicas.
 STOP_SIGNALS = ((signal.SIGINT, 60.0), (signal.SIGTERM, 15.0))
 
 
 @dataclass(frozen=True)
 class Server:
-    """A graph that is ready.
+    """Describes a running server that is ready.
 
     `grpc` is the HOST:PORT of its gRPC API, None where the config has none. `families` has a line for each family with its title and
-    licence, and another for each warning. `needs_keys` by its config, or because its database has some.
+    licence, and another for each warning. `needs_keys` is true if the config demands API keys, or the database has some.
     """
 
     url: str
@@ -211,7 +213,7 @@ def _has_keys(args: "ApiArgs") -> bool:
 
 
 def _spinning(settings: "ServeConfig") -> dict[str, str]:
-    """Return the config's way of waiting, unless the user has chosen one."""
+    """Return the environment that sets how long idle OpenMP threads spin, unless the user has set it."""
     from deployments.config.waiting_threads import spinning
 
     return {} if "GOMP_SPINCOUNT" in os.environ else spinning(settings)
@@ -256,7 +258,7 @@ def _config_for(
 def _checking_memory(
     settings: "ServeConfig", families: "tuple[Family, ...]", warn: Callable[[str], None] | None
 ) -> AbstractContextManager[None]:
-    """Raise ServerError where no video fits on the GPUs, and return the block beside which the default videos are rehearsed."""
+    """Raise ServerError where no video fits on the GPUs, and return a context that checks the default videos meanwhile."""
     from aiprod.capacity.memory.placed_stages import find_placed_stages
     from aiprod.cli.serving.unused_gpu import unused_gpu_warnings
 

@@ -1,4 +1,4 @@
-"""Keep the log of `aiprod serve` bounded."""
+"""Rotate the log file of `aiprod serve`, so that its size stays bounded."""
 
 import fcntl
 import os
@@ -9,13 +9,13 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
-MOST_BYTES = 50_000_000
-LOOK_SECONDS = 5.0
+MOST_BYTES = 50_000_000  # the log is rotated above this size
+LOOK_SECONDS = 5.0  # between two checks of its size
 
 
 @contextmanager
 def rotating(log: IO[bytes]) -> Iterator[None]:
-    """Move the log's lines to NAME.1 whenever it is full, in the place of the earlier ones.
+    """While the block runs, move the log's content to NAME.1 whenever it is too large, replacing the previous NAME.1.
 
     The server's processes have the file open, so it is copied and emptied. A line that is written between the two is lost.
     """
@@ -41,7 +41,7 @@ def _rotate(log: IO[bytes]) -> None:
     older = Path(f"{log.name}.1")
     with suppress(FileNotFoundError, PermissionError):
         older.unlink()
-    with suppress(OSError):  # on a full disk, the room matters more than the lines
+    with suppress(OSError):  # on a full disk, free space matters more than the lines
         descriptor = os.open(older, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with os.fdopen(descriptor, "wb") as copy, Path(log.name).open("rb") as source:
             shutil.copyfileobj(source, copy)

@@ -1,6 +1,7 @@
-"""a serve config and the GPUs of this machine -> a refusal before the start, or a warning beside it
+"""Check that a Serve config fits this machine's GPU memory and RAM: refuse the start, or warn while it runs.
 
-Rehearsing a large model takes up to half a minute. So the start waits for a rehearsal only where the weights nearly fill a card.
+The check uses a rehearsal, a dry run of a video without weights. That takes up to half a minute for a large model, so the start waits for
+it only if the weights nearly fill a GPU.
 """
 
 import threading
@@ -27,15 +28,14 @@ from aiprod_components.families.base import Family
 from aiprod_components.stage_table import SAMPLING
 from deployments.config.view import ServeConfig
 
-ROOM = 4e9  # bytes beside the weights that are enough for a smallest video: twice what that of LTX-2 takes
+ROOM = 4e9  # bytes beyond the weights that suffice for any model's smallest video: twice what LTX-2's takes
 
 
 def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | None:
-    """Return the largest GPU of this machine, or None where the config uses none. Raises ServerError where no video can fit on it.
+    """Return this machine's largest GPU, or None if the config uses none. Raises ServerError if certainly no video fits.
 
-    That is certain for a stage that exceeds the largest card, and on a single card for all of its processes together. Offloaded weights
-    must fit into main memory. Stages that are scaled automatically are left out. Raises UnsupportedOptionError for a
-    precision that no card has.
+    That is certain if one stage exceeds the largest GPU, or if all processes on a machine's only GPU exceed it together. Offloaded weights
+    must fit into RAM. Autoscaled stages are not counted. Raises UnsupportedOptionError for a precision that no GPU supports.
     """
     placed = find_placed_stages(config, families)
     gpus = generated_config.find_gpus() if placed else ()
@@ -58,7 +58,7 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
     if tight := [group for group in groups if _max_weights(group, families) + ROOM > gpu.memory_gb * 1e9]:
         with asking(REFUSALS, _question(config, tight, gpu), is_urgent=True) as answers:
             refusals = answers()
-        # A family that has room is served, though another one has none.
+        # The server starts if at least one family fits.
         if refusals and all(refusals.get(family.name) for family in families):
             raise ServerError("; ".join(dict.fromkeys(each for family in families for each in refusals[family.name])))
     return gpu
@@ -66,7 +66,7 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
 
 @contextmanager
 def warning_of_memory(config: ServeConfig, families: Sequence[Family], gpu: GPUKind, warn: Callable[[str], None]) -> Iterator[None]:
-    """Rehearse each family's default video beside the block, and call `warn` from a thread for each card that it does not fit on."""
+    """Rehearse each family's default video while the block runs, and call `warn` from a thread for each GPU that is too small."""
     placed = find_placed_stages(config, families)
     _, waiting, loading = main_memory_of(placed, gpu)
     if waiting > host_memory.room_for_weights():

@@ -1,4 +1,4 @@
-"""`aiprod operator …`: the jobs of all tenants, through the API of a running server"""
+"""Implement `aiprod operator`, which manages the jobs of all tenants through the API of a running server."""
 
 import sys
 import time
@@ -38,7 +38,7 @@ After = Annotated[str | None, typer.Option(metavar="ID", help="Begin after this 
 
 @dataclass(frozen=True)
 class Change:
-    """Cancelling or retrying. `why_not` says what about a job rules it out, if anything does."""
+    """Describes a bulk action, cancel or retry. `why_not` returns the reason why it cannot apply to a job, or None."""
 
     send: Callable[..., Record]
     verb: str

@@ -1,4 +1,8 @@
-"""`aiprod serve MODEL...`: plan the layout for this machine, and wait for a rehearsal only if it matters"""
+"""Plan this machine's GPU layout for `aiprod serve MODEL`, and write it as a Serve config.
+
+A rehearsal, a dry run of a video without weights, gives each stage's time and memory. The start waits for it only if it can change the
+layout.
+"""
 
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -19,7 +23,7 @@ from aiprod.cli.serving.rehearsal_process import COSTS, FAILURE, asking, typical
 from aiprod.cli.serving.server_setup import ServerError
 from aiprod_components.errors import InvalidRequestError
 
-AMPLE = 20e9  # bytes beside the weights that are enough for a stage's part of any default video
+AMPLE = 20e9  # bytes beyond the weights that suffice for any stage of any default video
 
 
 @contextmanager
@@ -33,10 +37,10 @@ def planned_config(
     say: Callable[[str], None],
     slo: str | None = None,
 ) -> Iterator[None]:
-    """Write a config, and `say` what it yields: at once, or from a thread while the block runs.
+    """Write a config to `path`, and `say` its layout and expected performance: at once, or from a thread while the block runs.
 
-    `request` has the fields of the typical one, and `slo` its latency goal. The file has the `api_args` too, so that a saved
-    config does not lose its keys or moderation. Raises AiprodError and ServerError.
+    `request` has the fields of the typical request, and `slo` its latency goal. The file includes the `api_args`, so that a saved config
+    does not lose its authentication or moderation. Raises AiprodError and ServerError.
     """
     goal = None if slo is None else parse_slo(slo)
     families = [make_family_for_layout(args) for args in models]
@@ -109,10 +113,9 @@ def planned_config(
 
 
 def needs_rehearsal(estimate: Costs, gpus: Sequence[GPUKind]) -> bool:
-    """Return whether the layout depends on seconds, or on the memory of the default video.
+    """Return whether the layout depends on the stages' times, or on the memory that the default video needs.
 
-    Equal cards that each hold the whole model get shared processes anyway. So does a single card
-    that holds each stage.
+    Equal GPUs that each hold the whole model get shared processes anyway. So does a single GPU that can hold each stage.
     """
     if len(set(gpus)) > 1 or len(estimate.models) != 1:
         return True

@@ -1,4 +1,8 @@
-"""Rehearse in a child process, since torch and diffusers would stay in this one while the server runs."""
+"""Run a rehearsal in a child process, so that torch and diffusers do not stay loaded in `aiprod serve`.
+
+A rehearsal is a dry run of a video without weights, which gives each stage's time and memory. The child runs this file: it reads a JSON
+question from stdin, and prints its findings as JSON.
+"""
 
 import json
 import os
@@ -13,10 +17,11 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.cli.serving.server_setup import child_environment
 from aiprod_components.errors import AiprodError
 
+# What the child can be asked for: the stages' costs, the reasons why no video fits, or those why the default video does not.
 COSTS = "costs"
 REFUSALS = "refusals"
 WARNINGS = "warnings"
-FAILURE = "failure"  # the key of the reason why no costs were found
+FAILURE = "failure"  # the key under which the findings say why the costs could not be computed
 
 
 @contextmanager
@@ -26,13 +31,13 @@ def asking(
     *,
     is_urgent: bool,
 ) -> Iterator[Callable[[], dict[str, Any]]]:
-    """Start the child, and give a function that waits for its findings. One that fails has none."""
+    """Start the child, and yield a function that waits for its findings. They are empty if the child fails."""
     with TemporaryFile("w+") as file:
         json.dump({"subject": subject, "is_urgent": is_urgent, **question}, file)
         file.seek(0)
         child = subprocess.Popen(
             [sys.executable, "-P", "-m", __name__],
-            env=child_environment() | {"CUDA_VISIBLE_DEVICES": ""},  # it must take none of the memory that it counts
+            env=child_environment() | {"CUDA_VISIBLE_DEVICES": ""},  # it must not use the GPU memory that it plans
             stdin=file,
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
@@ -50,7 +55,7 @@ def asking(
 
 
 def typical_requests(models: Sequence[Mapping[str, Any]], request: Mapping[str, Any]) -> list[tuple[dict[str, Any], float]]:
-    """Return the typical request for each model, with equal shares of the traffic."""
+    """Return the typical request for each model, all with the same weight in the traffic."""
     return [({"model": args["name"], **request}, 1) for args in models]
 
 

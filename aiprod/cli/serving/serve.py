@@ -1,4 +1,4 @@
-"""`aiprod serve`: options -> a config -> a server on this machine"""
+"""Implement `aiprod serve`, which reads or generates a Serve config and runs the server on this machine."""
 
 import shlex
 from collections.abc import Sequence
@@ -88,7 +88,7 @@ def serve(
 
 
 def _api_args(*, keys: bool, origins: list[str] | None, data: Path | None, moderation: Path | None) -> dict[str, Any]:
-    """Return the args of the API that options set in the place of the config's."""
+    """Return the API args that command-line options override in the config."""
     args: dict[str, Any] = {"keys": True} if keys else {}
     if origins:
         args["allowed_origins"] = origins

@@ -1,4 +1,4 @@
-"""What starting a server, making its config and checking its memory have in common."""
+"""Define the error and the child-process environment that the modules of `aiprod serve` share."""
 
 import os
 from pathlib import Path
@@ -11,6 +11,6 @@ class ServerError(Exception):
 
 
 def child_environment() -> dict[str, str]:
-    """Return the environment of a Python that imports the same AIPROD as this one."""
+    """Return the environment for a child Python process, in which it imports the same AIPROD as this one."""
     paths = filter(None, (str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH")))
     return environment_without_limit() | {"PYTHONPATH": os.pathsep.join(paths)}

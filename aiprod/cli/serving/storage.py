@@ -1,4 +1,7 @@
-"""`aiprod storage …`: pair the artifact store with the database after one of them was lost, and delete unknown files and old videos"""
+"""Implement `aiprod storage`, which repairs and cleans up the artifact store.
+
+`adopt` pairs the store with the database after one of them was lost. `prune` deletes unknown files, and `expire` old videos.
+"""
 
 import sys
 from typing import Annotated

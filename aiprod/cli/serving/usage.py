@@ -1,4 +1,4 @@
-"""`aiprod usage`: what tenants, keys and end users have used in a period"""
+"""Implement `aiprod usage`, which reports the usage of tenants, keys and end users in a period."""
 
 import csv
 import io

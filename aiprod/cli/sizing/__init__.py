@@ -1,1 +1,1 @@
-"""Work out the GPU memory and the replicas that a workload needs."""
+"""Implement `aiprod fit` and `aiprod capacity`, which estimate the GPU memory and the replicas that a workload needs."""

@@ -1,4 +1,4 @@
-"""`aiprod capacity …`: lay models out on cards, plan replicas for a latency, and measure stage times
+"""Implement `aiprod capacity`, which places models on GPUs, plans replicas for a latency goal, and measures stage times.
 
 The server's modules are imported inside the commands, since importing Ray takes seconds.
 """
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from aiprod.capacity.serve_config import Served
 
 EXAMPLES = Path(__file__).parents[3] / "aiprod/capacity/miniature"  # in a checkout a link to examples/capacity/miniature
+# The defaults of --times, --pools and --slo.
 TIMES = EXAMPLES / "times.yaml"
 POOLS = EXAMPLES / "pools.yaml"
 SLO = "p95=60s"
@@ -56,7 +57,7 @@ def plan(
     output: Output = None,
     as_json: AsJson = False,
 ) -> None:
-    """Lay models out on cards, and show throughput, price and latency. For pools that name their stages, find the fewest replicas.
+    """Lay models out on GPUs, and show throughput, price and latency. For pools that name their stages, find the fewest replicas.
 
     Exit code 1: nothing keeps the latency of --slo.
     """

@@ -1,4 +1,4 @@
-"""`aiprod fit`: say what a video needs of a GPU, without a GPU and without weights"""
+"""Implement `aiprod fit`, which estimates the GPU memory and time of a video. It needs neither a GPU nor weights."""
 
 import math
 from dataclasses import replace
@@ -23,7 +23,7 @@ if TYPE_CHECKING:  # torch takes seconds to import
     from aiprod.cli.serving.generated_config import MadeConfig
     from aiprod_components.families.base import Family
 
-NOTICED_SECONDS = 0.5  # for which a card idles in a stage
+NOTICED_SECONDS = 0.5  # a stage in which the GPU idles this long gets a note in the output
 
 
 @shipped_configs(warn)
@@ -146,7 +146,7 @@ def _make_config(
     pools: bool,
     here: list[GPUKind],
 ) -> "MadeConfig":
-    """Make a config for the cards `here`, or where there are none for the given `cards`."""
+    """Make a config for this machine's GPUs (`here`), or for the given `gpus` if it has none."""
     from aiprod.capacity.layouts.costs import computed_from
     from aiprod.capacity.layouts.rehearsed_costs import work_of
     from aiprod.capacity.layouts.variants import costs_of
@@ -201,7 +201,7 @@ def _print(report: dict[str, Any], layout: list[str]) -> None:
 
 
 def _print_wait(stage: dict[str, Any], console: Terminal) -> None:
-    """Say what a stage waits for, if its card idles noticeably."""
+    """Say what a stage waits for, if its GPU idles noticeably."""
     if stage["seconds"] is not None and stage["seconds"] - stage["card_seconds"] >= NOTICED_SECONDS:
         is_offloading = stage["offload_seconds"] > stage["launch_seconds"]
         cause = "its offloaded weights" if is_offloading else f"the host to launch {stage['launches']:,} kernels"

@@ -1,4 +1,7 @@
-"""a command's models and its source of traffic -> the costs that a layout is planned from, and a cluster's layout"""
+"""Compute the costs of models for their expected traffic, and plan a cluster's GPU layout from them.
+
+`aiprod capacity` and `aiprod k8s init` share this code.
+"""
 
 from collections.abc import Mapping, Sequence
 from itertools import islice
@@ -36,9 +39,10 @@ def find_costs(
     times: Path | None = None,
     with_ranks: bool = False,
 ) -> Costs:
-    """Rehearse the models, which are made from their args unless `families` has them.
+    """Return the time and memory of the models' stages, from a rehearsal: a dry run without weights.
 
-    Measured seconds, of a `server` or in `times`, count for the first pool's card. Raises AiprodError.
+    The models are built from their args, unless `families` has them already. Measured times, from a `server` or a `times` file, are
+    attributed to the first pool's GPU. Raises AiprodError.
     """
     _refuse_both(request=request, traffic=traffic, server=server)
     _refuse_both(server=server, times=times)
@@ -72,7 +76,7 @@ def find_costs(
 
 
 def plan_cluster(costs: Costs, pools: Sequence[Pool], *, goal: Slo | None, traffic: Path | None, knows_nodes: bool) -> Choice:
-    """Plan a deployment for each stage, and simulate it. Unless it `knows_nodes`, a machine is taken to have eight cards.
+    """Plan a deployment for each stage, and simulate it. Unless it `knows_nodes`, a machine is taken to have eight GPUs.
 
     Raises AiprodError.
     """

@@ -1,4 +1,4 @@
-"""The options with which commands ask for a layout."""
+"""Define the options shared by the commands that plan a GPU layout: `--request`, `--slo` and `--pools`."""
 
 import json
 from collections.abc import Sequence
@@ -9,7 +9,7 @@ import typer
 from aiprod.cli.videos.options import once
 from aiprod_components.errors import InvalidRequestError
 
-MAX_JOBS = 1000  # whose receipts are read from a server
+MAX_JOBS = 1000  # the most jobs whose measured stage times are read from a server
 REQUEST = "A field of the typical request that the layout is sized for, such as size=1280x704. Can be repeated."
 TypicalField = Annotated[list[str] | None, typer.Option("--request", metavar="FIELD=VALUE", help=REQUEST)]
 LATENCY = "A latency to keep, such as p95=60s. Several GPUs then work on one video where that helps."

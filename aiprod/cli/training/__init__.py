@@ -1,1 +1,1 @@
-"""Prepare clips, train LoRAs and publish them."""
+"""Implement `aiprod data`, `train` and `publish`: prepare clips, train LoRAs or whole models, and upload them."""

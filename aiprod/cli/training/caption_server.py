@@ -1,4 +1,4 @@
-"""Ask a server that speaks OpenAI's chat API, such as vLLM or Ollama, what a clip shows."""
+"""Caption clips through a server with OpenAI's chat API, such as vLLM or Ollama."""
 
 import base64
 import io
@@ -11,14 +11,14 @@ from PIL import Image
 
 from aiprod_components.errors import UnavailableError
 
-KEY = "AIPROD_CAPTION_KEY"
-SECONDS = 300.0  # for one clip
+KEY = "AIPROD_CAPTION_KEY"  # the environment variable with the server's API key
+SECONDS = 300.0  # the timeout for one clip
 
 
 class ServerCaptioner:
-    """A model of the server at `url`, which ends in /v1. The key comes from the environment."""
+    """Captions clips with a `model` of the server at `url`, which ends in /v1."""
 
-    at_once = 4
+    at_once = 4  # concurrent requests
 
     def __init__(self, url: str, *, model: str) -> None:
         key = os.environ.get(KEY)
@@ -26,7 +26,7 @@ class ServerCaptioner:
         self._client = httpx2.Client(timeout=SECONDS, headers={"Authorization": f"Bearer {key}"} if key else {})
 
     def describe(self, pictures: Sequence[Image.Image], instruction: str) -> str:
-        """Raises UnavailableError with the server's words when it does not answer as it should."""
+        """Return the caption for a clip's frames. Raises UnavailableError with the server's message if the request fails."""
         shown = [{"type": "image_url", "image_url": {"url": _as_url(image)}} for image in pictures]
         content: list[Any] = [*shown, {"type": "text", "text": instruction}]
         try:

@@ -1,4 +1,4 @@
-"""`aiprod data`: the commands that prepare clips for training"""
+"""Implement `aiprod data`, whose commands split, caption, check and encode clips for training."""
 
 import shlex
 from collections import ChainMap, Counter
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 R = TypeVar("R")
 
-COLUMNS = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
+COLUMNS = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())  # the layout of the progress bar
 
 data = group("data", help="Prepare clips for training: divide, caption and check them.")
 
@@ -47,14 +47,14 @@ Model = Annotated[str, typer.Option(help="The model that the clips are for: a na
 
 @contextmanager
 def counted(what: str, total: int) -> Iterator[Callable[[int], None]]:
-    """Show a bar with the time that is left. Gives a function that takes how many are done."""
+    """Show a progress bar with the remaining time. Yield a function that sets how many items are done."""
     with Progress(*COLUMNS, console=err) as bars:
         bar = bars.add_task(what, total=total)
         yield lambda done: bars.update(bar, completed=done)
 
 
 class OnTerminal:
-    """Shows a run on stderr."""
+    """Shows the messages and progress bars of a training run on stderr."""
 
     counted = staticmethod(counted)
 
@@ -228,7 +228,7 @@ def _translate(
 def _on_workers(
     workers: int, work: Callable[[Sequence[T]], R], clips: Sequence[T], *, runs_model: bool, watch: Callable[[int], None]
 ) -> list[R]:
-    """Return the result of each share of the clips."""
+    """Run `work` on shards of the clips with Ray Data, and return each shard's result."""
     results = list[R]()
     done = 0
     with interruptible(), closing(data_workers(workers, runs_model=runs_model)(work, clips)) as coming:
@@ -239,7 +239,7 @@ def _on_workers(
 
 
 def _open_captioner(model: str | None, *, url: str | None, translates: bool) -> "Captioner":
-    """Fetching and loading show bars of their own."""
+    """Return the captioner for --model and --url. Downloading and loading a model show their own progress bars."""
     from aiprod.cli.training.caption_server import ServerCaptioner
     from aiprod.training.data.captions import LARGE, SMALL, WAY_OUT, LocalCaptioner, default_model
     from aiprod_components.local import best_device

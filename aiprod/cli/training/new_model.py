@@ -1,4 +1,4 @@
-"""`aiprod train --new-model`: clips -> a plan -> all parts of a model, in one folder"""
+"""Implement `aiprod train --new-model`, which plans and trains all networks of a model from clips, into one folder."""
 
 import shlex
 from collections.abc import Sequence
@@ -23,7 +23,10 @@ if TYPE_CHECKING:
 def train_new_model(
     source: Path, wishes: dict[str, Any], *, parts: Sequence[str], anew: bool, folder: Path | None, workers: int, only_plan: bool
 ) -> dict[str, Any]:
-    """Plan and train the parts that are left, and return the record of the run."""
+    """Plan and train the parts (networks) that are not finished yet, and return the run's record for --json.
+
+    `wishes` are the recipe fields that the user has set. With `anew`, the named `parts` start from scratch.
+    """
     with err.status("loading"):
         from aiprod.training.estimate.plan import fit_recipe
         from aiprod.training.pretrain.planner import plan_model
@@ -35,7 +38,7 @@ def train_new_model(
     def plan_and_train(watcher: "Watcher") -> dict[str, Any]:
         nonlocal anew
         run = plan_model(source, wishes, parts=parts, folder=folder, watcher=watcher, fit=fit, anew=anew, workers=workers)
-        anew = False  # after damage, these parts resume
+        anew = False  # if `supervised` retries after a damaged file, resume instead of starting again
         plan = _show(run, workers=workers, is_here=not only_plan or run.recipe.card is None)
         if only_plan:
             return {"folder": str(run.folder), "results": [], "missing_parts": list(run.rounds), **plan}
@@ -53,7 +56,7 @@ def _is_empty(source: Path) -> bool:
 
 
 def _plan_without_clips(source: Path, wishes: dict[str, Any], *, parts: Sequence[str], workers: int) -> dict[str, Any]:
-    """Print the plan for the wished hours of footage, which are not here yet."""
+    """Print the plan for the requested hours of footage, before any clips exist."""
     from aiprod.training.estimate.plan import fit_recipe
     from aiprod.training.pretrain.planner import named_parts, with_workers
     from aiprod.training.pretrain.recipe import default_fields, with_wishes
@@ -100,7 +103,7 @@ def _print_plan(
 
 
 def _show(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
-    """Print the plan: what is trained, on which clips, and what that takes. It `is_here` unless it is one for another machine."""
+    """Print what is trained, on which clips, and at what cost. `is_here` is false if the plan is for another machine."""
     from aiprod.training.finetune.estimate import duration
     from aiprod.training.pretrain.curriculum import has_folders
     from aiprod.training.pretrain.text import count_terms

@@ -1,4 +1,4 @@
-"""`aiprod publish`: a finished run, or a trained model -> a repository on the Hugging Face Hub"""
+"""Implement `aiprod publish`, which uploads a finished run's LoRA or a trained model to the Hugging Face Hub."""
 
 import re
 from pathlib import Path
@@ -11,7 +11,7 @@ from aiprod_components.errors import ConfigError, InvalidRequestError, Unavailab
 from aiprod_components.hub.timeouts import limit_requests
 
 REPOSITORY = re.compile(r"[\w.-]+/[\w.-]+", re.ASCII)
-REFUSED = (401, 403)
+REFUSED = (401, 403)  # the HTTP statuses for a missing or insufficient token
 
 
 def publish(

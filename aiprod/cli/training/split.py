@@ -1,4 +1,4 @@
-"""`aiprod data split`: divide films, and tell what became of each"""
+"""Implement `aiprod data split`, which cuts long videos into clips at their scene changes and reports on each."""
 
 import shlex
 from collections.abc import Iterator, Sequence
@@ -17,7 +17,7 @@ from aiprod_components.errors import InvalidRequestError
 if TYPE_CHECKING:
     from aiprod.training.data.split import Outcome
 
-MAX_TIMES = 12  # of scenes that were left out, in one warning
+MAX_TIMES = 12  # the most timestamps of skipped scenes that one warning lists
 
 
 def split(

@@ -1,4 +1,4 @@
-"""Surround the planning and training of any run, so that it outlasts damage and ends on a signal."""
+"""Supervise a training run: report hangs, restart after a damaged clip or cache entry, and stop on a signal."""
 
 from collections.abc import Callable
 from functools import partial

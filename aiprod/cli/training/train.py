@@ -1,4 +1,7 @@
-"""`aiprod train`: clips -> a plan -> a LoRA or a new model; or a recipe of the miniature's own networks -> their weights"""
+"""Implement `aiprod train`, which plans and trains a LoRA or a whole model on the user's clips.
+
+Given a recipe (.yaml) instead of clips, it trains the networks of the miniature, the small demo model.
+"""
 
 import shlex
 import subprocess
@@ -28,9 +31,9 @@ if TYPE_CHECKING:
     from aiprod.training.finetune.dataset import Watcher
     from aiprod.training.finetune.planner import Run
 
-SHOWN_CAPTIONS = 5
-REAL_MODEL = "wan2.2-5b"  # the newest Wan that one consumer's card trains at its full size
-RECIPES = (".yaml", ".yml")
+SHOWN_CAPTIONS = 5  # sample captions printed with the plan
+REAL_MODEL = "wan2.2-5b"  # suggested instead of the miniature: the newest Wan that one consumer GPU can train at full size
+RECIPES = (".yaml", ".yml")  # the file extensions of recipes and curricula
 
 Source = Annotated[
     Path | None,

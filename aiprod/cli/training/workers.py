@@ -1,4 +1,4 @@
-"""Do a command's work in its own process, or with `--workers` on Ray."""
+"""Run training or data preparation in this process, or with `--workers` on Ray."""
 
 import os
 from typing import TYPE_CHECKING, Annotated
@@ -19,7 +19,7 @@ Workers = Annotated[
 
 
 def train_on(workers: int, training: "Training", watcher: "Watcher") -> None:
-    """Hold a run's folder, and train the parts that it has left."""
+    """Lock a run's folder, and train its unfinished parts: in this process for one worker, else on Ray."""
     from aiprod.training.finetune.run import claim_run
 
     with claim_run(training.folder):
@@ -33,6 +33,7 @@ def train_on(workers: int, training: "Training", watcher: "Watcher") -> None:
 
 
 def data_workers(workers: int, *, runs_model: bool) -> "MapShards":
+    """Return a function that maps work over shards of the clips with Ray Data."""
     _prepare_ray()
     from aiprod.training.on_ray.data_workers import DataWorkers
 
@@ -40,6 +41,6 @@ def data_workers(workers: int, *, runs_model: bool) -> "MapShards":
 
 
 def _prepare_ray() -> None:
-    """Set up a cluster of this machine alone, unless RAY_ADDRESS names one. Call it before Ray is imported."""
+    """Set the environment for a private local Ray cluster, unless RAY_ADDRESS names one. Call it before Ray is imported."""
     if "RAY_ADDRESS" not in os.environ:
         os.environ.update(own_cluster())

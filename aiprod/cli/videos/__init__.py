@@ -1,1 +1,1 @@
-"""Ask for videos, singly or in batches, and follow, save and compare them."""
+"""Implement the commands that make, follow, save and compare videos, singly or in batches. Start at `generate.py`."""

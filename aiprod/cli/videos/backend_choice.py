@@ -1,4 +1,4 @@
-"""Choose between a server and this process."""
+"""Decide whether a command sends its request to a server, or runs the model in this process."""
 
 import os
 import sys
@@ -15,7 +15,7 @@ from aiprod_client.transports import BlockingTransport
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.hub.repositories import CHECK_DOWNLOAD
 
-PROBE_SECONDS = 5.0
+PROBE_SECONDS = 5.0  # the timeout for checking whether a server is running
 
 
 def choose_server(option: str | None) -> str | None:
@@ -48,7 +48,7 @@ def _probe(server: str) -> httpx2.Response:
 
 
 def _may_be_aiprod(answer: httpx2.Response) -> bool:
-    """Tell other programs on the default port apart. Serve's proxy answers 5xx for a lost API."""
+    """Tell AIPROD from another program on the default port. A 5xx counts: Serve's proxy sends it while the API is down."""
     with suppress(ValueError, TypeError):
         if "applications" in answer.json():
             return True

@@ -1,4 +1,7 @@
-"""`aiprod batch`: a file of prompts -> a batch on a server -> a folder of videos; `aiprod batches …`: the batches of a server"""
+"""Implement `aiprod batch`, which sends a file of prompts to a server and downloads the videos into a folder.
+
+`aiprod batches`, which lists and cancels a server's batches, is here too.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -24,12 +27,13 @@ from aiprod_client.errors import AiprodClientError
 from aiprod_client.retries import Retries
 from aiprod_client.settings import VideoSettings
 
+# QUICK gives up after one retry. PATIENT retries for long enough that the server can restart.
 QUICK, PATIENT = Retries(most=1), Retries(most=round(RETURN_SECONDS / Retries.longest_delay))
-SHOWN_MESSAGES = 5
-# The media of one batch: half of what a tenant may store by default.
+SHOWN_MESSAGES = 5  # the most errors or warnings printed; results.csv has all
+# Limits on the uploaded media of one batch: half of what a tenant may store by default.
 MAX_MEDIA = 5000
 MAX_MEDIA_BYTES = 1_000_000_000
-UPLOAD_SECONDS = 30 * 86_400  # else the uploads of an abandoned run would take from the tenant's limit for good
+UPLOAD_SECONDS = 30 * 86_400  # uploads expire after this, or an abandoned run would use up the tenant's storage limit for good
 
 batches = group("batches", help="List and cancel the batches of a server.")
 

@@ -1,4 +1,4 @@
-"""Turn the column names and cells that people write into the fields and values of a request."""
+"""Map the column names and cells of a user's table to the fields and values of a request, for `aiprod batch`."""
 
 import json
 import math
@@ -21,14 +21,14 @@ from deployments.service.parsing.request_reader import INTERNAL, RENAMED, VideoF
 from deployments.service.parsing.shapes import LINES, NAMED_LINES
 from deployments.service.parsing.uploads import MEDIA_NAMES, URL
 
-# Of these columns, the first that a file has holds the prompts.
+# The names of the prompt column, in order of preference.
 PROMPT_COLUMNS = ("prompt", "prompts", "positive_prompt", "prompt_en", "caption", "text")
-# Or else the only one with such a name: video_prompt, Scene prompt, promptText. "My prompts" is a title.
+# Failing those, a single column named like video_prompt, Scene prompt or promptText. "My prompts" does not match: it is a title.
 LIKE_PROMPT = re.compile(
     r"(?!n[ _-]|enhance|.*(neg|uncond))(?:[\w.-]*(prompt|caption)s?|[\w.-]+ (prompt|caption))(?:[ _-]?(text|en))?",
     re.IGNORECASE,
 )
-# A field -> other names of its column that can mean nothing else.
+# For each request field, the other column names that unambiguously mean it.
 COLUMN_NAMES = {
     "custom_id": "id",
     "negative_prompt": "negative neg_prompt n_prompt negative_prompts",
@@ -43,10 +43,12 @@ COLUMN_NAMES = {
     "reference_images": "reference_image",
     "sound": "audio_path",
 }
+# The field that each alternative column name means.
 SYNONYMS = {
     **{name: field for field, names in COLUMN_NAMES.items() for name in names.split()},
     **{name: rule.ours for name, rule in other_clients.FIELDS.items() if isinstance(rule, Synonym)},
 }
+# The request fields that a column may set.
 FIELDS = {
     *("custom_id", "size", "aspect_ratio", *MEDIA_NAMES),
     *(VideoFields.model_fields.keys() - {"metadata"}),  # data sets have a column of that name, with anything in it
@@ -54,6 +56,7 @@ FIELDS = {
     # A table's `style` or `quality` is its own, not the field of another server.
     *(name for name, rule in other_clients.FIELDS.items() if not isinstance(rule, Neutral | Ignored)),
 }
+# The fields whose cells stay strings.
 TEXTS = {
     *("prompt", "custom_id", "webhook_url", "user", "input_reference"),
     *(each.name for each in fields(VideoSettings) if str in get_args(each.type)),
@@ -64,6 +67,7 @@ NUMBER = re.compile(r"-?(\d+|\d{1,3}( \d{3})+)([.,]\d+)?")
 # A seed of 1,000 may be 1 or 1000. No field that takes fractions reaches a thousand, so 23,976 has one reading there.
 THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
 THOUSANDS_POINT = re.compile(r"[1-9]\d{0,2}\.000")  # which would pass for a whole number
+# The fields that take floats.
 FRACTIONS = {
     *(each.name for each in fields(VideoSettings) if float in get_args(each.type)),
     *(
@@ -105,7 +109,7 @@ def _similar_fields(name: str) -> list[str]:
 
 
 def names_image(column: str, cell: Any) -> bool:
-    """Return whether a cell has the file or the URL of a picture, or a list of them."""
+    """Return whether a cell has the file or the URL of an image, or a list of them."""
     text = str(cell)
     return bool(IMAGE_FILE.search(text) or (URL.match(text) and OF_IMAGES.search(field_of(column))))
 

@@ -1,4 +1,4 @@
-"""Write files into the folder of `aiprod batch`, and remember their content, so that only these are ever replaced."""
+"""Write files into the output folder of `aiprod batch`, and record their checksums, so that no user's file is overwritten."""
 
 import hashlib
 import json
@@ -11,12 +11,12 @@ from typing import Any
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files import user_files
 
-CHECKSUMS = ".written.jsonl"
-REPLACED = ".replaced"
+CHECKSUMS = ".written.jsonl"  # the journal of written files and their checksums
+REPLACED = ".replaced"  # the subfolder for backups of replaced files that have no checksum
 
 
 class WrittenFiles:
-    """The files that the command has written into a folder.
+    """Tracks the files that `aiprod batch` has written into a folder, and replaces only those.
 
     `listed` are the names in the folder's journal. Releases before 0.5.0 noted no checksums of these, so nobody can tell whether they
     were edited, and a copy is kept in REPLACED.
@@ -39,7 +39,7 @@ class WrittenFiles:
             raise InvalidRequestError(message, field="output")
 
     def write(self, name: str, content: bytes) -> str:
-        """Write a file, and return its name. That is another one if an obstacle has come up since the check."""
+        """Write a file, and return its name. If a user's file has taken the name since `check`, choose another."""
         path, checksum = self._folder / name, hashlib.sha256(content).hexdigest()
         is_there = _checksum_of(path) == checksum
         if not is_there and self._obstacle(name):

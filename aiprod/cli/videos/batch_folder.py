@@ -1,4 +1,4 @@
-"""The folder of `aiprod batch`: the videos, their table, and what the command needs to go on where it was.
+"""Manage the output folder of `aiprod batch`: the videos, a table of results, and the state needed to resume.
 
 results.csv      a row for each request: its file, or why it has none
 .results.jsonl   a line for each result, appended after its video is written
@@ -24,24 +24,24 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import write_file
 
 TABLE = "results.csv"
-NOT_IN_NAMES = re.compile(r'[\x00-\x1f<>:"/\\|?*\ud800-\udfff]|^[.\s-]')
-LONGEST_NAME = 50
-FORMULA = re.compile(r"\s*[=+\-@＝＋－＠]|[\t\r\n]")
+NOT_IN_NAMES = re.compile(r'[\x00-\x1f<>:"/\\|?*\ud800-\udfff]|^[.\s-]')  # characters that are unsafe in a file name
+LONGEST_NAME = 50  # characters of a row's id that its file name keeps
+FORMULA = re.compile(r"\s*[=+\-@＝＋－＠]|[\t\r\n]")  # the start of a cell that a spreadsheet would evaluate
 
 
 @dataclass(frozen=True)
 class Pending:
-    """A batch on the server: the id of its file, which is its idempotency key too, and the digest of each request by its id."""
+    """Records a submitted batch: the id of its input file, which is also its idempotency key, and each request's hash by id."""
 
     file_id: str
     hours: int
     digests: dict[str, str]
-    media_ids: Sequence[str] = ()  # of the files that its requests name
+    media_ids: Sequence[str] = ()  # the uploaded files that its requests refer to
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """What became of the request with an id and a digest."""
+    """Records the result of one request: its video or its error. `digest` is the request's hash."""
 
     id: str
     digest: str
@@ -53,7 +53,7 @@ class Outcome:
 
 
 class BatchFolder:
-    """A folder, which is created if it is missing. The `inputs` are never replaced."""
+    """Reads and writes the output folder, which it creates if needed. It never overwrites the `inputs`."""
 
     def __init__(self, path: Path, *, inputs: Iterable[Path] = ()) -> None:
         if path.exists() and not path.is_dir():

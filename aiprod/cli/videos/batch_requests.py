@@ -1,4 +1,4 @@
-"""The requests of `aiprod batch`. They name their media, which are read only to be uploaded."""
+"""Define the requests of `aiprod batch`. They hold references to their media files, which are loaded only for the upload."""
 
 import hashlib
 import json
@@ -9,12 +9,12 @@ from typing import Any
 
 from aiprod_client.settings import data_url
 
-INLINE_DIGEST_LENGTH = 16
+INLINE_DIGEST_LENGTH = 16  # hex digits of the request hashes in folders of earlier releases
 
 
 @dataclass(frozen=True)
 class Medium:
-    """A file that stands in a body in place of its URL. Files with the same content are equal."""
+    """Stands for a media file in a request body, instead of its URL. Files with the same content compare equal."""
 
     digest: str
     size: int
@@ -23,15 +23,15 @@ class Medium:
 
 @dataclass(frozen=True)
 class Row:
-    """A request with its id, or the reason why the row is none."""
+    """Holds one row of the input file: its id and request body, or the `error` that makes it invalid."""
 
     id: str
     prompt: str
     body: dict[str, Any]
-    digest: str = ""  # by which a folder knows the request
+    digest: str = ""  # the request's hash, by which the output folder recognizes it
     error: str | None = None
     has_own_id: bool = False
-    blanks: Mapping[str, Any] = field(default_factory=dict[str, Any])  # its nulls and empty texts
+    blanks: Mapping[str, Any] = field(default_factory=dict[str, Any])  # the fields whose cells are null or empty
 
     @property
     def media(self) -> set[Medium]:

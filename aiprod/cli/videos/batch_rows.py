@@ -1,4 +1,4 @@
-"""the records of a file, and the command's options -> a request for each row"""
+"""Turn each row of a prompt file into a request for `aiprod batch`. The command's options fill in missing fields."""
 
 import base64
 import hashlib
@@ -39,7 +39,7 @@ from deployments.service.parsing.uploads import LISTS, URL, URL_KEYS
 Fields = dict[str, Any]
 
 LENGTHS = {"seconds", "num_frames"}
-# Two ways to say the same: a row that has one does not take the other from the options.
+# Pairs of fields that set the same thing. A row that sets one side does not inherit the other from the command's options.
 ALTERNATIVES = (
     ({"seconds"}, {"num_frames"}),
     ({"size"}, {"width", "height", *SHAPE_FIELDS}),
@@ -50,9 +50,9 @@ ALTERNATIVES = (
     ({"lora"}, {"loras"}),
     ({"sigmas"}, SCHEDULE),
 )
-LONGEST_WORDS = 40
-LONGEST_ID = 512
-SHOWN_COLUMNS = 20
+LONGEST_WORDS = 40  # characters of the prompt in a generated row id
+LONGEST_ID = 512  # characters of a row id
+SHOWN_COLUMNS = 20  # the most column names that a message lists
 
 
 def read_rows(
@@ -141,7 +141,7 @@ class _RowReader:
         del self._options["prompt"]
 
     def read(self, record: Record, position: int) -> Iterator[Row]:
-        """Yield a record's request, or one for each picture that it asks for."""
+        """Yield a record's request, or one for each image that it asks for."""
         cells = self._cells(record.fields)
         outer = {self._field_of(column): cell for column, cell in cells.items()}
         is_line = isinstance(outer.get("body"), dict)  # in OpenAI's shape

@@ -1,4 +1,4 @@
-"""`aiprod evaluate`: how far the videos of two folders are apart"""
+"""Implement `aiprod evaluate`, which measures the distance between the videos of two folders."""
 
 from dataclasses import asdict
 from pathlib import Path
@@ -23,7 +23,7 @@ Dino = Annotated[
     typer.Option(metavar="MODEL", help=f"For real footage: a DINOv2 on the hub, a folder, or `default` for {DEFAULT_PARTS['dinov2']}."),
 ]
 
-# Distance -> what it is of.
+# The printed label of each distance.
 NAMES = {
     "dinov2_frechet": "Fréchet distance of DINOv2's features",
     "dinov2_paired": "cosine distance of DINOv2's features in pairs",

@@ -1,4 +1,4 @@
-"""`aiprod generate`, `plan` and `models`: the commands that need no server"""
+"""Implement `aiprod generate`, `plan` and `models`, which work with or without a server."""
 
 import os
 from collections.abc import Container, Sequence

@@ -1,4 +1,4 @@
-"""what a person types for an id -> the id: the whole one, a beginning that no other id has, or `last`; `video_` may be left out"""
+"""Resolve an id that a user typed: a whole id, a unique prefix of one, or `last`. The leading `video_` is optional."""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -10,13 +10,16 @@ from aiprod_client.operator_api import JobFilter
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.names import LAST, beginning_of, find_id
 
-HINT = "or its beginning, or `last` for the newest"
-PAGE = 100
+HINT = "or its beginning, or `last` for the newest"  # ends the help text of each id argument
+PAGE = 100  # ids fetched per request
 ALL_JOBS = JobFilter()
 
 
 def whole_id(typed: str, ids: Iterable[str], *, kind: str) -> str:
-    """Return the id that is meant; `ids` has the newest first. A text that is no beginning is returned as it is, for others to refuse."""
+    """Return the id that `typed` means among `ids`, which come newest first.
+
+    Text that matches no id is returned unchanged, so that the caller reports it as unknown.
+    """
     found = _as_whole(typed, kind=kind) or find_id(typed, ids, kind=kind)
     if found is None and typed == LAST:
         raise InvalidRequestError(f"there is no {kind} yet", field=kind)
@@ -24,7 +27,7 @@ def whole_id(typed: str, ids: Iterable[str], *, kind: str) -> str:
 
 
 def whole_video_id(client: Client, typed: str, *, of_any_tenant: bool = False) -> str:
-    """Return the id of one of the key's own videos. `of_any_tenant`: or of another's, if it is an operator's key."""
+    """Resolve the id of one of the API key's own videos. With `of_any_tenant`, an operator's key also finds those of others."""
     found = whole_id(typed, _own_video_ids(client, typed), kind="video")
     if of_any_tenant and _as_whole(found, kind="video") is None:
         with suppress(AiprodClientError):  # the key is no operator's

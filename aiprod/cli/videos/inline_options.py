@@ -1,6 +1,6 @@
-"""a prompt with another tool's settings in it -> the prompt alone, and the settings as fields
+"""Split a prompt that contains another tool's inline settings, such as `--w 832`, into plain text and request fields.
 
-Settings that can mean only one thing are taken. Anything else that looks like a setting is
+Only unambiguous settings are accepted. Anything else that looks like a setting is
 refused, since the model would read it as words.
 """
 
@@ -27,10 +27,10 @@ LETTERS = {
     "n": "negative_prompt",
     "i": "input_reference",
 }
-ALSO_MIDJOURNEYS = {"s", "w"}  # where they are `stylize` and `weird`
+ALSO_MIDJOURNEYS = {"s", "w"}  # ambiguous letters: in Midjourney they mean `stylize` and `weird`
 NUMBER = re.compile(r"\d+(\.\d+)?")
 ANY_TEXT = re.compile(r".*", re.DOTALL)
-# The fields that an option may set -> what its value looks like.
+# The fields that an inline option may set, each with the pattern of its value.
 VALUES = {
     **dict.fromkeys(("width", "height", "num_frames", "seed", "num_inference_steps"), re.compile(r"\d+")),
     **dict.fromkeys(("seconds", "fps", "guidance_scale", "flow_shift"), NUMBER),

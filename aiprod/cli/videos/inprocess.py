@@ -1,4 +1,4 @@
-"""Plan and make the videos of commands in this process, with the parts of `aiprod.VideoGenerator`."""
+"""Plan and generate a command's video in this process, using the same code as `aiprod.VideoGenerator`."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -17,25 +17,25 @@ from deployments.service.catalogue import list_models
 from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
 
 if TYPE_CHECKING:
-    from aiprod.local.device_stages import DeviceStages  # which imports torch; planning needs none
+    from aiprod.local.device_stages import DeviceStages  # imports torch, which planning does not need
 
 
 def understand_for(prompt: str, settings: VideoSettings, *, make: Callable[[str], Family], weights: str | None = None) -> PlannedRequest:
-    """Plan a request for the family that `make` returns for its model, which may be a folder or a name on the hub."""
+    """Validate and plan a request. `make` builds the family for the settings' model, which may be a folder or a hub name."""
     model, pipeline = split_model(settings.model or DEFAULT_FAMILY, weights)
     family = make(model)
     return understand(prompt, replace(settings, model=f"{family.name}/{pipeline}".rstrip("/")), family=family)
 
 
 def family_named(name: str, *, hint: str = "") -> Family:
-    """Describe a family for planning, which reads no weights."""
+    """Build a family for planning only, without reading its weights."""
     if names_weights(name):
         return make_with(family_args(name, None))
     return family_without_weights(name, hint=hint) or make_family(name, weights=None if name in (DEFAULT_FAMILY, *CATALOGUE) else RANDOM)
 
 
 def models() -> list[dict[str, Any]]:
-    """Describe the family that needs no other weights, as a server does in `GET /v1/models`."""
+    """Describe the built-in miniature model, as a server does in `GET /v1/models`."""
     family = make_family(DEFAULT_FAMILY)
     return list_models(RequestReader({family.name: family}))["data"]
 

@@ -1,4 +1,4 @@
-"""`aiprod jobs …`: the videos of a server"""
+"""Implement `aiprod jobs`, whose commands create, list, watch, download and cancel the videos of a server."""
 
 from collections.abc import Callable
 from contextlib import suppress

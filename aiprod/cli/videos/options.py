@@ -1,4 +1,7 @@
-"""The options of `aiprod generate` and `aiprod plan`: one for each field of VideoSettings, with its type and its line of the docstring"""
+"""Derive the options of `aiprod generate`, `plan` and similar commands from the fields of VideoSettings.
+
+Each option takes its type from the field, and its help from the field's line in the class's docstring.
+"""
 
 import functools
 import inspect
@@ -19,6 +22,7 @@ from aiprod_components.errors import InvalidRequestError, Subcode, with_hint
 
 SETTINGS = {setting.name: setting.type for setting in fields(VideoSettings)}
 HELP = dict(re.findall(r"^ +(\w+): (.+)$", VideoSettings.__doc__ or "", re.MULTILINE))
+# The settings whose option has another name.
 RENAMED = {
     "num_frames": "frames",
     "num_inference_steps": "steps",
@@ -31,10 +35,11 @@ RENAMED = {
     "more": "set",
 }
 FLAGS = {name: f"--{RENAMED.get(name, name).replace('_', '-')}" for name in SETTINGS}
-# Fields of the API -> the options by which a person at the terminal knows them. Plain words in a message stay as they are.
+# The option that replaces each API field's name in messages. Fields that are plain words, such as `size`, are not replaced.
 NAMES = {name: flag for name, flag in FLAGS.items() if "_" in name or name in ("keyframes", "tracks")} | {"input_reference": "--image"}
+# The settings that --set may give too.
 ALSO_BY_SET = {"seconds", "guidance_scale_2", "guidance_interval", "guidance_reuse_after", "boundary_ratio", "flow_shift"}
-# Settings with several values -> how one is written, and the help.
+# The repeatable options, each with its metavar and its help.
 REPEATED = {
     "keyframes": ("FRAME=FILE", "An image for a frame of the video."),
     "reference_images": ("FILE", "An image of a person or a thing that the video shows."),
@@ -44,7 +49,7 @@ REPEATED = {
     "loras": ("NAME[=SCALE]", "A LoRA of the family and its scale."),
     "more": ("FIELD=VALUE", "Any other field of the API; the value is JSON or text."),
 }
-# Headings of the help -> their settings. All others are inputs.
+# The settings under each heading of the help. All others go under INPUTS.
 SECTIONS = {
     "Model": "model pipeline loras more",
     "Video": "size num_frames seconds fps output_format stream",

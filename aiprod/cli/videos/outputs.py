@@ -1,4 +1,4 @@
-"""Check the output that a command is asked for, choose the settings that make it, and write the finished video."""
+"""Validate a command's output path, derive the format from it, and write the finished video."""
 
 import io
 import os
@@ -16,6 +16,7 @@ from aiprod_components.files import user_files
 from aiprod_components.files.generated import mark_as_generated
 from aiprod_components.words import words_in
 
+# The file extension of each media type.
 ENDINGS = {
     "video/mp4": ".mp4",
     "image/png": ".png",
@@ -26,14 +27,14 @@ ENDINGS = {
 }
 GIF = ".gif"
 STDOUT = "-"
-# The end of a file's name -> the output format that it is made from.
+# The output format to request for each file extension. A GIF is converted from an mp4.
 FORMATS = {GIF: "mp4", ".jpg": "jpeg"} | {f".{name}": name for name in ("mp4", "png", "jpeg", "webp", "m4a", "wav")}
 IMAGES = ("png", "jpeg", "webp")
-MAX_WORDS, LONGEST_NAME = 8, 60  # of a file's name
-GIF_MAX_RATE = 50  # browsers show a frame that lasts under 20 ms for 100 ms
-# The parameters of commands that name what is written, or are only text. Any other may name an input.
+MAX_WORDS, LONGEST_NAME = 8, 60  # words and characters in a file name that is made from the prompt
+GIF_MAX_RATE = 50  # frames per second; browsers stretch frames shorter than 20 ms to 100 ms
+# Command parameters that name an output or are plain text. Any other may name an input file, which must not be overwritten.
 NOT_INPUTS = {"output", "out", "save", "prompt", "prompts", "negative_prompt", "video", "user", "metadata"}
-AROUND_A_FILE = re.compile(r"[=,:]")  # as in 16=middle.png and H100:8,report.json:2
+AROUND_A_FILE = re.compile(r"[=,:]")  # separators around a file name in an argument, as in 16=middle.png and H100:8,report.json:2
 
 
 def is_stdout(path: Path | None) -> bool:

@@ -17,17 +17,17 @@ from aiprod_components.files.text_files import read_user_text
 Say = Callable[[str], object]
 
 ANY_PROMPT_COLUMN = (*PROMPT_COLUMNS, LIKE_PROMPT)
-NAME_THE_COLUMN = "name the column of the prompts with --prompt-column NAME"
+NAME_THE_COLUMN = "name the column of the prompts with --prompt-column NAME"  # a hint in errors, as is the next
 KEEP_THE_LINES = "if each line is a prompt, write `prompt` on a line above them"
 TABLES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson")
 JSON_BEGINS = re.compile(r'\s*[\[{][\s{]*"')
-JSON_PROMPT = re.compile(r'(^|[{,])\s*"(\w*prompts?|caption)"\s*:', re.IGNORECASE)
-ALIGNMENT = re.compile(r" {3,}")
-COLUMN_NAME = re.compile(r"(\S{1,40}( \S{1,40}){0,3})?")
-ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # which no prompt has among its keywords
-TITLE_LINES = 5  # below which only a line that speaks of prompts names columns; "hand,seed,soil" is a prompt there
+JSON_PROMPT = re.compile(r'(^|[{,])\s*"(\w*prompts?|caption)"\s*:', re.IGNORECASE)  # a line of JSON with a prompt
+ALIGNMENT = re.compile(r" {3,}")  # spaces that separate aligned columns
+COLUMN_NAME = re.compile(r"(\S{1,40}( \S{1,40}){0,3})?")  # a cell that is short enough to be a column's name
+ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # names that mark a header, since no comma-separated prompt contains them
+TITLE_LINES = 5  # further down, a header must mention prompts or captions; there "hand,seed,soil" is a prompt
 OF_PROMPTS = re.compile(r"prompt|caption", re.IGNORECASE)
-# Each line of these would pass for a prompt.
+# Document formats that are refused, because each of their lines would be taken for a prompt.
 DOCUMENTS = (".rtf", ".yaml", ".yml", ".toml", ".xml", ".html", ".htm", ".pdf")
 DOCUMENT_BEGINS = re.compile(r"(?i)\s*({\\rtf|%PDF|<\?xml|<!doctype|<html|---\n|\w+:\n\s*- |- prompt:)")
 COMMENT = re.compile(r"\s*#(?!\d)")  # "#1 fan" is a prompt

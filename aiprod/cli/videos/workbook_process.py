@@ -14,8 +14,8 @@ from zipfile import BadZipFile, ZipFile, is_zipfile
 from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, SheetTypeEnum, SheetVisibleEnum
 
 # Exit codes. With UNREADABLE, the output says what is wrong with the file.
-UNREADABLE = 3
-TOO_LARGE = 4
+UNREADABLE = 3  # the file is not a readable workbook
+TOO_LARGE = 4  # it exceeds the memory limit
 # openpyxl and pandas save a formula without its value. Excel gives one whose value is empty the type "str".
 FORMULA_WITHOUT_VALUE = re.compile(rb'<c (?![^>]*t="str")[^>]*><f\b[^>]*>[^<]*</f>(<v ?/>|<v></v>|</c>)')
 CHUNK_BYTES = 1 << 20
