@@ -8,7 +8,7 @@ from pathlib import Path
 from aiprod_components.errors import StorageFullError
 
 NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
-RESERVE_SHARE = 0.1  # default reserve, as a fraction of the disk
+RESERVE_FRACTION = 0.1  # default reserve, as a fraction of the disk
 LARGEST_RESERVE = 1_000_000_000  # upper limit of the default reserve, in bytes
 WAY_OUT = "delete videos or files, or ask the server's operator for more space"
 
@@ -41,5 +41,5 @@ def measure_space(folder: Path, reserve_bytes: int | None = None) -> Space | Non
     lacks_inodes = disk.f_files > 0 and disk.f_favail == 0
     free = 0 if lacks_inodes else disk.f_bavail * disk.f_frsize
     if reserve_bytes is None:
-        reserve_bytes = min(int(total * RESERVE_SHARE), LARGEST_RESERVE)
+        reserve_bytes = min(int(total * RESERVE_FRACTION), LARGEST_RESERVE)
     return Space(total, free, reserve_bytes)

@@ -44,6 +44,6 @@ def is_transient(error: BaseException) -> bool:
     return failure_of(error) is not Failure.PERMANENT
 
 
-def asked_pause(error: BaseException) -> float:
+def requested_pause(error: BaseException) -> float:
     """Return the seconds that the error's sender has asked to wait, as by `Retry-After`, or 0."""
     return error.retry_after if isinstance(error, errors.BusyError | errors.HostUnavailableError | errors.ModeratorBusyError) else 0.0

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def lasting_objects() -> Iterator[None]:
+def without_gc() -> Iterator[None]:
     """Pause garbage collection during imports, then freeze their objects, which Python would otherwise scan again and again."""
     gc.disable()
     try:

@@ -17,7 +17,7 @@ from ray import serve
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS, MODERATOR, SHARED
 from deployments.config.settings import ApiArgs, FamilyArgs, SharedArgs
-from deployments.start_retries import patiently
+from deployments.start_retries import call_with_retries
 
 
 def family(args: FamilyArgs) -> serve.Application:
@@ -25,7 +25,7 @@ def family(args: FamilyArgs) -> serve.Application:
     from deployments.family_root import FamilyRoot
     from deployments.replica.deployed import DeployedStage
 
-    made = patiently(args.make)
+    made = call_with_retries(args.make)
     args = args.pinned()
     own = args.own_stages(made)
     others = [stage for stage in stages_of(made) if stage not in own]

@@ -126,7 +126,7 @@ class Outgoing:
             target = await self._target(url, field=field)
             async with self._answer(target, "GET", field=field) as answer:
                 _check_answer(answer, target.url, field=field)
-                return await _read(answer, field=field, most=maximum, count=count)
+                return await _read(answer, field=field, max_bytes=maximum, count=count)
 
     async def post(self, url: str, *, body: bytes, headers: Mapping[str, str], field: str = "webhook_url") -> Reply:
         """Post a body. The response's body is not read. Raises InvalidRequestError like `fetch`."""
@@ -306,15 +306,15 @@ def _check_answer(answer: httpx2.Response, url: httpx2.URL, *, field: str) -> No
         )
 
 
-async def _read(answer: httpx2.Response, *, field: str, most: int, count: Callable[[int], None]) -> bytes:
-    too_large = InvalidRequestError(f"{field} has more than {most} bytes, the most that is fetched; name a smaller file", field=field)
+async def _read(answer: httpx2.Response, *, field: str, max_bytes: int, count: Callable[[int], None]) -> bytes:
+    too_large = InvalidRequestError(f"{field} has more than {max_bytes} bytes, the most that is fetched; name a smaller file", field=field)
     length = answer.headers.get("content-length", "")
-    if length.isdecimal() and int(length) > most:
+    if length.isdecimal() and int(length) > max_bytes:
         raise too_large
     data = bytearray()
     async for chunk in answer.aiter_raw():
         count(len(chunk))
         data += chunk
-        if len(data) > most:
+        if len(data) > max_bytes:
             raise too_large
     return bytes(data)

@@ -26,24 +26,24 @@ FIRST_SECONDS = 1.0  # first pause; it doubles with every retry
 MAX_SECONDS = 15.0
 COPYING = (FileChangingError, LoraChangingError)
 # errors that are retried; a missing bucket may be created meanwhile
-PASSING = (DatabaseAwayError, HubAwayError, StoreRefusedError, StoreUnavailableError, *COPYING)
+TRANSIENT = (DatabaseAwayError, HubAwayError, StoreRefusedError, StoreUnavailableError, *COPYING)
 
 T = TypeVar("T")
 
 
-def patiently(
-    make: Callable[..., T], /, *arguments: object, patience: float = math.inf, passing: tuple[type[AiprodError], ...] = PASSING
+def call_with_retries(
+    make: Callable[..., T], /, *arguments: object, timeout: float = math.inf, retry_on: tuple[type[AiprodError], ...] = TRANSIENT
 ) -> T:
-    """Call a function until what it needs is there, or its pauses sum to `patience` seconds. Any other error ends the start."""
+    """Call a function until what it needs is there, or its pauses sum to `timeout` seconds. Any other error ends the start."""
     seconds = FIRST_SECONDS
     while True:
         try:
             return make(*arguments)
-        except passing as error:
-            if patience <= 0:
+        except retry_on as error:
+            if timeout <= 0:
                 raise
             log.warning("the start waits, and tries again in %g s: %s", seconds, error.message)
             send_event(StartWaiting(error.message))
         time.sleep(seconds)
-        patience -= seconds
+        timeout -= seconds
         seconds = min(2 * seconds, MAX_SECONDS)

@@ -40,8 +40,8 @@ class ClusterDrain:
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
                 is_draining = await asyncio.wrap_future(self._thread.submit(self._cluster.is_draining))
-                asked = self._dispatcher.broadcast("drain_state")
-                states: list[DrainState] = await asked.results_async()
+                calls = self._dispatcher.broadcast("drain_state")
+                states: list[DrainState] = await calls.results_async()
         except NO_ANSWER:
             return DrainProgress(is_draining)
         if any(state.is_draining != is_draining for state in states):

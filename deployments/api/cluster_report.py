@@ -32,7 +32,7 @@ ANSWER_SECONDS = 1.5  # timeout for calls to dispatchers and ingresses
 
 
 @dataclass(frozen=True)
-class Known:
+class HeadReport:
     """Caches the head's last report: the cluster's state, the weights by family and stage, and whether the cluster is draining."""
 
     survey: Survey = field(default_factory=Survey)
@@ -53,7 +53,7 @@ class ClusterReport:
         dispatchers: DeploymentHandle,
         ingresses: Peer | None = None,
     ) -> None:
-        self.head = LastAnswer(self._ask_head, unknown=Known())
+        self.head = LastAnswer(self._ask_head, unknown=HeadReport())
         self._database_error = LastAnswer[str | None](self._ask_database, unknown=None)
         self._args = args
         self._loaded = loaded
@@ -63,7 +63,7 @@ class ClusterReport:
         self._ingresses = ingresses
         self._stages = {name: stages_of(family) for name, family in loaded.families.items()}
 
-    def states(self, known: Known) -> dict[str, str]:
+    def states(self, known: HeadReport) -> dict[str, str]:
         """Return the status of each application, also of those that Serve lacks."""
         return {**dict.fromkeys(self._loaded.names, ABSENT), **known.survey.applications}
 
@@ -123,10 +123,10 @@ class ClusterReport:
         answers = await self._ask("sent_steps", ids)
         return {job: steps for answer in answers for job, steps in answer.items()}
 
-    def _ask_head(self) -> Known:
+    def _ask_head(self) -> HeadReport:
         fetch = self._cluster.fetch_weights
         weights = {family: fetch(family, stages) for family, stages in self._stages.items()}
-        return Known(self._cluster.survey(), weights, self._cluster.is_draining())
+        return HeadReport(self._cluster.survey(), weights, self._cluster.is_draining())
 
     async def _count_unclaimed(self, survey: Survey) -> dict[str, int]:
         """Count the queued jobs that need each stage which does not serve."""
@@ -142,9 +142,9 @@ class ClusterReport:
         if self._ingresses is not None:
             with suppress(RayError, RayServeException, TimeoutError):
                 async with asyncio.timeout(2 * ANSWER_SECONDS):
-                    asked = (await self._ingresses.handle()).broadcast("figures")
+                    calls = (await self._ingresses.handle()).broadcast("figures")
                     # Only the blocking form keeps the others' answers when one is late.
-                    answers = await asyncio.to_thread(asked.results, timeout_s=ANSWER_SECONDS, return_exceptions=True)
+                    answers = await asyncio.to_thread(calls.results, timeout_s=ANSWER_SECONDS, return_exceptions=True)
         return [each for each in answers if isinstance(each, list)] or [collect_requests()]
 
     async def _ask(self, method: str, *arguments: object) -> list[Any]:

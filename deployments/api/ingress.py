@@ -31,7 +31,7 @@ from deployments.service.dispatchers import Dispatchers
 from deployments.service.file_ranges import FileRange
 from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.videos import VideoService
-from deployments.start_retries import patiently
+from deployments.start_retries import call_with_retries
 from deployments.storage.stores import check_shared_storage, open_storage
 from deployments.telemetry.logs import logger
 from deployments.telemetry.setup import start
@@ -51,7 +51,7 @@ class Ingress(Stoppable):
     def __init__(self, args: ApiArgs, dispatcher: DeploymentHandle, cluster: Cluster = RAY) -> None:
         start()
         check_shared_storage(args, machines=cluster.count_machines())
-        self._loaded = patiently(load_families, args)
+        self._loaded = call_with_retries(load_families, args)
         self._reader = RequestReader(
             self._loaded.families,
             faults=self._loaded.faults,
@@ -60,7 +60,7 @@ class Ingress(Stoppable):
         ).prepare()
         self._dispatcher = cluster.connected(dispatcher)
         self._waking = Notices(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
-        storage = patiently(open_storage, args)
+        storage = call_with_retries(open_storage, args)
         self._args = args
         self._report = ClusterReport(
             args,

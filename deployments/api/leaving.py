@@ -14,7 +14,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 ENDING = Path("/tmp/aiprod-ending")  # exists once the pod is about to end; it may still get new connections
 UNLISTED = Path("/tmp/aiprod-unlisted")  # exists once the Service sends the pod no new connections
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 LONGEST_CALL_SECONDS = 24 * 3600.0  # grace period for open gRPC calls; in practice, the pod ends first
 
 _watchers: set[asyncio.Task[None]] = set()  # the event loop holds its tasks only weakly
@@ -54,5 +54,5 @@ def stop_grpc_when_unlisted(servicer: object, server: grpc.aio.Server) -> None:
 
 async def _stop_when_unlisted(server: grpc.aio.Server) -> None:
     while not UNLISTED.exists():
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
     await server.stop(LONGEST_CALL_SECONDS)

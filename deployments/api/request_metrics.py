@@ -13,14 +13,14 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from aiprod_components import errors
 from deployments.service.problems import Problem
-from deployments.telemetry.metric_table import API_REFUSALS, API_REQUESTS, API_SECONDS, INGRESS, OF_INGRESSES
+from deployments.telemetry.metric_table import API_REFUSALS, API_REQUESTS, API_SECONDS, INGRESS, INGRESS_METRICS
 from deployments.telemetry.registry import Registry
 
 CLIENT_LEFT = 499
 OTHER = "other"  # the `operation` label of a request that matches no route; its path must not become a label
 LIMITS = (errors.RateLimitedError, errors.OverloadedError, errors.QueueFullError, errors.QuotaError, errors.StorageFullError)
 
-_registry = Registry(OF_INGRESSES, label=INGRESS)
+_registry = Registry(INGRESS_METRICS, label=INGRESS)
 _registry.start((API_REFUSALS, {"reason": limit.code}) for limit in LIMITS)
 _registry.start((API_REQUESTS, {"protocol": protocol, "operation": OTHER, "status": "429"}) for protocol in ("http", "grpc"))
 

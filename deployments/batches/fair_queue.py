@@ -16,7 +16,7 @@ AT_ONCE = 4  # batches that are worked on at once, each of a different tenant
 Act = Callable[[], Awaitable[None]]
 
 
-class Turns:
+class FairQueue:
     """Runs at most one task for each batch, and calls `on_end` after each."""
 
     def __init__(self, on_end: Callable[[], None]) -> None:

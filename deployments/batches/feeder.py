@@ -13,7 +13,7 @@ from functools import partial
 
 from aiprod_components.errors import ConflictError
 from deployments.batches import results
-from deployments.batches.fair_queue import Act, Turns
+from deployments.batches.fair_queue import Act, FairQueue
 from deployments.batches.intake import LineTaker
 from deployments.config.families import LoadedFamilies
 from deployments.config.settings import ApiArgs
@@ -37,8 +37,8 @@ class Feeder:
         self._taker = LineTaker(args, loaded, storage)
         self._wake = asyncio.Event()
         # Two separate queues: taking lines may wait minutes for their media, and results and cancellations must not wait for that.
-        self._taking = Turns(self._wake.set)
-        self._ending = Turns(self._wake.set)
+        self._taking = FairQueue(self._wake.set)
+        self._ending = FairQueue(self._wake.set)
         self._is_live = False
 
     def notice(self) -> None:

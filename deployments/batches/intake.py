@@ -28,7 +28,7 @@ from deployments.batches import pauses, results
 from deployments.batches.lines import Line, read_deferred, unread_lines
 from deployments.config.families import LoadedFamilies
 from deployments.config.settings import ApiArgs
-from deployments.failures import asked_pause, is_transient
+from deployments.failures import is_transient, requested_pause
 from deployments.jobs.batches import Batch, Deferral, LiveBatch, Obstacle, OpenLine
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import FAILED
@@ -91,7 +91,7 @@ class LineTaker:
     async def take(self, batch: Batch, count: int) -> None:
         """Take up to `count` lines. After a transient error the batch is not due for a time."""
         try:
-            await in_store_thread(self._check_room, batch.tenant, self._wait_of(batch).cost)
+            await in_store_thread(self._check_capacity, batch.tenant, self._wait_of(batch).cost)
         except (QuotaError, StorageFullError) as error:
             await self._pause(batch, error, pauses.BATCH_PAUSE)
             return
@@ -100,17 +100,17 @@ class LineTaker:
                 if (after := await self._take_line(batch, line)) is None:
                     return
                 batch = after
-        except QuotaError as error:  # from now on `_check_room` knows the line's cost
+        except QuotaError as error:  # from now on `_check_capacity` knows the line's cost
             await self._pause(batch, error, pauses.BATCH_PAUSE)
         except Exception as error:
             if not is_transient(error):
                 raise
             wait = self._wait_of(batch)
             wait.failures += 1
-            seconds = max(pauses.batch_pause(wait.failures), asked_pause(error))
+            seconds = max(pauses.batch_pause(wait.failures), requested_pause(error))
             await self._pause(batch, error, seconds)
 
-    def _check_room(self, tenant: str, cost: float | None) -> None:
+    def _check_capacity(self, tenant: str, cost: float | None) -> None:
         """Raise the obstacles that show without reading, fetching or planning a line."""
         self._storage.check_space()
         if cost is not None:
@@ -182,7 +182,7 @@ class LineTaker:
         return None
 
     async def _submit(self, batch: Batch, line: Line, row: OpenLine, body: Body) -> Batch | None:
-        with self._intake.room.hold(batch.tenant) as count:
+        with self._intake.budget.hold(batch.tenant) as count:
             with image_errors() if batch.endpoint == IMAGES_ENDPOINT else nullcontext():
                 planned = await self._intake.plan(body, tenant=batch.tenant, count=count)
             # A batch that is stopped now must not leave uploads without a job.

@@ -98,11 +98,11 @@ class Line:
 
 
 def _image_body(sent: Body) -> Body:
-    asked, bodies = read_images(sent)
-    if asked.n != 1:
-        message = f"n must be 1 in a batch, got {asked.n}; write a line for each picture"
+    options, bodies = read_images(sent)
+    if options.n != 1:
+        message = f"n must be 1 in a batch, got {options.n}; write a line for each picture"
         raise InvalidRequestError(message, field="n")
-    if asked.response_format == "url":
+    if options.response_format == "url":
         message = "response_format url would expire before a batch is read; leave it out"
         raise InvalidRequestError(message, field="response_format")
     return bodies[0]

@@ -97,8 +97,8 @@ def _write_files(batch: Batch, storage: Storage, must_be_checked: bool) -> dict[
         for result in _all_results(batch, storage):
             kind = "output" if result["error"] is None else "error"
             if kind == "output" and batch.endpoint == IMAGES_ENDPOINT:
-                has_room = written[kind].tell() < MAX_INLINE_BYTES
-                _add_image(result, storage, must_be_checked, has_room=has_room)
+                has_space = written[kind].tell() < MAX_INLINE_BYTES
+                _add_image(result, storage, must_be_checked, has_space=has_space)
             written[kind].write(json.dumps(result).encode() + b"\n")
             counts[kind] += 1
         for kind, content in written.items():
@@ -110,12 +110,12 @@ def _write_files(batch: Batch, storage: Storage, must_be_checked: bool) -> dict[
     return files
 
 
-def _add_image(result: Result, storage: Storage, must_be_checked: bool, *, has_room: bool) -> None:
+def _add_image(result: Result, storage: Storage, must_be_checked: bool, *, has_space: bool) -> None:
     """Put the image into its result, or a warning that says why it is not there."""
     assert result["response"] is not None, "the line was completed"
     answer = result["response"]["body"]
     (image,) = answer["data"]
-    if not has_room:
+    if not has_space:
         answer["warnings"].append(f"the output file is full; download /v1/videos/{image['id']}/content")
         return
     try:

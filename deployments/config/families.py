@@ -10,7 +10,7 @@ from aiprod_components.errors import AiprodError, CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.hub.repositories import is_named
 from deployments.config.settings import ApiArgs, FamilyArgs
-from deployments.start_retries import COPYING, patiently
+from deployments.start_retries import COPYING, call_with_retries
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -37,8 +37,10 @@ def load_families(args: ApiArgs) -> LoadedFamilies:
     errors: dict[str, AiprodError] = {}
     for family in args.families:
         try:
-            once_copied = partial(patiently, family.make, passing=COPYING)  # a copy in progress ends by itself, while an outage may not
-            made = families[family.name] = patiently(once_copied, patience=HUB_SECONDS)
+            once_copied = partial(
+                call_with_retries, family.make, retry_on=COPYING
+            )  # a copy in progress ends by itself, while an outage may not
+            made = families[family.name] = call_with_retries(once_copied, timeout=HUB_SECONDS)
             if made.warning is not None:
                 log.warning("model %s: %s", family.name, made.warning)
         except AiprodError as error:

@@ -19,7 +19,7 @@ from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, S
 
 UNNAMED = "default"  # Serve's name for an application without one
 MAX_AUTO = 100  # max replicas that Serve allows with `num_replicas: auto`
-MIN_SHARE = 1e-3  # how much of an accelerator_type resource Ray reserves for a replica
+ACCELERATOR_FRACTION = 1e-3  # how much of an accelerator_type resource Ray reserves for a replica
 HTTP_PORT = 8000
 GRPC_PORT = 9000
 
@@ -135,7 +135,7 @@ class Deployment(_Options):
         if bundles := self.placement_group_bundles:
             return {name: sum(each.get(name, 0) for each in bundles) for bundle in bundles for name in bundle}
         actor = self.ray_actor_options
-        kind = {f"accelerator_type:{actor.accelerator_type}": MIN_SHARE} if actor.accelerator_type else {}
+        kind = {f"accelerator_type:{actor.accelerator_type}": ACCELERATOR_FRACTION} if actor.accelerator_type else {}
         return {"CPU": actor.num_cpus, "GPU": actor.num_gpus, **actor.resources, **kind}
 
     @property

@@ -41,7 +41,7 @@ from deployments.messages.orders import Report, Wanted
 from deployments.replica.signature import check_provenance
 from deployments.results.reports import take_reports
 from deployments.scheduling.job_priority import JobClass, JobPriority
-from deployments.start_retries import patiently
+from deployments.start_retries import call_with_retries
 from deployments.storage.stores import Storage, check_shared_storage, open_storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import logger
@@ -64,8 +64,8 @@ class Dispatcher(Stoppable):
         check_shared_storage(args, machines=cluster.count_machines())
         if args.provenance is not None:
             check_provenance(args.provenance)
-        self.storage: Storage = patiently(open_storage, args)
-        loaded = patiently(load_families, args)
+        self.storage: Storage = call_with_retries(open_storage, args)
+        loaded = call_with_retries(load_families, args)
         self._stages = KnownStages(loaded.families, cluster)
         self._config = DispatcherConfig()
         self.owner = f"{os.uname().nodename}-{os.getpid()}-{os.urandom(4).hex()}"

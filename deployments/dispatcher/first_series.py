@@ -12,7 +12,7 @@ from deployments.failures import FAILURES, Failure
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, FINAL
 from deployments.jobs.spans import LOST
 from deployments.telemetry import metric_table
-from deployments.telemetry.metric_table import FINDING_KINDS, OF_DISPATCHERS, Metric
+from deployments.telemetry.metric_table import DISPATCHER_METRICS, FINDING_KINDS, Metric
 
 PUT_BACK = "put_back"  # outcome label of an attempt whose job is requeued
 
@@ -49,7 +49,7 @@ VALUES: Mapping[Metric, Sequence[Mapping[str, Collection[str]]]] = {
 def list_series(family: str, pipelines: Collection[str], stages: Collection[str]) -> Iterator[Series]:
     """Yield every series that the jobs of a family can add to."""
     of_family = {"family": (family,), "pipeline": pipelines, "stage": stages}
-    for metric in (metric for metric in OF_DISPATCHERS if metric.kind != "gauge"):
+    for metric in (metric for metric in DISPATCHER_METRICS if metric.kind != "gauge"):
         for row in VALUES.get(metric, [{}]):
             choices = {**of_family, **row}
             for values in product(*(choices[label] for label in metric.labels)):

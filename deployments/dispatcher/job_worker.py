@@ -42,7 +42,7 @@ from deployments.scheduling.batch_gates import BatchGates
 from deployments.scheduling.job_priority import JobClass
 from deployments.server_events import JobEnded, send_event
 from deployments.service.parsing.body import MAX_BYTES
-from deployments.service.upload_budget import UploadRoom
+from deployments.service.upload_budget import UploadBudget
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import log_context, logger
@@ -82,7 +82,7 @@ class JobWorker:
             host_of=lambda place: stages.now.hosts.get(place),  # noqa: PLW0108 - `now` changes
         )
         # One gate per job class, since a batch job holds its uploads while it waits behind interactive ones.
-        self._rooms = {job_class: UploadRoom(UPLOAD_BYTES, small_bytes=MAX_BYTES) for job_class in JobClass}
+        self._rooms = {job_class: UploadBudget(UPLOAD_BYTES, small_bytes=MAX_BYTES) for job_class in JobClass}
         self._replica = replica_id()
         self._started_at = time.time()
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from aiprod_components.errors import MissingArtifactError, ModeratorError, WeightsChangedError
 from deployments.config.settings import DispatcherConfig
-from deployments.failures import Failure, asked_pause, failure_of
+from deployments.failures import Failure, failure_of, requested_pause
 from deployments.scheduling.job_priority import JobClass
 
 WAIT_SECONDS = 3.0
@@ -51,4 +51,4 @@ def retry_after(
         seconds = config.refused_seconds * (1 if counts else min(attempt, MAX_PAUSES))
     else:
         seconds = WAIT_SECONDS
-    return Retry(max(seconds, asked_pause(error)), counts, is_here)
+    return Retry(max(seconds, requested_pause(error)), counts, is_here)

@@ -22,7 +22,7 @@ class DispatcherTelemetry:
     """Counts events of one dispatcher, and records the spans of its jobs and attempts."""
 
     def __init__(self, owner: str, families: Iterable[Family] = ()) -> None:
-        self._registry = Registry(metric_table.OF_DISPATCHERS, label=metric_table.DISPATCHER)
+        self._registry = Registry(metric_table.DISPATCHER_METRICS, label=metric_table.DISPATCHER)
         self._owner = owner
         for family in families:
             pipelines = family.architecture.pipelines  # also those that a new LoRA would allow

@@ -76,8 +76,8 @@ class Deliverer:
         if error is None:
             await in_database_thread(self._outbox.delivered, delivery.id)
         else:
-            asked_pause = 0.0 if reply is None else reply.retry_after
-            await in_database_thread(self._outbox.undelivered, delivery.id, error, tries, asked_pause)
+            requested_pause = 0.0 if reply is None else reply.retry_after
+            await in_database_thread(self._outbox.undelivered, delivery.id, error, tries, requested_pause)
         self._note(result)
         if context is not None:
             facts: dict[str, Any] = {

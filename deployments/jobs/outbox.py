@@ -65,7 +65,7 @@ class Outbox:
         with self._database.write() as connection:
             connection.execute(delete(outbox).where(outbox.c.id == id))
 
-    def undelivered(self, id: str, error: str, give_up_after: int, asked_pause: float = 0.0) -> None:
+    def undelivered(self, id: str, error: str, give_up_after: int, requested_pause: float = 0.0) -> None:
         """Postpone an event, longer after each try, and at least by the seconds that its receiver has asked for.
 
         After `give_up_after` tries it is given up, and stays with its last error.
@@ -73,7 +73,7 @@ class Outbox:
         with self._database.write() as connection:
             tries = connection.scalar(select(outbox.c.tries).where(outbox.c.id == id, outbox.c.due_at.is_not(None)))
             if tries is not None:
-                due_at = None if tries >= give_up_after else Clock() + max(wait_after(tries), asked_pause)
+                due_at = None if tries >= give_up_after else Clock() + max(wait_after(tries), requested_pause)
                 change = update(outbox).where(outbox.c.id == id, outbox.c.tries == tries)  # unless another try has begun
                 connection.execute(change.values(due_at=due_at, error=error[:LONGEST_ERROR]))
 

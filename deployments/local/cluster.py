@@ -24,7 +24,7 @@ from deployments import ray_internals
 from deployments.addresses import LOOPBACK
 from deployments.config.resources import lacking_resources
 from deployments.config.view import ServeConfig
-from deployments.fast_imports import lasting_objects
+from deployments.fast_imports import without_gc
 from deployments.local.worker_errors import describe_failed_worker, wait_for_worker
 from deployments.machine import is_apple_silicon
 
@@ -213,7 +213,7 @@ def noting_errors(folder: Path) -> Iterator[None]:
 
 
 def main() -> None:
-    with lasting_objects():
+    with without_gc():
         import ray
 
     config, *options = sys.argv[1:]
@@ -231,7 +231,7 @@ def main() -> None:
             _write_reason(beside, f"{'; '.join(errors)}; {FITTING}")
             sys.exit("; ".join(errors))
         wait_for_worker(logs)
-        with lasting_objects():
+        with without_gc():
             from ray.serve.scripts import cli
 
         # Ray runs already, so this starts no other. The default of --app-dir would put the current folder first on the import path.

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from deployments.config.settings import FamilyArgs, SharedArgs
-from deployments.fast_imports import lasting_objects
+from deployments.fast_imports import without_gc
 from deployments.head.stoppable import Stoppable
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import CachedStep, Order
@@ -50,7 +50,7 @@ class _Deployed(Stoppable, Generic[R]):
 
 class DeployedStage(_Deployed["replica.StageReplica"]):
     def __init__(self, family: FamilyArgs, stage: str) -> None:
-        with lasting_objects():
+        with without_gc():
             from deployments.replica.replica import StageReplica
 
         self._replica = StageReplica(family, stage)
@@ -58,7 +58,7 @@ class DeployedStage(_Deployed["replica.StageReplica"]):
 
 class DeployedSharedProcess(_Deployed["replica.SharedReplica"]):
     def __init__(self, args: SharedArgs) -> None:
-        with lasting_objects():
+        with without_gc():
             from deployments.replica.replica import SharedReplica
 
         self._replica = SharedReplica(args)

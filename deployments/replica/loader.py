@@ -14,7 +14,7 @@ from deployments.replica.gpu.out_of_memory import load_error
 from deployments.replica.gpu.residency import GPU
 from deployments.replica.weight_swap import SwappableStage
 from deployments.server_events import StageState, send_event
-from deployments.start_retries import patiently
+from deployments.start_retries import call_with_retries
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -27,7 +27,7 @@ def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *,
     thread.submit(_use_threads, max(granted, _configured_threads(config, gpu)))
     for stage in stages:
         with reporting_progress():
-            patiently(partial(_load, stage, config.weights, thread=thread, gpu=gpu))
+            call_with_retries(partial(_load, stage, config.weights, thread=thread, gpu=gpu))
     thread.submit(_use_threads, granted).result()
 
 

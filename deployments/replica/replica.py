@@ -44,7 +44,7 @@ from deployments.replica.preset_prompts import PresetPrompts
 from deployments.replica.rank_actors import ranks_here
 from deployments.replica.weight_swap import SwappableStage
 from deployments.scheduling.routing import Load
-from deployments.start_retries import COPYING, patiently
+from deployments.start_retries import COPYING, call_with_retries
 from deployments.telemetry.logs import log_context, logger
 from deployments.telemetry.setup import start
 from deployments.telemetry.span_export import flush
@@ -239,7 +239,7 @@ class StageReplica(Replica):
     """One replica of one stage of one family. Exchanges its weights between two calls."""
 
     def __init__(self, family: FamilyArgs, stage: str, cluster: Cluster = RAY) -> None:
-        super().__init__(stage, [(patiently(family.make), stage)], cluster)
+        super().__init__(stage, [(call_with_retries(family.make), stage)], cluster)
         (self._stage,) = self._stages
 
     def _find(self, family: str | None, name: str | None = None) -> SwappableStage:
@@ -248,7 +248,7 @@ class StageReplica(Replica):
     async def apply_config(self, config: StageConfig) -> None:
         began, weights = time.perf_counter(), config.weights
         if weights != self._stage.weights:
-            family = await asyncio.to_thread(patiently, self._prepare, weights, passing=COPYING)
+            family = await asyncio.to_thread(call_with_retries, self._prepare, weights, retry_on=COPYING)
             async with self._health.updating():
                 await asyncio.wrap_future(self._thread.submit(self._stage.load, family, weights))
             log.info("stage %s serves %s after %.1f s", self._name, weights or "the family's weights", time.perf_counter() - began)
@@ -266,7 +266,7 @@ class SharedReplica(Replica):
     _config = SharedConfig
 
     def __init__(self, args: SharedArgs, cluster: Cluster = RAY) -> None:
-        families = [patiently(each.make) for each in args.families]
+        families = [call_with_retries(each.make) for each in args.families]
         super().__init__(SHARED, [(family, stage) for family in families for stage in args.stages_of(family)], cluster)
 
     def _ranks_by_stage(self, stages: Sequence[tuple[Family, str]], ranks: Ranks | None) -> list[Ranks | None]:

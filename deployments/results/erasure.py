@@ -118,9 +118,9 @@ class Eraser:
     def _next_videos(self) -> list[str]:
         """Return the videos after those of the last clearing. After the last one it begins with the first again."""
         artifacts = self._storage.artifacts
-        videos = artifacts.folders_after("videos", self._last_video, most=FOLDERS_AT_ONCE)
+        videos = artifacts.folders_after("videos", self._last_video, limit=FOLDERS_AT_ONCE)
         if lacking := FOLDERS_AT_ONCE - len(videos):
-            videos += [each for each in artifacts.folders_after("videos", "", most=lacking) if each <= self._last_video]
+            videos += [each for each in artifacts.folders_after("videos", "", limit=lacking) if each <= self._last_video]
         if videos:
             self._last_video = videos[-1]
         return videos

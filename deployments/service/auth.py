@@ -24,8 +24,8 @@ SCOPES = (READ, WRITE, METRICS, ADMIN, OPERATOR)
 POLLS_PER_MINUTE = 120  # polls allowed for each job that may be queued: twice as many as SGLang's client sends
 LOCAL_TENANT = "local"  # owns everything on a server without keys
 LONGEST_WAIT = 120  # max seconds that a rate-limited caller is asked to wait
-LOOK_SECONDS = 1.0  # how often a server without keys checks whether the first key has been created
-LOOK_TIMEOUT = 0.5  # timeout of that check: many requests need no database, and must not wait for one that is down
+KEY_CHECK_SECONDS = 1.0  # how often a server without keys checks whether the first key has been created
+KEY_CHECK_TIMEOUT = 0.5  # timeout of that check: many requests need no database, and must not wait for one that is down
 
 
 @dataclass(frozen=True)
@@ -71,10 +71,10 @@ class Authenticator:
             return True
         if key and SECRET.fullmatch(key):  # it may be a moment old, and must never count as `local`
             await self._look_for_keys()
-        elif time.monotonic() - self._looked_at >= LOOK_SECONDS:
+        elif time.monotonic() - self._looked_at >= KEY_CHECK_SECONDS:
             self._looked_at = time.monotonic()
             with suppress(UnavailableError, TimeoutError):
-                await asyncio.wait_for(self._look_for_keys(), LOOK_TIMEOUT)
+                await asyncio.wait_for(self._look_for_keys(), KEY_CHECK_TIMEOUT)
         return self.are_needed
 
     async def _look_for_keys(self) -> None:

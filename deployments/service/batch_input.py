@@ -12,7 +12,7 @@ ENDPOINT = "/v1/videos"
 IMAGES_ENDPOINT = "/v1/images/generations"
 # The limits of a file, the same as OpenAI's.
 MAX_LINES = 50_000
-MOST_BYTES = 200_000_000
+MAX_FILE_BYTES = 200_000_000
 MAX_BLANK = 4 * MAX_LINES
 EXAMPLE = '{"custom_id": "ball", "method": "POST", "url": "/v1/videos", "body": {"prompt": "a red ball"}}'
 

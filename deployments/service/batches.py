@@ -33,7 +33,7 @@ from deployments.service.idempotency import check_key
 from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
 from deployments.service.parsing.body_threads import BodyThreads
 from deployments.service.temporary_space import temporary_space
-from deployments.service.upload_budget import CountBytes, UploadRoom
+from deployments.service.upload_budget import CountBytes, UploadBudget
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
@@ -49,8 +49,8 @@ Fields = TypeVar("Fields", bound=BaseModel)
 class BatchService:
     """Creates, lists and deletes files and batches. Raises only AiprodErrors. `wake` tells a dispatcher that there is work."""
 
-    def __init__(self, storage: Storage, wake: Callable[[], Awaitable[None]], room: UploadRoom) -> None:
-        self._room = room
+    def __init__(self, storage: Storage, wake: Callable[[], Awaitable[None]], budget: UploadBudget) -> None:
+        self._budget = budget
         self._storage, self._wake = storage, wake
         self._threads = BodyThreads()  # separate from the store's threads: copying 200 MB takes seconds, and downloads would wait
         self._uploads = Counter[str]()
@@ -62,7 +62,7 @@ class BatchService:
             raise RateLimitedError(f"{MAX_UPLOADS} of your files are being uploaded; try again when one is stored")
         self._uploads[caller.tenant] += 1
         try:
-            with self._room.hold(caller.tenant) as count:
+            with self._budget.hold(caller.tenant) as count:
                 yield count
         finally:
             self._uploads[caller.tenant] -= 1
@@ -100,7 +100,7 @@ class BatchService:
     async def list_files(
         self, *, caller: Caller, after: str | None = None, limit: int = MAX_FILES, order: str = "desc", purpose: str | None = None
     ) -> Page[File]:
-        check_page(after, limit, order, most=MAX_FILES)
+        check_page(after, limit, order, max_limit=MAX_FILES)
         found, has_more = await in_database_thread(self._storage.files.page, caller.tenant, after, limit, order, purpose)
         return page_of(list(map(file_object, found)), has_more=has_more)
 
@@ -122,11 +122,11 @@ class BatchService:
             self._storage.leftovers.note([batch_file_key(file_id)])
 
     async def create(self, fields: Mapping[str, Any], *, caller: Caller, idempotency_key: str | None = None) -> Batch:
-        asked = _validate(BatchFields, {name: value for name, value in fields.items() if value is not None})
+        options = _validate(BatchFields, {name: value for name, value in fields.items() if value is not None})
         if idempotency_key is not None:
             check_key(idempotency_key)
-        hours, kept = int(asked.completion_window.removesuffix("h")), self._seconds_of(asked.output_expires_after)
-        new = NewBatch(caller.tenant, asked.input_file_id, hours, asked.metadata, kept, idempotency_key, asked.endpoint)
+        hours, lifetime = int(options.completion_window.removesuffix("h")), self._seconds_of(options.output_expires_after)
+        new = NewBatch(caller.tenant, options.input_file_id, hours, options.metadata, lifetime, idempotency_key, options.endpoint)
         batch = await in_database_thread(self._create_if_space, new, caller.key_id)
         await self._wake()
         return batch

@@ -95,5 +95,5 @@ def _abilities(family: Family) -> Abilities:
     }
 
 
-def describe_plan(asked: PlannedRequest) -> dict[str, Any]:
-    return {**describe(asked.plan), **describe_request(asked.request, asked.plan, warnings=asked.warnings)}
+def describe_plan(planned: PlannedRequest) -> dict[str, Any]:
+    return {**describe(planned.plan), **describe_request(planned.request, planned.plan, warnings=planned.warnings)}

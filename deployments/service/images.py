@@ -26,12 +26,12 @@ async def make_images(service: VideoService, bodies: list[Body], *, caller: Call
         return [await service.ended(video_id, caller=caller) for video_id in ids]
 
 
-async def images_object(service: VideoService, jobs: list[Job], asked: ImageFields, *, url_of: Callable[[str], str]) -> Images:
+async def images_object(service: VideoService, jobs: list[Job], options: ImageFields, *, url_of: Callable[[str], str]) -> Images:
     """Describe completed jobs as OpenAI describes images."""
 
     async def describe(job: Job) -> Image:
         image = describe_image(job)
-        if asked.response_format == "url":
+        if options.response_format == "url":
             image["url"] = url_of(job.id)
         else:
             content = await service.content_of(job)

@@ -21,7 +21,7 @@ from deployments.service.parsing.media_downloads import download_media
 from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
 from deployments.service.parsing.stored_media import read_stored_media
 from deployments.service.parsing.uploads import LARGE_MEDIA
-from deployments.service.upload_budget import CountBytes, UploadRoom
+from deployments.service.upload_budget import CountBytes, UploadBudget
 from deployments.storage.artifacts import job_folder, upload_folder, upload_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
@@ -49,7 +49,7 @@ class PreparedJob:
 
 
 class Intake:
-    """Turns bodies into jobs: `plan`, then `submit`, both while holding some of its `room`.
+    """Turns bodies into jobs: `plan`, then `submit`, both while holding some of its `budget`.
 
     To write several rows in one transaction, call `prepare`, then `create` or `discard`.
     Call `Storage.check_space` before that transaction.
@@ -60,7 +60,7 @@ class Intake:
         self._storage = storage
         self._outgoing = Outgoing(args.outgoing)
         self.threads = BodyThreads()
-        self.room = UploadRoom()
+        self.budget = UploadBudget()
 
     async def plan(self, body: Body, *, tenant: str, count: CountBytes) -> PlannedRequest:
         """Fetch the media that a body names by URL or file id, then validate and plan it."""

@@ -51,22 +51,22 @@ class NameService:
         self._served = served
         self._queue = ReportQueue()
 
-    async def resolve(self, asked: NameFields, *, caller: Caller) -> Names:
+    async def resolve(self, query: NameFields, *, caller: Caller) -> Names:
         """Return the full names. Raises NotFoundError, which lists all that are unknown."""
-        if asked.key is not None and SECRET.search(asked.key):
+        if query.key is not None and SECRET.search(query.key):
             message = "key must be a key's id, not its secret; `aiprod keys list` shows the ids"
             raise InvalidRequestError(message, field="key")
-        tenant = visible_tenant(asked.tenant, caller)
-        return await self._queue.run(self._resolve, asked, tenant, caller, tenant=caller.tenant)
+        tenant = visible_tenant(query.tenant, caller)
+        return await self._queue.run(self._resolve, query, tenant, caller, tenant=caller.tenant)
 
-    def _resolve(self, asked: NameFields, tenant: str | None, caller: Caller) -> Names:
+    def _resolve(self, query: NameFields, tenant: str | None, caller: Caller) -> Names:
         everyones = KnownNames(self._storage.database)
         if tenant is not None and tenant != caller.tenant and not everyones.has("tenant", tenant):
             problem = f"there is no tenant {shown(tenant)}"
             raise _unknown(problem, "tenant", tenant, everyones.read("tenant"), otherwise="`aiprod tenants list` shows their names")
-        key = asked.key and self._find_key(asked.key, tenant)
-        model, pipeline = split_model(asked.model, self._models)
-        names = Names(tenant=asked.tenant, key=key, user=asked.user, model=model, error=asked.error)
+        key = query.key and self._find_key(query.key, tenant)
+        model, pipeline = split_model(query.model, self._models)
+        names = Names(tenant=query.tenant, key=key, user=query.user, model=model, error=query.error)
         if errors := list(self._find_errors(names, tenant)):
             error = NotFoundError("; and ".join(fault.message for fault in errors), field=errors[0].field)
             error.suggestion = errors[0].suggestion

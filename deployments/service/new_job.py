@@ -47,5 +47,5 @@ def _finishing(job: NewJob, plan: Plan, draft_id: str, draft: Plan) -> NewJob:
     whole, lasting = graph_of(plan), {step.name for step in lasting_steps(draft)}
     done = {task.step: task.units for task in graph_of(draft).tasks if task.step in lasting}
     left = replace(whole, tasks=tuple(replace(task, units=task.units - done.get(task.step, 0.0)) for task in whole.tasks))
-    share = sum(task.units for task in left.tasks) / sum(task.units for task in whole.tasks)
-    return replace(job, shown={**job.shown, FINISHED_FROM: draft_id}, cost=share * job.cost, work=to_text(left))
+    fraction = sum(task.units for task in left.tasks) / sum(task.units for task in whole.tasks)
+    return replace(job, shown={**job.shown, FINISHED_FROM: draft_id}, cost=fraction * job.cost, work=to_text(left))

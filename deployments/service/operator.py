@@ -43,7 +43,7 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 BULK_SECONDS = 30.0
-SAME_READ = RateLimitItemPerMinute(1, 10)  # a repeated read is logged only once in ten minutes, since web pages poll
+READ_LOG_RATE = RateLimitItemPerMinute(1, 10)  # a repeated read is logged only once in ten minutes, since web pages poll
 
 
 class OperatorService:
@@ -65,14 +65,14 @@ class OperatorService:
         self._acts = storage.acts
         self._logged_reads = FixedWindowRateLimiter(MemoryStorage())
 
-    async def list_jobs(self, asked: ListFields, *, caller: Caller) -> Page[OperatorJob]:
-        selection = self._select(asked)
-        await self._log_read(caller, "list", asked.given())
+    async def list_jobs(self, query: ListFields, *, caller: Caller) -> Page[OperatorJob]:
+        selection = self._select(query)
+        await self._log_read(caller, "list", query.given())
         jobs, has_more = await in_database_thread(
             self._oversight.page,
             selection,
-            asked.after,
-            asked.limit,
+            query.after,
+            query.limit,
         )
         return page_of(await self._describe(jobs), has_more=has_more)
 
@@ -94,23 +94,23 @@ class OperatorService:
         await self._log_read(caller, "show", {"ids": [job.id]})
         return replace(caller, tenant=job.tenant)
 
-    async def cancel(self, asked: BulkFields, *, caller: Caller) -> BulkResult:
+    async def cancel(self, query: BulkFields, *, caller: Caller) -> BulkResult:
         """Cancel a page of live jobs. Returns once their computation has stopped."""
-        _check_bulk(asked, statuses=LIVE)
-        if asked.error is not None:
-            message = f"error {shown(asked.error)} selects jobs that have ended; leave it out"
+        _check_bulk(query, statuses=LIVE)
+        if query.error is not None:
+            message = f"error {shown(query.error)} selects jobs that have ended; leave it out"
             raise InvalidRequestError(message, field="error")
-        selection = replace(self._select(asked), confirmed=asked.confirmed)
-        if asked.dry_run:
+        selection = replace(self._select(query), confirmed=query.confirmed)
+        if query.dry_run:
             return _found(*await in_database_thread(self._bulk.find_cancellable, selection))
-        if asked.after is not None:  # a refused request must not cancel any batch
-            await in_database_thread(self._bulk.check_cursor, asked.after)
-        act = await self._log(caller, "cancel", asked.given())
+        if query.after is not None:  # a refused request must not cancel any batch
+            await in_database_thread(self._bulk.check_cursor, query.after)
+        act = await self._log(caller, "cancel", query.given())
         batches = await in_database_thread(self._bulk.cancel_batches, selection, act)
         outcome = await in_database_thread(
             self._bulk.cancel,
             selection,
-            asked.after,
+            query.after,
             act,
             seconds=BULK_SECONDS,
         )
@@ -121,18 +121,18 @@ class OperatorService:
         )
         return _changed(outcome, batches)
 
-    async def retry(self, asked: BulkFields, *, caller: Caller) -> BulkResult:
+    async def retry(self, query: BulkFields, *, caller: Caller) -> BulkResult:
         """Return a page of ended jobs to the queue."""
-        _check_bulk(asked, statuses=(FAILED, CANCELLED))
-        selection = replace(self._select(asked), confirmed=asked.confirmed)
-        if asked.dry_run:
+        _check_bulk(query, statuses=(FAILED, CANCELLED))
+        selection = replace(self._select(query), confirmed=query.confirmed)
+        if query.dry_run:
             return _found(await in_database_thread(self._bulk.find_retryable, selection))
         await in_database_thread(self._storage.check_space)
-        act = await self._log(caller, "retry", asked.given())
+        act = await self._log(caller, "retry", query.given())
         outcome = await in_database_thread(
             self._bulk.retry,
             selection,
-            asked.after,
+            query.after,
             act,
             seconds=BULK_SECONDS,
         )
@@ -177,12 +177,12 @@ class OperatorService:
         acts, has_more = await in_database_thread(self._acts.page, after, limit, action, reads)
         return page_of([act_object(act) for act in acts], has_more=has_more)
 
-    def _select(self, asked: Filters) -> Selection:
-        since, until = read_period(asked.since, asked.until)
-        model, pipeline = split_model(asked.model, self._names)
-        fields: dict[str, Any] = {**asked.given(), "model": model, "pipeline": pipeline, "since": since, "until": until}
-        if asked.id is not None:
-            fields["id"] = _read_beginning(asked.id)
+    def _select(self, query: Filters) -> Selection:
+        since, until = read_period(query.since, query.until)
+        model, pipeline = split_model(query.model, self._names)
+        fields: dict[str, Any] = {**query.given(), "model": model, "pipeline": pipeline, "since": since, "until": until}
+        if query.id is not None:
+            fields["id"] = _read_beginning(query.id)
         return Selection(**fields)
 
     async def _describe(self, jobs: Sequence[Job]) -> list[OperatorJob]:
@@ -200,9 +200,9 @@ class OperatorService:
 
     async def _log_read(self, caller: Caller, action: Action, filters: dict[str, Any]) -> None:
         read = json.dumps([caller.key_id, action, filters])
-        if self._logged_reads.test(SAME_READ, read):
+        if self._logged_reads.test(READ_LOG_RATE, read):
             await self._log(caller, action, filters)
-            self._logged_reads.hit(SAME_READ, read)
+            self._logged_reads.hit(READ_LOG_RATE, read)
 
 
 def _write_line(act: NewAct) -> None:
@@ -221,12 +221,12 @@ def _read_beginning(typed: str) -> str:
     return beginning
 
 
-def _check_bulk(asked: BulkFields, *, statuses: Sequence[str]) -> None:
-    if not (asked.all or asked.given()):
+def _check_bulk(query: BulkFields, *, statuses: Sequence[str]) -> None:
+    if not (query.all or query.given()):
         hint = "name jobs by tenant, model or the like, or send all: true"
         raise InvalidRequestError("no filter is given", field="all", hint=hint, subcode=Subcode.FILTER_MISSING)
-    if asked.status not in (None, *statuses):
-        message = f"status must be {' or '.join(statuses)} here, got {shown(asked.status)}"
+    if query.status not in (None, *statuses):
+        message = f"status must be {' or '.join(statuses)} here, got {shown(query.status)}"
         raise InvalidRequestError(message, field="status")
 
 

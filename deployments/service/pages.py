@@ -23,10 +23,10 @@ class Page(TypedDict, Generic[Item]):
     has_more: bool
 
 
-def check_page(after: str | None, limit: int, order: str = "desc", *, most: int = MAX_LISTED) -> None:
+def check_page(after: str | None, limit: int, order: str = "desc", *, max_limit: int = MAX_LISTED) -> None:
     """Raise InvalidRequestError unless these parameters can name a page."""
-    if not 1 <= limit <= most:
-        raise InvalidRequestError(f"limit must be 1 to {most}, got {limit}", field="limit")
+    if not 1 <= limit <= max_limit:
+        raise InvalidRequestError(f"limit must be 1 to {max_limit}, got {limit}", field="limit")
     if order not in ("asc", "desc"):
         raise InvalidRequestError(f"order must be asc or desc, got {shown(order)}", field="order")
     if after is not None and "\0" in after:  # PostgreSQL cannot compare it

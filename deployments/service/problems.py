@@ -12,7 +12,7 @@ from typing import NotRequired
 from typing_extensions import TypedDict
 
 from aiprod_components import errors
-from deployments.failures import Failure, asked_pause, failure_of
+from deployments.failures import Failure, failure_of, requested_pause
 from deployments.jobs.records import Job
 
 UNEXPECTED = "the server failed on this request; its log has the details under this request's id"
@@ -134,20 +134,20 @@ class Problem:
 def problem_of(error: Exception, *, unexpected: str = UNEXPECTED) -> Problem:
     """Describe an error. If it `is_unexpected`, the client gets only the message `unexpected`."""
     failure = failure_of(error)
-    asked = math.ceil(asked_pause(error))
-    told = errors.AiprodError(unexpected)
+    pause = math.ceil(requested_pause(error))
+    public = errors.AiprodError(unexpected)
     if isinstance(error, errors.AiprodError) and not is_unexpected(error):
-        told = error
+        public = error
     return Problem(
         status=status_of(error),
-        message=told.message,
-        code=told.code,
-        param=told.field,
-        retry_after=asked or PAUSES.get(failure),
+        message=public.message,
+        code=public.code,
+        param=public.field,
+        retry_after=pause or PAUSES.get(failure),
         should_retry=failure in (Failure.OUTAGE, Failure.LOSS),
-        subcode=told.subcode,
-        hint=told.hint,
-        suggestion=told.suggestion if isinstance(told, errors.NotFoundError) else None,
+        subcode=public.subcode,
+        hint=public.hint,
+        suggestion=public.suggestion if isinstance(public, errors.NotFoundError) else None,
     )
 
 

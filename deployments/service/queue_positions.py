@@ -18,8 +18,8 @@ from deployments.jobs.records import QUEUED, Holds, Job
 from deployments.jobs.store import JobStore
 from deployments.scheduling.job_priority import JobClass
 
-SHORT = 200  # a queue of up to this many jobs is counted for each request: that is as fast as reading a page of videos
-REUSE = 30  # a longer queue's count is refreshed after this many times its duration, and used until it is twice that old
+SHORT_QUEUE = 200  # a queue of up to this many jobs is counted for each request: that is as fast as reading a page of videos
+REUSE_FACTOR = 30  # a longer queue's count is refreshed after this many times its duration, and used until it is twice that old
 
 
 class QueuePositions:
@@ -37,8 +37,8 @@ class QueuePositions:
         if not queued:
             return {}
         waiting = [job for job in queued if job.job_class is JobClass.INTERACTIVE]
-        count = self._shared if self._shared.length > SHORT else await self._count_anew()
-        if count.length <= SHORT:
+        count = self._shared if self._shared.length > SHORT_QUEUE else await self._count_anew()
+        if count.length <= SHORT_QUEUE:
             return {job.id: count.positions[job.id] for job in waiting if job.id in count.positions}
         if (age := time.monotonic() - self._counted_at) > self._reuse_seconds:
             counting = self._join_count()
@@ -49,7 +49,7 @@ class QueuePositions:
     async def _count_anew(self) -> "_Count":
         """Return a count that began after this call, so that it has the caller's jobs; or an earlier one that finds a long queue."""
         async with database_limit():
-            if (earlier := self._running_count()) is not None and (count := await asyncio.shield(earlier)).length > SHORT:
+            if (earlier := self._running_count()) is not None and (count := await asyncio.shield(earlier)).length > SHORT_QUEUE:
                 return count
             return await asyncio.shield(self._join_count())
 
@@ -69,7 +69,7 @@ class QueuePositions:
         order, self.holds = await in_database_thread(self._read_queue)
         self._shared = count = _Count(order)
         self._counted_at = time.monotonic()
-        self._reuse_seconds = REUSE * (self._counted_at - began)
+        self._reuse_seconds = REUSE_FACTOR * (self._counted_at - began)
         return count
 
     def _read_queue(self) -> tuple[list[Waiting], Holds]:

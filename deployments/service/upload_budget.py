@@ -27,7 +27,7 @@ class _Hold:
     has_ended: bool = False
 
 
-class UploadRoom:
+class UploadBudget:
     """Tracks the budget. A tenant gets at most half of `max_bytes`. Requests up to `small_bytes` are never refused."""
 
     def __init__(self, max_bytes: int = MAX_BYTES, *, small_bytes: int = SMALL_BYTES) -> None:
@@ -59,11 +59,11 @@ class UploadRoom:
             self._held[hold.tenant] += size
 
     def _check(self, hold: _Hold, size: int) -> None:
-        share = self.max_bytes // 2
-        if hold.size + size > share:
-            message = f"a request's media must have at most {share} bytes, got {hold.size + size}"
+        per_tenant = self.max_bytes // 2
+        if hold.size + size > per_tenant:
+            message = f"a request's media must have at most {per_tenant} bytes, got {hold.size + size}"
             raise InvalidRequestError(f"{message}; use smaller files")
-        if self._held[hold.tenant] + size > share:
-            raise RateLimitedError(f"your uploads may take {share} bytes at a time; try again in 5 s")
+        if self._held[hold.tenant] + size > per_tenant:
+            raise RateLimitedError(f"your uploads may take {per_tenant} bytes at a time; try again in 5 s")
         if self._held.total() + size > self.max_bytes:
             raise RateLimitedError("the server's memory for uploads is in use; try again in 5 s")

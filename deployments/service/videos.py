@@ -120,8 +120,8 @@ class VideoService:
         self._reports = ReportQueue()
         self._describing = asyncio.Lock()  # listing LoRAs must not fill the threads that all tenants share
         self.links = Links(storage.pepper, self.authenticator)
-        self.upload_room = self._intake.room
-        self.batches = BatchService(storage, dispatchers.wake, self.upload_room)
+        self.upload_budget = self._intake.budget
+        self.batches = BatchService(storage, dispatchers.wake, self.upload_budget)
         self.operator = OperatorService(storage, dispatchers, self._positions, reader.names)
         self.usage = UsageService(args.analytics, storage.database, reader.names)
         self.names = NameService(storage, reader.names, served=[*reader.families, *reader.faults])
@@ -143,16 +143,16 @@ class VideoService:
         return await self.authenticator.caller(key, scope=scope, count=count, is_poll=is_poll)
 
     async def plan(self, body: Body, *, caller: Caller) -> PlannedRequest:
-        with self.upload_room.hold(caller.tenant) as count:
+        with self.upload_budget.hold(caller.tenant) as count:
             count(body.count_bytes())
             return await self._intake.plan(body, tenant=caller.tenant, count=count)
 
     async def describe_plan(self, body: Body, *, caller: Caller) -> dict[str, Any]:
         """Describe the plan that a dispatcher would run for a body."""
         self.authenticator.count(caller, WRITE)  # it reads uploads, as creating does
-        asked = await self.plan(body, caller=caller)
-        described = describe_plan(replace(asked, plan=moderated(asked.plan, asked.request, args=self._args)))
-        return {**described, "sampling": sampling_of(asked.request), "expected": await self._estimator.expect(asked.plan)}
+        planned = await self.plan(body, caller=caller)
+        described = describe_plan(replace(planned, plan=moderated(planned.plan, planned.request, args=self._args)))
+        return {**described, "sampling": sampling_of(planned.request), "expected": await self._estimator.expect(planned.plan)}
 
     async def create(self, body: Body, *, caller: Caller, idempotency_key: str | None = None, with_position: bool = True) -> Created:
         async def plan(count: CountBytes) -> Planned:
@@ -416,7 +416,7 @@ class VideoService:
 
         The key is looked up first, since what the request was made from may have been deleted since.
         """
-        with self.upload_room.hold(caller.tenant) as count:
+        with self.upload_budget.hold(caller.tenant) as count:
             count(sent[1].count_bytes())
             body_hash = None
             if key is not None:

@@ -25,7 +25,7 @@ log = logger(__name__)
 
 POLL_SECONDS = 0.25  # interval of polling all watched jobs, where the database does not say which have changed
 POLLS_PER_POSITION = 4
-POSITION_SHARE = 0.1  # a queue position is reported again when it changes by this fraction: in a long queue, all move with each claim
+POSITION_FRACTION = 0.1  # a queue position is reported again when it changes by this fraction: in a long queue, all move with each claim
 FOLLOWED_AT_ONCE = 5000  # followed jobs per poll: the others wait for later polls, so that watched jobs are not delayed
 RETRY_SECONDS = 1.0
 TIMEOUT_SECONDS = 300.0  # how long clients keep waiting while the database cannot be read
@@ -200,7 +200,7 @@ class Watcher:
             position = positions.get(job_id, 0)  # a batch's job has none
             hold = self._positions.holds.of(each.job)
             # On the first poll too, since the clients' last positions are unknown here.
-            has_moved = each.position is None or abs(each.position - position) > POSITION_SHARE * position
+            has_moved = each.position is None or abs(each.position - position) > POSITION_FRACTION * position
             if has_moved or hold != each.hold:
                 each.position = position
                 each.hold = hold

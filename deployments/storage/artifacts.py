@@ -143,7 +143,7 @@ class ArtifactStore:
     `links`: whether clients may be sent to the bucket, or the address at which they reach it.
     """
 
-    def __init__(self, url: str, *, patience: Timeouts = LONG, links: bool | str = True, reserve_bytes: int | None = None) -> None:
+    def __init__(self, url: str, *, timeouts: Timeouts = LONG, links: bool | str = True, reserve_bytes: int | None = None) -> None:
         self.url = url
         self._reserve_bytes = reserve_bytes
         self._folder = Path(url.removeprefix("file://")) if url.startswith("file://") else None
@@ -153,9 +153,9 @@ class ArtifactStore:
                 make_private_folder(self._folder)
                 self._store: ObjectStore = LocalStore(self._folder, automatic_cleanup=True)
             else:
-                self._store = open_bucket(url, patience=patience)
+                self._store = open_bucket(url, timeouts=timeouts)
                 if links:
-                    self._linked = self._store if links is True else open_bucket(url, patience=patience, endpoint=links)
+                    self._linked = self._store if links is True else open_bucket(url, timeouts=timeouts, endpoint=links)
         except (BaseError, ValueError, OSError) as error:
             raise ConfigError(
                 f"artifacts {url!r} cannot be opened ({error}); name file:///FOLDER, s3://BUCKET/PREFIX, gs://… or az://…"
@@ -292,20 +292,20 @@ class ArtifactStore:
             found = obstore.list_with_delimiter(self._store, f"{prefix.rstrip('/')}/")
         return [str(folder).rstrip("/").rpartition("/")[2] for folder in found["common_prefixes"]]
 
-    def folders_after(self, prefix: str, name: str, *, most: int) -> list[str]:
+    def folders_after(self, prefix: str, name: str, *, limit: int) -> list[str]:
         """Return the first folders under a prefix whose names come after `name`. A bucket lists no others."""
         if self._folder is not None:  # whose listing has no order
             with suppress(FileNotFoundError), os.scandir(self._folder / prefix) as entries:
-                return heapq.nsmallest(most, (entry.name for entry in entries if entry.name > name and entry.is_dir()))
+                return heapq.nsmallest(limit, (entry.name for entry in entries if entry.name > name and entry.is_dir()))
             return []
         found: dict[str, None] = {}
         with translate_errors(prefix):
             for batch in obstore.list(self._store, f"{prefix}/", offset=f"{prefix}/{name}"):
                 names = (meta["path"].removeprefix(f"{prefix}/").partition("/")[0] for meta in batch)
                 found |= dict.fromkeys(each for each in names if each > name)
-                if len(found) >= most:
+                if len(found) >= limit:
                     break
-        return list(found)[:most]
+        return list(found)[:limit]
 
     def link(self, key: str) -> str | None:
         """Return a URL where the bucket itself serves the file for ten minutes; None where the server has to send it."""

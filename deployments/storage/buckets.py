@@ -53,17 +53,17 @@ IDLE_SECONDS, MAX_RETRIES = 5, 200
 BACKOFF = {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=0.5), "base": 2}
 
 
-def open_bucket(url: str, *, patience: Timeouts, endpoint: str | None = None) -> ObjectStore:
+def open_bucket(url: str, *, timeouts: Timeouts, endpoint: str | None = None) -> ObjectStore:
     """Open s3://…, gs://… or az://…, at its usual address or another `endpoint`."""
     if (kind := obstore.parse_scheme(url)) not in KINDS:  # obstore's store in memory
         return from_url(url)
     prefix, address_option = KINDS[kind]
     options: dict[str, Any] = {
-        "read_timeout": f"{patience.silent_seconds}s",
+        "read_timeout": f"{timeouts.silent_seconds}s",
         "pool_idle_timeout": f"{IDLE_SECONDS}s",
         **_client_options(prefix),
     }
-    retries: Any = {"retry_timeout": timedelta(seconds=patience.retry_seconds), "max_retries": MAX_RETRIES, "backoff": BACKOFF}
+    retries: Any = {"retry_timeout": timedelta(seconds=timeouts.retry_seconds), "max_retries": MAX_RETRIES, "backoff": BACKOFF}
     # Not every store has S3's bulk deletion, and its refusals come inside a response with status 200.
     config = {"disable_bulk_delete": True} if kind == "s3" else {}
     if endpoint is None:

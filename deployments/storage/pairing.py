@@ -20,8 +20,10 @@ PROBED_FILES = 10  # newest videos, and newest uploaded files, that are looked f
 STORE_ERRORS = (StorageFullError, StoreRefusedError, StoreUnavailableError)
 
 ADD_IDENTITY = Upsert(database_identity, lambda new: {"name": database_identity.c.name}, returning=(database_identity.c.name,))
-_is_kept = or_(jobs.c.expires_at.is_(None), jobs.c.expires_at > Clock())
-NEWEST_VIDEOS = select(jobs.c.output).where(jobs.c.status == COMPLETED, _is_kept).order_by(jobs.c.created_at.desc()).limit(PROBED_FILES)
+_is_unexpired = or_(jobs.c.expires_at.is_(None), jobs.c.expires_at > Clock())
+NEWEST_VIDEOS = (
+    select(jobs.c.output).where(jobs.c.status == COMPLETED, _is_unexpired).order_by(jobs.c.created_at.desc()).limit(PROBED_FILES)
+)
 NEWEST_FILES = select(files.c.id).where(files.c.expires_at > Clock()).order_by(files.c.created_at.desc()).limit(PROBED_FILES)
 
 

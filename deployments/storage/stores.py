@@ -121,7 +121,7 @@ def _assemble(args: ApiArgs, database: Database, pepper: bytes) -> Storage:
         keys=KeyStore(database, pepper),
         tenants=TenantStore(database),
         leftovers=Leftovers(database),
-        artifacts=ArtifactStore(args.artifacts_url, patience=BRIEF, links=args.links, reserve_bytes=args.reserve_bytes),
+        artifacts=ArtifactStore(args.artifacts_url, timeouts=BRIEF, links=args.links, reserve_bytes=args.reserve_bytes),
         pepper=pepper,
         reserve_bytes=args.reserve_bytes,
     )

@@ -31,8 +31,8 @@ class Registry:
     def start(self, series: Iterable[tuple[Metric, dict[str, str]]]) -> None:
         """Create series with the value 0, unless they exist."""
         for metric, labels in series:
-            kept = self._counters if metric.kind == "counter" else self._histograms
-            kept[metric].labels(**labels)
+            instruments = self._counters if metric.kind == "counter" else self._histograms
+            instruments[metric].labels(**labels)
 
     def add(self, metric: Metric, amount: float = 1, **labels: str) -> None:
         self._counters[metric].labels(**labels).inc(amount)

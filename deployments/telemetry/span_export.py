@@ -81,7 +81,7 @@ class Exporter:
     def samples(self, trace_id: str, parent: "TraceContext | None", name: str) -> bool:
         from opentelemetry.trace import NonRecordingSpan, set_span_in_context
 
-        context = None if parent is None else set_span_in_context(NonRecordingSpan(_place(parent, is_remote=True)))
+        context = None if parent is None else set_span_in_context(NonRecordingSpan(_span_context(parent, is_remote=True)))
         return self._sampler.should_sample(context, int(trace_id, 16), name).decision.is_sampled()
 
     def flush(self) -> None:
@@ -109,8 +109,8 @@ def _translated(span: "Span", resource: Any) -> Any:
     attributes = {name: value for name, value in span.attributes.items() if value is not None}
     return ReadableSpan(
         name=span.name,
-        context=_place(span.context),
-        parent=None if span.parent is None else _place(span.parent),
+        context=_span_context(span.context),
+        parent=None if span.parent is None else _span_context(span.parent),
         resource=resource,
         attributes=attributes if span.error is None else {**attributes, ERROR: span.error},
         events=[Event(name, timestamp=int(at * NANO)) for name, at in span.events],
@@ -122,7 +122,7 @@ def _translated(span: "Span", resource: Any) -> Any:
     )
 
 
-def _place(context: "TraceContext", *, is_remote: bool = False) -> Any:
+def _span_context(context: "TraceContext", *, is_remote: bool = False) -> Any:
     from opentelemetry.trace import SpanContext, TraceFlags
 
     return SpanContext(int(context.trace_id, 16), int(context.span_id, 16), is_remote, TraceFlags(int(context.sampled)))

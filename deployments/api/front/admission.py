@@ -15,19 +15,19 @@ from functools import partial
 
 from aiprod_components.errors import OverloadedError
 
-MAX_TURNS = 16  # concurrent requests: enough to keep an ingress busy, and few enough that it responds soon
-MAX_TURNS_OF_TENANT = 8
+MAX_SLOTS = 16  # concurrent requests: enough to keep an ingress busy, and few enough that it responds soon
+MAX_SLOTS_PER_TENANT = 8
 MAX_WAITING = 3000  # waiting requests per tenant
 MAX_WAITING_BYTES = 2 * 10**9  # memory of the waiting requests, per tenant
-TURN_SECONDS = 1.0  # a slot is freed after this time: the request then presumably waits for something other than the ingress's CPU
+SLOT_SECONDS = 1.0  # a slot is freed after this time: the request then presumably waits for something other than the ingress's CPU
 # A request that is expected to block, as for its video, holds its slot for twice the current response time, within these seconds.
-SHORTEST_WAITING_TURN, LONGEST_WAITING_TURN = 0.03, 0.25
+MIN_BLOCKING_SLOT_SECONDS, MAX_BLOCKING_SLOT_SECONDS = 0.03, 0.25
 SMOOTHING = 0.1  # weight of the latest response in the moving average of response times
 PROMPT_SECONDS = 0.5  # a backlog becomes a burst once its oldest request has waited this long
 BURST_SECONDS = 5.0  # a burst may grow to any size for this long
 GROWTH = 1.25  # a burst that then grows by this factor is a flood, if it is also late
 LATE_SECONDS = 6.0  # a backlog is late once its oldest request has waited this long
-KEPT_SECONDS = 2.0  # a flood's backlog is cut to the number of requests that were admitted in this time
+FLOOD_BACKLOG_SECONDS = 2.0  # a flood's backlog is cut to the number of requests that were admitted in this time
 REFUSAL = "you send more requests than this server can answer; try again in 5 s, and send fewer"
 
 
@@ -63,12 +63,12 @@ class _Backlog:
 
     def limit(self, now: float) -> int:
         """Return how many requests may wait."""
-        while self.admitted and self.admitted[0] < now - KEPT_SECONDS:
+        while self.admitted and self.admitted[0] < now - FLOOD_BACKLOG_SECONDS:
             self.admitted.popleft()
-        return max(len(self.admitted), MAX_TURNS) if self.is_flood else MAX_WAITING
+        return max(len(self.admitted), MAX_SLOTS) if self.is_flood else MAX_WAITING
 
 
-class Turn:
+class Slot:
     """Holds a slot for one request, until `end` is called or `seconds` have passed. Only `end` calls `ended`."""
 
     def __init__(self, leave: Callable[[], None], seconds: float, ended: Callable[[], None] = lambda: None) -> None:
@@ -96,32 +96,32 @@ class Admission:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._answer_seconds = 0.0
+        self._response_seconds = 0.0
         self._inside: dict[str, int] = {}
         self._backlogs: dict[str, _Backlog] = {}  # the tenant that was admitted most recently comes last
         self._waiting_bytes = Counter[str]()
 
-    def has_room(self, tenant: str) -> bool:
+    def has_free_slot(self, tenant: str) -> bool:
         """Return whether a request of the tenant would get a slot at once."""
         return tenant not in self._backlogs and self._may_enter(tenant)
 
-    async def enter(self, tenant: str, *, may_wait: bool = False, nbytes: int = 0) -> Turn:
+    async def enter(self, tenant: str, *, may_wait: bool = False, nbytes: int = 0) -> Slot:
         """Wait for a slot, which the caller ends when the response begins. Raises OverloadedError.
 
         `may_wait` says that the request may block for long without using the CPU. `nbytes` is the memory that it holds
         while it waits.
         """
-        if self.has_room(tenant):
+        if self.has_free_slot(tenant):
             self._count(tenant, 1)
         else:
             with self._holding(tenant, nbytes):
                 await self._wait(tenant)
-        seconds = min(max(2 * self._answer_seconds, SHORTEST_WAITING_TURN), LONGEST_WAITING_TURN) if may_wait else TURN_SECONDS
-        return Turn(partial(self._leave, tenant), seconds, partial(self._note_answer, self._clock()))
+        seconds = min(max(2 * self._response_seconds, MIN_BLOCKING_SLOT_SECONDS), MAX_BLOCKING_SLOT_SECONDS) if may_wait else SLOT_SECONDS
+        return Slot(partial(self._leave, tenant), seconds, partial(self._note_response, self._clock()))
 
-    def _note_answer(self, admitted_at: float) -> None:
-        if (seconds := self._clock() - admitted_at) < TURN_SECONDS:
-            self._answer_seconds += SMOOTHING * (seconds - self._answer_seconds)
+    def _note_response(self, admitted_at: float) -> None:
+        if (seconds := self._clock() - admitted_at) < SLOT_SECONDS:
+            self._response_seconds += SMOOTHING * (seconds - self._response_seconds)
 
     @contextmanager
     def _holding(self, tenant: str, nbytes: int) -> Iterator[None]:
@@ -177,7 +177,7 @@ class Admission:
             self._backlogs[tenant] = backlog
 
     def _may_enter(self, tenant: str) -> bool:
-        return self._inside.get(tenant, 0) < MAX_TURNS_OF_TENANT and sum(self._inside.values()) < MAX_TURNS
+        return self._inside.get(tenant, 0) < MAX_SLOTS_PER_TENANT and sum(self._inside.values()) < MAX_SLOTS
 
     def _count(self, tenant: str, change: int) -> None:
         if inside := self._inside.pop(tenant, 0) + change:

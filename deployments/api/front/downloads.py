@@ -16,7 +16,7 @@ from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
 
 from aiprod_components.errors import UnavailableError
-from deployments.api.front.admission import TURN_SECONDS, Turn
+from deployments.api.front.admission import SLOT_SECONDS, Slot
 from deployments.service.file_ranges import CHUNK_BYTES, FileRange
 from deployments.telemetry.logs import logger
 
@@ -63,20 +63,20 @@ class Downloads:
         while start < file.end:
             async with self._next_of.setdefault(tenant, asyncio.Lock()):
                 await self._reading.acquire()
-            turn = Turn(self._reading.release, TURN_SECONDS)  # reads that hang must not hold up the others
-            room = min(BUDGET_BYTES // 2 - self._held[tenant], BUDGET_BYTES - self._held.total())
-            size = max(min(wanted, room), CHUNK_BYTES)
-            sent = await self._send_part(FileRange(file.key, start, min(start + size, file.end)), write, turn, tenant=tenant)
+            slot = Slot(self._reading.release, SLOT_SECONDS)  # reads that hang must not hold up the others
+            free_bytes = min(BUDGET_BYTES // 2 - self._held[tenant], BUDGET_BYTES - self._held.total())
+            size = max(min(wanted, free_bytes), CHUNK_BYTES)
+            sent = await self._send_part(FileRange(file.key, start, min(start + size, file.end)), write, slot, tenant=tenant)
             start += sent
             wanted = min(2 * sent, LARGEST_PART_BYTES)
 
-    async def _send_part(self, file: FileRange, write: WriteChunk, turn: Turn, *, tenant: str) -> int:
+    async def _send_part(self, file: FileRange, write: WriteChunk, slot: Slot, *, tenant: str) -> int:
         """Send a part, and return how many bytes the client has read in time: at least one chunk."""
         part = _Part(self._held, tenant, file.end - file.start)
         sent = 0
         with ExitStack() as held:
             held.callback(part.drop)
-            part.data = await self._fetch(file, turn)
+            part.data = await self._fetch(file, slot)
             if len(part.data) != file.end - file.start:
                 raise UnavailableError(f"the file has changed or is gone at byte {file.start}; download it again")
             held.callback(asyncio.get_running_loop().call_later(HOLD_SECONDS, part.drop).cancel)
@@ -85,7 +85,7 @@ class Downloads:
                 sent += len(chunk)
         return sent
 
-    async def _fetch(self, part: FileRange, turn: Turn) -> bytes:
+    async def _fetch(self, part: FileRange, slot: Slot) -> bytes:
         try:
             # In a context of its own: Serve would take the call for a part of the client's request.
             return await asyncio.create_task(self._read(part), context=Context())
@@ -93,4 +93,4 @@ class Downloads:
             log.warning("a download of %s ended at byte %d: %s", part.key, part.start, type(error).__name__)
             raise UnavailableError(f"the file could not be read from byte {part.start} on; ask again from there") from error
         finally:
-            turn.end()
+            slot.end()

@@ -22,7 +22,7 @@ from deployments.service.file_ranges import FileRange
 ANONYMOUS, VIEWERS, PREFLIGHTS = "no valid key", "signed links", "preflights"
 KEYLESS = (ANONYMOUS, "tenant local")  # the only tenants of a server without API keys
 READ_SECONDS = 30.0  # timeout for reading one part of a file
-TELLING_SECONDS = 1.0  # interval at which refused requests are reported to an ingress
+REPORT_SECONDS = 1.0  # interval at which refused requests are reported to an ingress
 
 
 class Front:
@@ -36,7 +36,7 @@ class Front:
         self._ingress = ingress
         self._tenants = Tenants(self._find_tenants)
         self._refused = Counter[str]()
-        self._telling: asyncio.Task[None] | None = None
+        self._reporting: asyncio.Task[None] | None = None
         self.requests = Admission()
         self.probes = Admission()
         self.downloads = Downloads(self._read_file)
@@ -48,12 +48,12 @@ class Front:
     def count_refusal(self, protocol: str) -> None:
         """Count a refusal in the metrics of an ingress, a moment later."""
         self._refused[protocol] += 1
-        if self._telling is None or self._telling.done():
-            self._telling = asyncio.create_task(self._tell_refusals(), context=Context())
+        if self._reporting is None or self._reporting.done():
+            self._reporting = asyncio.create_task(self._report_refusals(), context=Context())
 
-    async def _tell_refusals(self) -> None:
+    async def _report_refusals(self) -> None:
         while self._refused:
-            await asyncio.sleep(TELLING_SECONDS)
+            await asyncio.sleep(REPORT_SECONDS)
             refused, self._refused = self._refused, Counter[str]()
             with suppress(RayError, RayServeException, TimeoutError):
                 async with asyncio.timeout(ANSWER_SECONDS):

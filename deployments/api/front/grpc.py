@@ -19,7 +19,7 @@ from aiprod_components.errors import AiprodError, OverloadedError, UnavailableEr
 from deployments import ray_internals
 from deployments.addresses import Address, is_wildcard, join_address
 from deployments.api.bearer import bearer_key
-from deployments.api.front.admission import Turn
+from deployments.api.front.admission import Slot
 from deployments.api.front.front import KEYLESS, Front, own_front
 from deployments.api.grpc.errors import STATUS_TRAILER, status_code_of, status_of
 from deployments.api.grpc.file_chunks import FileChunks
@@ -33,7 +33,7 @@ from deployments.service.problems import problem_of
 
 SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
 PROBE = "Health"
-WAITS = ("CancelVideo", "GenerateImages", "StreamVideo", "CreateVideos", "FollowVideos")  # may block before their first message
+BLOCKING = ("CancelVideo", "GenerateImages", "StreamVideo", "CreateVideos", "FollowVideos")  # may block before their first message
 # The kind of an RPC, as gRPC and Serve name it, by whether the client streams and whether the server does.
 KINDS = {
     (False, False): "unary_unary",
@@ -104,16 +104,16 @@ class _Rpc:
         self._front = front
 
     async def answer(self, request: Any, context: Any) -> bytes:
-        async with self._turn(request, context) as (_, tenant):
+        async with self._slot(request, context) as (_, tenant):
             return await self._forward(request, self._mark(context, tenant))
 
     async def stream(self, request: Any, context: Any) -> None:
         async with (
-            self._turn(request, context) as (turn, tenant),
+            self._slot(request, context) as (slot, tenant),
             _cancelling(self._forward(request, self._mark(context, tenant))) as messages,
         ):
             async for message in messages:
-                turn.end()
+                slot.end()
                 only_brings_status = not message and context.code()
                 if (chunks := FileChunks.parse(message)) is not None:
                     await self._send(chunks, context, tenant)
@@ -125,24 +125,24 @@ class _Rpc:
         return _Marked(context, is_owner=tenant in KEYLESS and is_owners_call(context.peer(), self._address))
 
     @asynccontextmanager
-    async def _turn(self, request: Any, context: Any) -> AsyncIterator[tuple[Turn, str]]:
+    async def _slot(self, request: Any, context: Any) -> AsyncIterator[tuple[Slot, str]]:
         if self._name == PROBE:
             admission, tenant = self._front.probes, context.peer().rpartition(":")[0]
         else:
             key = bearer_key(dict(context.invocation_metadata()).get("authorization"))
             admission, tenant = self._front.requests, await self._front.tenant_of(key)
-        waits_with_message = isinstance(request, Message) and not admission.has_room(tenant)
+        waits_with_message = isinstance(request, Message) and not admission.has_free_slot(tenant)
         nbytes = request.ByteSize() if waits_with_message else 0  # measuring copies the message
         try:
-            turn = await admission.enter(tenant, may_wait=self._name in WAITS, nbytes=nbytes)
+            slot = await admission.enter(tenant, may_wait=self._name in BLOCKING, nbytes=nbytes)
         except OverloadedError as error:
             self._front.count_refusal("grpc")
             await _abort(context, error)
             raise
         try:
-            yield turn, tenant
+            yield slot, tenant
         finally:
-            turn.end()
+            slot.end()
 
     async def _send(self, chunks: FileChunks, context: Any, tenant: str) -> None:
         async def write(data: bytes, offset: int) -> None:

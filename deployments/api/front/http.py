@@ -16,7 +16,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from aiprod_components.errors import OverloadedError, UnavailableError
 from deployments.api.bearer import bearer_key
-from deployments.api.front.admission import Admission, Turn
+from deployments.api.front.admission import Admission, Slot
 from deployments.api.front.front import PREFLIGHTS, VIEWERS, Front, own_front
 from deployments.api.leaving import is_behind_haproxy
 from deployments.api.peer_users import OWNER, is_owners_request
@@ -25,8 +25,8 @@ from deployments.service.problems import problem_of
 
 # Health checks, and requests that may block for long. Paths may have a prefix.
 PROBE = re.compile(r"(?!.*/v1/).*/(healthz|readyz|health)")
-WAITS = re.compile(r"/v1/(videos/(sync|wait|[^/]+/(stream|cancel))|images/generations)$")
-OF_SERVE = ("/-/healthz", "/-/routes")  # paths that Serve's proxy answers itself
+BLOCKING = re.compile(r"/v1/(videos/(sync|wait|[^/]+/(stream|cancel))|images/generations)$")
+SERVE_PATHS = ("/-/healthz", "/-/routes")  # paths that Serve's proxy answers itself
 READ_AHEAD_BYTES = 2**16  # how much of a waiting request's body is read, to notice a disconnect
 
 
@@ -69,7 +69,7 @@ class HttpFront:
         self._front = front
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http" or scope["path"] in OF_SERVE:
+        if scope["type"] != "http" or scope["path"] in SERVE_PATHS:
             await self._app(scope, receive, send)
             return
         scope = {**scope, FRONT: True, OWNER: is_owners_request(scope)}  # the ingress may be on another machine
@@ -85,18 +85,18 @@ class HttpFront:
             tenant = VIEWERS if not key and "token" in query else await self._front.tenant_of(key)
         client = _Client(receive)
         try:
-            turn = await _enter(admission, tenant, client, may_wait="wait" in query or WAITS.search(scope["path"]) is not None)
+            slot = await _enter(admission, tenant, client, may_wait="wait" in query or BLOCKING.search(scope["path"]) is not None)
         except OverloadedError as error:
             self._front.count_refusal("http")
             await _refusal(error, scope)(scope, receive, send)
             return
-        if turn is not None:
+        if slot is not None:
             try:
-                await self._app(scope, client.receive, self._sender(send, client, turn, tenant))
+                await self._app(scope, client.receive, self._sender(send, client, slot, tenant))
             finally:
-                turn.end()
+                slot.end()
 
-    def _sender(self, send: Send, client: _Client, turn: Turn, tenant: str) -> Send:
+    def _sender(self, send: Send, client: _Client, slot: Slot, tenant: str) -> Send:
         is_broken = False
 
         async def write(chunk: bytes, offset: int) -> None:
@@ -106,7 +106,7 @@ class HttpFront:
 
         async def send_with_files(message: Message) -> None:
             nonlocal is_broken
-            turn.end()
+            slot.end()
             if is_broken:  # the response is left without its end, so that any client sees that it is cut off
                 return
             if FILE not in message:
@@ -120,9 +120,9 @@ class HttpFront:
         return send_with_files
 
 
-async def _enter(admission: Admission, tenant: str, client: _Client, *, may_wait: bool) -> Turn | None:
+async def _enter(admission: Admission, tenant: str, client: _Client, *, may_wait: bool) -> Slot | None:
     """Wait for a slot. Return None if the client disconnects first. Raises OverloadedError."""
-    if admission.has_room(tenant):
+    if admission.has_free_slot(tenant):
         return await admission.enter(tenant, may_wait=may_wait)
     entering = asyncio.create_task(admission.enter(tenant, may_wait=may_wait))
     watching = asyncio.create_task(client.wait_until_gone())

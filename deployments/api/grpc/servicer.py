@@ -39,7 +39,7 @@ from deployments.api.proto.messages import (
 )
 from deployments.jobs.records import CANCELLED, COMPLETED
 from deployments.service.auth import READ, WRITE, Caller
-from deployments.service.batch_input import ENDPOINT, MOST_BYTES
+from deployments.service.batch_input import ENDPOINT, MAX_FILE_BYTES
 from deployments.service.content import Content
 from deployments.service.documents.batches import Batch
 from deployments.service.documents.images import describe_image
@@ -87,10 +87,10 @@ class GrpcService:
     ) -> AsyncGenerator[pb.CreateVideosResponse, None]:
         caller = await self._caller(context, scope=WRITE, count=False)
 
-        async def create(asked: pb.CreateVideosRequest) -> pb.CreateVideoResponse:
-            key = asked.idempotency_key if asked.HasField("idempotency_key") else None
+        async def create(message: pb.CreateVideosRequest) -> pb.CreateVideoResponse:
+            key = message.idempotency_key if message.HasField("idempotency_key") else None
             with traced(context, rpc="CreateVideos"):  # each request, and not the stream, which may last for days
-                return _created(await self._service.create(read_body(asked.request), caller=caller, idempotency_key=key))
+                return _created(await self._service.create(read_body(message.request), caller=caller, idempotency_key=key))
 
         results = create_each(requests, count_request=partial(self._caller, context, scope=WRITE), create=create)
         with self._service.reserve_stream(caller):
@@ -124,9 +124,9 @@ class GrpcService:
 
     async def list_videos(self, request: pb.ListVideosRequest, context: RayServegRPCContext) -> pb.ListVideosResponse:
         caller = await self._caller(context, scope=READ, is_poll=True)
-        asked = read_fields(request)
-        asked["status"] = read_status(request.status)
-        page = await self._service.list(caller=caller, **asked)
+        options = read_fields(request)
+        options["status"] = read_status(request.status)
+        page = await self._service.list(caller=caller, **options)
         videos = [video_message(record) for record in page["data"]]
         return pb.ListVideosResponse(data=videos, first_id=page["first_id"], last_id=page["last_id"], has_more=page["has_more"])
 
@@ -190,9 +190,9 @@ class GrpcService:
 
     async def create_links(self, request: pb.CreateLinksRequest, context: RayServegRPCContext) -> pb.VideoLinks:
         caller = await self._caller(context, scope=READ, is_poll=True)
-        asked = validated(LinkFields, read_body(request).fields)
+        options = validated(LinkFields, read_body(request).fields)
         await self._service.check_owner(request.id, caller=caller)
-        link = new_link(request.id, asked.expires_in, caller=caller)
+        link = new_link(request.id, options.expires_in, caller=caller)
         return to_message(links_object(self._base_url, self._service.links, link, caller=caller), pb.VideoLinks)
 
     async def generate_video(
@@ -228,14 +228,14 @@ class GrpcService:
     ) -> AsyncGenerator[pb.GenerateImagesResponse | FileChunks, None]:
         caller = await self._caller(context, scope=WRITE)
         key = read_metadata(context, "idempotency-key")
-        asked, bodies = read_images(read_body(request))
+        options, bodies = read_images(read_body(request))
         jobs = await make_images(self._service, bodies, caller=caller, idempotency_key=key)
         if failed := next((job for job in jobs if job.status != COMPLETED), None):
             problem = problem_of_job(failed)
             raise EndedJobError(problem, status=problem.status)
         for job in jobs:
             image = to_message({**requested_of(job), **describe_image(job)}, pb.Image)
-            if asked.response_format == "url":
+            if options.response_format == "url":
                 image.url = file_url(self._base_url, self._service.links, job.id, caller=caller)
             yield pb.GenerateImagesResponse(image=image)
             if not image.url:
@@ -255,8 +255,10 @@ class GrpcService:
 
     async def create_file(self, request: pb.CreateFileRequest, context: RayServegRPCContext) -> pb.File:
         caller = await self._caller(context, scope=WRITE)
-        if len(content := request.content) > MOST_BYTES:
-            raise errors.InvalidRequestError(f"content must be at most {MOST_BYTES} bytes; split it into several batches", field="content")
+        if len(content := request.content) > MAX_FILE_BYTES:
+            raise errors.InvalidRequestError(
+                f"content must be at most {MAX_FILE_BYTES} bytes; split it into several batches", field="content"
+            )
         batches = self._service.batches
         with batches.reserve_upload(caller) as count:
             count(len(content))
@@ -270,9 +272,9 @@ class GrpcService:
 
     async def list_files(self, request: pb.ListFilesRequest, context: RayServegRPCContext) -> pb.ListFilesResponse:
         caller = await self._caller(context, scope=READ, is_poll=True)
-        asked = read_fields(request)
-        asked.setdefault("limit", USUAL_LIMIT)  # all of them could exceed a client's 4 MB
-        return to_message(await self._service.batches.list_files(caller=caller, **asked), pb.ListFilesResponse)
+        options = read_fields(request)
+        options.setdefault("limit", USUAL_LIMIT)  # all of them could exceed a client's 4 MB
+        return to_message(await self._service.batches.list_files(caller=caller, **options), pb.ListFilesResponse)
 
     async def download_file(
         self, request: pb.DownloadFileRequest, context: RayServegRPCContext

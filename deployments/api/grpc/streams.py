@@ -22,7 +22,7 @@ from deployments.service.problems import problem_of
 
 FIRST_PAUSE = 0.1  # seconds before a request that met a limit is tried again; each further pause is twice as long
 # end the stream: the next request would fail too
-OF_THE_STREAM = (errors.UnauthenticatedError, errors.ForbiddenError, errors.UnavailableError)
+STREAM_ERRORS = (errors.UnauthenticatedError, errors.ForbiddenError, errors.UnavailableError)
 
 # Checks the stream's key again, and counts a request towards its rate.
 Count = Callable[[], Awaitable[object]]
@@ -45,7 +45,7 @@ async def create_each(
                     await count_request()
                     is_counted = True
                 result = pb.CreateVideosResponse(index=index, created=await create(request))
-            except OF_THE_STREAM:
+            except STREAM_ERRORS:
                 raise
             except Exception as error:  # noqa: BLE001 the edge of a request: it fails alone
                 if isinstance(error, errors.BusyError) and failure_of(error) is Failure.OUTAGE:
@@ -69,7 +69,7 @@ async def follow_each(
     async def read() -> pb.FollowVideosRequest | None:
         request = await anext(requests, None)
         if request is not None:
-            await _count_in_turn(count_request)
+            await _count_when_allowed(count_request)
         return request
 
     sent = 0
@@ -117,7 +117,7 @@ def _check_window(*, results: int, read: int, sent: int) -> None:
         )
 
 
-async def _count_in_turn(count_request: Count) -> None:
+async def _count_when_allowed(count_request: Count) -> None:
     """Count a request, as soon as the rate allows it."""
     for tries in count():
         try:

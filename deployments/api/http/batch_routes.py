@@ -12,12 +12,12 @@ from starlette.formparsers import MultiPartException, MultiPartParser
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.readers.video_probe import MAX_BYTES
 from deployments.api.http.bodies import read_body, time_limited
-from deployments.api.http.documents import BINARY, JSON, OF_BODIES, answers, ref, takes
+from deployments.api.http.documents import BINARY, BODY_ERRORS, JSON, answers, ref, takes
 from deployments.api.http.downloads import ContentResponse
 from deployments.api.http.routing import Authorized, Route
 from deployments.jobs.files import MAX_FILES
 from deployments.service.auth import READ, WRITE
-from deployments.service.batch_input import MAX_LINES, MOST_BYTES
+from deployments.service.batch_input import MAX_FILE_BYTES, MAX_LINES
 from deployments.service.batches import BYTES, JSON_LINES, BatchService
 from deployments.service.idempotency import LONGEST_KEY
 from deployments.service.pages import MAX_LISTED, USUAL_LIMIT
@@ -48,12 +48,12 @@ class BatchRoutes:
         files = answers({JSON: ref("FilePage")}, 404)
         deleted = answers({JSON: ref("DeletedFile")}, 404, 409)
         content = answers(dict.fromkeys((JSON_LINES, BYTES), BINARY), 404)
-        created = answers(batch, *OF_BODIES, 404, 422, 507)
+        created = answers(batch, *BODY_ERRORS, 404, 422, 507)
         batches = answers({JSON: ref("BatchPage")}, 404)
         cancelled = answers(batch, 404, 409)
         results = answers({JSON: ref("BatchResults")}, 404)
         return [
-            Route("POST", "/v1/files", self.create_file, WRITE, answers(file, *OF_BODIES, 507), form),
+            Route("POST", "/v1/files", self.create_file, WRITE, answers(file, *BODY_ERRORS, 507), form),
             Route("GET", "/v1/files", self.list_files, READ, files),
             Route("GET", "/v1/files/{file_id}", self.get_file, READ, answers(file, 404)),
             Route("DELETE", "/v1/files/{file_id}", self.delete_file, WRITE, deleted),
@@ -74,8 +74,8 @@ class BatchRoutes:
                     message = "file is required; send it as a file of the form, as in curl -F file=@requests.jsonl"
                     raise InvalidRequestError(message, field="file")
                 fields = parse_form([(name, value) for name, value in form.multi_items() if isinstance(value, str)]).fields
-                if fields.get("purpose") == "batch" and (file.size or 0) > MOST_BYTES:
-                    raise HTTPException(413, f"the file must be at most {MOST_BYTES} bytes; split it into several batches")
+                if fields.get("purpose") == "batch" and (file.size or 0) > MAX_FILE_BYTES:
+                    raise HTTPException(413, f"the file must be at most {MAX_FILE_BYTES} bytes; split it into several batches")
                 return JSONResponse(await self._service.create_file(file.file, fields, filename=file.filename or "", caller=caller))
             finally:
                 await form.close()
@@ -159,4 +159,4 @@ async def _read_form(request: Request, count: CountBytes) -> FormData:
 
 def _check_size(size: int) -> None:
     if size > MAX_BYTES + FORM_BYTES:
-        raise HTTPException(413, f"a medium must be at most {MAX_BYTES} bytes, and a batch {MOST_BYTES}; send a smaller file")
+        raise HTTPException(413, f"a medium must be at most {MAX_BYTES} bytes, and a batch {MAX_FILE_BYTES}; send a smaller file")

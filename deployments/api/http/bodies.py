@@ -13,15 +13,15 @@ from aiprod_components.errors import InvalidRequestError
 from deployments.service.auth import Caller
 from deployments.service.parsing.body import MAX_BYTES, MAX_WITH_FILES, Body, parse_form, parse_json
 from deployments.service.temporary_space import temporary_space
-from deployments.service.upload_budget import SILENT_SECONDS, CountBytes, UploadRoom
+from deployments.service.upload_budget import SILENT_SECONDS, CountBytes, UploadBudget
 
 PARSED_AT_ONCE = 100_000  # max bytes parsed on the event loop; larger bodies are parsed in a thread, so that other requests need not wait
 FILE_KINDS = (b"image/", b"video/", b"audio/", b"application/octet-stream")
 
 
-async def receive_body(request: Request, room: UploadRoom, caller: Caller, *, may_be_empty: bool = False) -> Body:
+async def receive_body(request: Request, budget: UploadBudget, caller: Caller, *, may_be_empty: bool = False) -> Body:
     """Read a body that may contain large files. Once it is complete, the service takes over accounting for its bytes."""
-    with room.hold(caller.tenant) as count:
+    with budget.hold(caller.tenant) as count:
         return await read_body(request, may_be_empty=may_be_empty, count=count)
 
 
@@ -36,7 +36,7 @@ async def read_body(request: Request, *, may_be_empty: bool = False, count: Coun
         raise HTTPException(415, f"the body must be in UTF-8, got {charset!r}")
     is_multipart = kind == "multipart/form-data"
     maximum = MAX_WITH_FILES if is_multipart and count is not None else MAX_BYTES
-    bounded = Request(request.scope, _bounded(time_limited(request.receive), most=maximum, count=count))
+    bounded = Request(request.scope, _bounded(time_limited(request.receive), max_bytes=maximum, count=count))
     if is_multipart:
         return parse_form(await _multipart_items(bounded))
     data = await bounded.body()
@@ -114,7 +114,7 @@ def time_limited(receive: Receive) -> Receive:
     return receive_in_time
 
 
-def _bounded(receive: Receive, *, most: int, count: CountBytes | None) -> Receive:
+def _bounded(receive: Receive, *, max_bytes: int, count: CountBytes | None) -> Receive:
     size = 0
 
     async def receive_within_limit() -> Message:
@@ -122,9 +122,9 @@ def _bounded(receive: Receive, *, most: int, count: CountBytes | None) -> Receiv
         message = await receive()
         piece = len(message.get("body", b""))
         size += piece
-        if size > most:
-            way_out = "send smaller files" if most > MAX_BYTES else "send videos as files of a multipart body"
-            raise HTTPException(413, f"the body must be at most {most} bytes; {way_out}")
+        if size > max_bytes:
+            way_out = "send smaller files" if max_bytes > MAX_BYTES else "send videos as files of a multipart body"
+            raise HTTPException(413, f"the body must be at most {max_bytes} bytes; {way_out}")
         if count is not None:
             count(piece)
         return message

@@ -8,7 +8,7 @@ from fastapi.responses import JSONResponse, RedirectResponse, Response, Streamin
 from aiprod_components.errors import ConflictError
 from aiprod_components.pipelines.request.field_errors import validated
 from deployments.api.http.bodies import read_body
-from deployments.api.http.documents import BINARY, FILES, JSON, OF_BODIES, answers, ref, takes
+from deployments.api.http.documents import BINARY, BODY_ERRORS, FILES, JSON, answers, ref, takes
 from deployments.api.http.downloads import cache_headers, file_response
 from deployments.api.http.etags import is_known
 from deployments.api.http.link_urls import TOKEN_PARAMETER
@@ -50,7 +50,7 @@ class ContentRoutes:
         }
         events = answers({EVENTS: EVENT}, 404)
         token = {"parameters": [TOKEN_PARAMETER]}
-        links = answers({JSON: ref("VideoLinks")}, *OF_BODIES, 404)
+        links = answers({JSON: ref("VideoLinks")}, *BODY_ERRORS, 404)
         lifetime = takes("LinkFields", required=False)
         upload = answers({"application/octet-stream": BINARY}, 404, 409)
         return [
@@ -68,9 +68,9 @@ class ContentRoutes:
         or when the key that made it is revoked or expires.
         """
         body = drop_blanks(await read_body(request, may_be_empty=True))
-        asked = validated(LinkFields, {**body.fields, **body.files})
+        options = validated(LinkFields, {**body.fields, **body.files})
         await self._service.check_owner(video_id, caller=caller)
-        link = new_link(video_id, asked.expires_in, caller=caller)
+        link = new_link(video_id, options.expires_in, caller=caller)
         return JSONResponse(links_object(base_url(request), self._service.links, link, caller=caller))
 
     async def download_video(

@@ -117,8 +117,8 @@ MEANINGS = {
     507: "The server's disk is nearly full, so it takes no new work. Deleting videos or files frees space.",
 }
 ALWAYS = (400, 401, 403, 429, 500, 503)
-OF_BODIES = (408, 413, 415)  # error statuses of any request with a body
-REFUSED = (*OF_BODIES, 404, 409, 422, 507)  # error statuses of a request that creates a job
+BODY_ERRORS = (408, 413, 415)  # error statuses of any request with a body
+REFUSED = (*BODY_ERRORS, 404, 409, 422, 507)  # error statuses of a request that creates a job
 TAGS = {
     "/v1/videos": "Videos",
     "/v1/plans": "Videos",

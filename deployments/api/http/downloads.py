@@ -50,10 +50,10 @@ def parse_range(header: str | None, *, size: int) -> tuple[int, int] | None:
 
     Raises UnsatisfiableRangeError.
     """
-    asked = RANGE.fullmatch(header or "")
-    if asked is None or asked.group() == "bytes=-":
+    match = RANGE.fullmatch(header or "")
+    if match is None or match.group() == "bytes=-":
         return None
-    first, last = asked.groups()
+    first, last = match.groups()
     if not first:
         start, end = max(size - int(last), 0), size
     else:

@@ -41,12 +41,12 @@ class ImageRoutes:
 
         Disconnecting cancels the jobs, unless the request has an idempotency key: then they go on, and a retry gets their images.
         """
-        asked, bodies = read_images(await read_body(request))
+        options, bodies = read_images(await read_body(request))
         jobs = await make_images(self._service, bodies, caller=caller, idempotency_key=idempotency_key)
         if failed := next((job for job in jobs if job.status != COMPLETED), None):
             return errors.respond_to_job(failed)
         url_of = partial(file_url, base_url(request), self._service.links, caller=caller)
-        return JSONResponse(await images_object(self._service, jobs, asked, url_of=url_of))
+        return JSONResponse(await images_object(self._service, jobs, options, url_of=url_of))
 
     async def download_image(self, request: Request, caller: Authorized, image_id: ImageId) -> Response:
         """Download an image at SGLang's path. The content route of videos sends it too."""

@@ -44,7 +44,7 @@ class OpenRouterRoutes:
 
     async def create_openrouter_video(self, request: Request, caller: Authorized, idempotency_key: IdempotencyKey = None) -> Response:
         """Create a video job for a client of OpenRouter, whose base URL is `/v1/openrouter`."""
-        body = translate_references(await receive_body(request, self._service.upload_room, caller))
+        body = translate_references(await receive_body(request, self._service.upload_budget, caller))
         created = await self._service.create(body, caller=caller, idempotency_key=idempotency_key)
         return JSONResponse(self._describe(created.video, request, caller), 202)
 

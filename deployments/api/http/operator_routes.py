@@ -10,7 +10,7 @@ from starlette.exceptions import HTTPException
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.pipelines.request.field_errors import explain
 from deployments.api.http.bodies import read_body
-from deployments.api.http.documents import JSON, OF_BODIES, answers, ref, takes
+from deployments.api.http.documents import BODY_ERRORS, JSON, answers, ref, takes
 from deployments.api.http.routing import Authorized, Route, VideoId
 from deployments.jobs.audit_log import Action
 from deployments.service.auth import OPERATOR
@@ -32,9 +32,9 @@ class OperatorRoutes:
         page = answers({JSON: ref("OperatorJobPage")}, 404)
         job = answers({JSON: ref("OperatorJob")}, 404)
         selects = takes("BulkFields")
-        changed = answers({JSON: ref("BulkResult")}, *OF_BODIES, 404, 507)
+        changed = answers({JSON: ref("BulkResult")}, *BODY_ERRORS, 404, 507)
         status = answers({JSON: ref("OperatorStatus")})
-        switched = answers({JSON: ref("OperatorStatus")}, *OF_BODIES)
+        switched = answers({JSON: ref("OperatorStatus")}, *BODY_ERRORS)
         acts = answers({JSON: ref("OperatorActPage")}, 404)
         return [
             Route("GET", f"{ROOT}/status", self.get_operator_status, OPERATOR, status),
@@ -56,10 +56,10 @@ class OperatorRoutes:
     async def list_jobs(
         self,
         caller: Authorized,
-        asked: Annotated[ListFields, Query()],
+        query: Annotated[ListFields, Query()],
     ) -> Response:
         """List the jobs of all tenants, the newest first."""
-        return JSONResponse(await self._service.list_jobs(asked, caller=caller))
+        return JSONResponse(await self._service.list_jobs(query, caller=caller))
 
     async def get_job(self, caller: Authorized, video_id: VideoId) -> Response:
         """Get a job of any tenant."""

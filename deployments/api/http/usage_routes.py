@@ -33,25 +33,25 @@ class UsageRoutes:
     async def resolve_names(
         self,
         caller: Authorized,
-        asked: Annotated[NameFields, Query()],
+        query: Annotated[NameFields, Query()],
     ) -> Response:
         """Check the names for a filter, which would take an unknown one for an empty selection.
 
         Answers 404 if one is unknown: in your own records, or with scope `admin` in all tenants'.
         """
-        return JSONResponse(await self._names.resolve(asked, caller=caller))
+        return JSONResponse(await self._names.resolve(query, caller=caller))
 
     async def get_usage(
         self,
         caller: Authorized,
-        asked: Annotated[UsageFields, Query()],
+        query: Annotated[UsageFields, Query()],
     ) -> Response:
         """Add up the jobs that ended in a period: your own, or with scope `admin` all tenants'.
 
         With CSV, any `warnings` are a JSON list in the header `x-aiprod-warnings`.
         """
-        report = await self._service.report(asked, caller=caller)
-        if asked.format == "json":
+        report = await self._service.report(query, caller=caller)
+        if query.format == "json":
             return JSONResponse(report)
         headers = {"content-disposition": 'attachment; filename="usage.csv"'}
         if report["warnings"]:

@@ -10,7 +10,7 @@ from fastapi.responses import JSONResponse, Response
 
 from deployments.api.http import errors
 from deployments.api.http.bodies import read_body, read_ids, receive_body
-from deployments.api.http.documents import FILES, JSON, OF_BODIES, REFUSED, answers, ref, takes
+from deployments.api.http.documents import BODY_ERRORS, FILES, JSON, REFUSED, answers, ref, takes
 from deployments.api.http.downloads import ContentResponse
 from deployments.api.http.poll_hint import poll_after
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route, VideoId
@@ -41,9 +41,9 @@ class VideoRoutes:
         created = answers(video, *REFUSED)
         made = answers(FILES, *REFUSED, headers=FILE_HEADERS)
         page = answers({JSON: ref("VideoPage")}, 404)
-        ended = answers({JSON: ref("EndedVideos")}, *OF_BODIES)
+        ended = answers({JSON: ref("EndedVideos")}, *BODY_ERRORS)
         deleted = answers({JSON: ref("DeletedVideo")}, 404)
-        planned = answers({JSON: ref("VideoPlan")}, *OF_BODIES, 404)
+        planned = answers({JSON: ref("VideoPlan")}, *BODY_ERRORS, 404)
         absent = {status: answer for status, answer in answers({}, 404).items() if status != 200}
         request = takes("VideoRequest", "VideoForm")
         edit = takes("EditRequest", "EditForm")
@@ -100,7 +100,7 @@ class VideoRoutes:
         Proxies end requests that are silent for long, often after a minute: create longer videos by `POST /v1/videos`.
         """
         started = time.perf_counter()
-        body = await receive_body(request, self._service.upload_room, caller)
+        body = await receive_body(request, self._service.upload_budget, caller)
         async with created_for_waiting(self._service, body, caller=caller, idempotency_key=idempotency_key) as created:
             del body  # its files are stored
             job = await self._service.ended(created.video["id"], caller=caller)
@@ -175,13 +175,13 @@ class VideoRoutes:
 
     async def plan_video(self, request: Request, caller: Authorized) -> Response:
         """Plan a request without running it: its steps, their work, the seed, and the size and exact length of the video."""
-        body = await receive_body(request, self._service.upload_room, caller)
+        body = await receive_body(request, self._service.upload_budget, caller)
         return JSONResponse(await self._service.describe_plan(body, caller=caller))
 
     async def _create(
         self, operation: Callable[..., Awaitable[Created]], request: Request, caller: Caller, key: str | None, *, may_be_empty: bool = False
     ) -> Response:
-        body = await receive_body(request, self._service.upload_room, caller, may_be_empty=may_be_empty)
+        body = await receive_body(request, self._service.upload_budget, caller, may_be_empty=may_be_empty)
         created = await operation(body, caller=caller, idempotency_key=key)
         headers = _poll_hint(created.video) | ({"idempotent-replayed": "true"} if created.replayed else {})
         return JSONResponse(created.video, headers=headers)

@@ -66,21 +66,21 @@ def read_body(request: Message) -> Body:
 def _check_size(settings: Struct) -> None:
     """Raise InvalidRequestError for too many values, before they are converted: millions would block the event loop."""
     tracks = _nested(settings.fields[TRACKS]) if TRACKS in settings.fields else None
-    of_tracks = 0 if tracks is None else _count(tracks, most=MAX_TRACK_VALUES)
+    of_tracks = 0 if tracks is None else _count(tracks, max_count=MAX_TRACK_VALUES)
     if of_tracks > MAX_TRACK_VALUES:
         raise too_many_points()
-    if _count(settings, most=MAX_VALUES + of_tracks) > MAX_VALUES + of_tracks:
+    if _count(settings, max_count=MAX_VALUES + of_tracks) > MAX_VALUES + of_tracks:
         raise InvalidRequestError(f"settings has more than {MAX_VALUES} values; leave out what is not needed", field="settings")
 
 
-def _count(whole: Struct | ListValue, *, most: int) -> int:
-    """Count the values at any depth, until they are more than `most`."""
+def _count(whole: Struct | ListValue, *, max_count: int) -> int:
+    """Count the values at any depth, until they are more than `max_count`."""
     count, waiting = 0, [whole]
     while waiting:
         inner = waiting.pop()
         values = inner.fields.values() if isinstance(inner, Struct) else inner.values
         count += len(values)
-        if count > most:
+        if count > max_count:
             break
         waiting.extend(nested for value in values if (nested := _nested(value)) is not None)
     return count

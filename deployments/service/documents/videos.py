@@ -90,7 +90,7 @@ class StageLine(TypedDict):
 
 
 class FindingLine(TypedDict):
-    """Something that the technical check noticed in a finished video. It may be what the prompt asked for."""
+    """Something that the technical check noticed in a finished video. It may be what the prompt requested for."""
 
     kind: Annotated[str, Field(description="black, no_motion, flicker, cut, silence, first_frame or low_quality.")]
     at_seconds: Annotated[float, Field(description="Where it begins.")]
@@ -202,25 +202,25 @@ def requested_of(job: Job) -> Requested:
 
 def _as_made(job: Job) -> Requested:
     """Correct what was requested by the file, where another server has made it, and warn of each change."""
-    asked = requested_of(job)
+    requested = requested_of(job)
     if (shape := (job.output or {}).get("shape")) is None:
-        return asked
+        return requested
     video = VideoShape(**shape)
-    if math.isclose(video.frame_rate, asked["fps"], rel_tol=RATE_SLACK):
-        video = replace(video, frame_rate=asked["fps"])
+    if math.isclose(video.frame_rate, requested["fps"], rel_tol=RATE_SLACK):
+        video = replace(video, frame_rate=requested["fps"])
     made: Requested = {
-        **asked,
+        **requested,
         "size": f"{video.width}x{video.height}",
         "num_frames": video.num_frames,
         "fps": video.frame_rate,
         "seconds": _length(video),
     }
     changes = [
-        f"{name}: {asked[name]} became {made[name]} on {job.family}'s server"
+        f"{name}: {requested[name]} became {made[name]} on {job.family}'s server"
         for name in ("size", "num_frames", "fps")
-        if made[name] != asked[name]
+        if made[name] != requested[name]
     ]
-    return {**made, "warnings": [*asked["warnings"], *changes]}
+    return {**made, "warnings": [*requested["warnings"], *changes]}
 
 
 def video_object(job: Job, *, position: int | None, hold: Hold | None = None) -> Video:

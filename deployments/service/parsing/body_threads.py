@@ -19,7 +19,7 @@ from deployments.service.parsing.uploads import MEDIA_NAMES
 
 TEXT_THREADS, MEDIA_THREADS = 2, 3
 MEDIA_PER_TENANT = 2  # a tenant's bodies with media that are parsed at once: one thread is always left for other tenants
-WAITING_PER_TENANT = 128  # a tenant's bodies with media that are being parsed or wait; `UploadRoom` bounds their bytes
+WAITING_PER_TENANT = 128  # a tenant's bodies with media that are being parsed or wait; `UploadBudget` bounds their bytes
 
 T = TypeVar("T")
 

@@ -104,9 +104,9 @@ class DerivedRequests:
         fields = _validate(ExtensionFields, body)
 
         def extend(request: VideoRequest, family: Family) -> Changed:
-            rate, step, room = request.frame_rate, family.grid.time, family.limits.max_frames - request.num_frames
-            possible = range(step, room + 1, step)
-            if possible and fields.seconds * rate > room:
+            rate, step, frames_left = request.frame_rate, family.grid.time, family.limits.max_frames - request.num_frames
+            possible = range(step, frames_left + 1, step)
+            if possible and fields.seconds * rate > frames_left:
                 longest = math.floor(100 * possible[-1] / rate) / 100
                 raise InvalidRequestError(f"seconds must be at most {longest:g} for this video, got {fields.seconds:g}", field="seconds")
             num_frames = nearest(fields.seconds * rate, possible or (step,))

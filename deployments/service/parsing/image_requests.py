@@ -14,7 +14,7 @@ from deployments.service.parsing.body import BOOLEANS, Body, drop_blanks
 from deployments.service.parsing.job_options import LONGEST_USER
 from deployments.service.parsing.other_clients import Quality, errors_as_sent, translate
 
-OF_VIDEOS = ("num_frames", "seconds")
+VIDEO_ONLY_FIELDS = ("num_frames", "seconds")
 
 
 def _read_boolean(value: object) -> object:
@@ -47,32 +47,32 @@ def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
     """Return the route's own fields, and the body of each image's job. Raises InvalidRequestError."""
     sent = drop_blanks(body)
     body = translate(body, keep=("n",))
-    if length := next((name for name in OF_VIDEOS if name in body.fields), None):
+    if length := next((name for name in VIDEO_ONLY_FIELDS if name in body.fields), None):
         raise InvalidRequestError(f"{length} is for videos; leave it out, or ask POST /v1/videos", field=length)
     with errors_as_sent(body):
-        asked = validated(ImageFields, body.fields)
-    passed = _job_fields(body, asked)
+        options = validated(ImageFields, body.fields)
+    passed = _job_fields(body, options)
     # Stored hashes cover the untranslated fields, without `user`.
-    hashed = _job_fields(sent, asked)
-    if asked.user is not None:
-        passed["user"] = asked.user[:LONGEST_USER]  # cut, not refused: this route was released without a limit
+    hashed = _job_fields(sent, options)
+    if options.user is not None:
+        passed["user"] = options.user[:LONGEST_USER]  # cut, not refused: this route was released without a limit
 
     def body_of(number: int) -> Body:
-        own = {"num_frames": 1} | ({} if asked.seed < 0 else {"seed": (asked.seed + number) % (MAX_SEED + 1)})
+        own = {"num_frames": 1} | ({} if options.seed < 0 else {"seed": (options.seed + number) % (MAX_SEED + 1)})
         added = {name: value if body.is_json else str(value) for name, value in own.items()}
         return replace(body, fields=passed | added, hashed_fields=hashed | added)
 
-    return asked, [body_of(number) for number in range(asked.n)]
+    return options, [body_of(number) for number in range(options.n)]
 
 
-def _job_fields(body: Body, asked: ImageFields) -> dict[str, Any]:
+def _job_fields(body: Body, options: ImageFields) -> dict[str, Any]:
     """Return the fields of a body that describe all its images."""
     own = ImageFields.model_fields
     fields = {name: value for name, value in body.fields.items() if name not in own}
     for name in ("model", "size"):
         if body.fields.get(name) not in (None, "auto"):
             fields[name] = body.fields[name]
-    return {"prompt": asked.prompt, "output_format": asked.output_format, **fields}
+    return {"prompt": options.prompt, "output_format": options.output_format, **fields}
 
 
 @contextmanager

@@ -12,7 +12,7 @@ from aiprod_components.media.readers import image_decoder, video_probe
 from aiprod_components.pipelines.keyframe_interpolation import MAX_KEYFRAMES
 from deployments.outgoing import Outgoing
 from deployments.service.parsing.body import Body
-from deployments.service.parsing.uploads import LISTS, URL_KEYS, large_media, placed_media, with_large_files
+from deployments.service.parsing.uploads import LISTS, URL_KEYS, large_media, media_by_path, with_large_files
 from deployments.service.upload_budget import CountBytes
 
 WEB_URL = re.compile("https?://", re.IGNORECASE)
@@ -49,7 +49,7 @@ async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> B
 
 def web_urls(fields: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield each field that names its media file by a web URL, with the URL."""
-    for field, medium in placed_media(fields).items():
+    for field, medium in media_by_path(fields).items():
         for name in URL_KEYS.values():
             url = medium.get(name) if isinstance(medium, Mapping) else None
             if isinstance(url, str) and WEB_URL.match(url):

@@ -420,7 +420,7 @@ def _drop_unused_negative(
 
 
 def _fit_to_media(
-    request: VideoRequest, given: Mapping[str, Any], body: Body, asked: VideoFields, *, family: Family, has_size: bool
+    request: VideoRequest, given: Mapping[str, Any], body: Body, validated_fields: VideoFields, *, family: Family, has_size: bool
 ) -> tuple[VideoRequest, list[str]]:
     """Give a request the length of its clip unless it has its own, and say what its media lose to its length, rate and size."""
     said: list[str] = []
@@ -428,12 +428,14 @@ def _fit_to_media(
         clip, edits = given["reference_video"].footage, is_edit(body, given)
         if "num_frames" not in given:
             request, said = at_clip_length(request, clip, family=family)
-        if edits or "fps" not in asked.model_fields_set:
+        if edits or "fps" not in validated_fields.model_fields_set:
             said += rate_warnings(request, clip)
         if edits and not has_size:
-            said += size_warnings(request, clip, strict=asked.strict)
-        said += describe_changes(changed_span(request, family=family, strict=asked.strict), family=family, strict=asked.strict)
-    return request, [*said, *cut_media(request, family=family, has_length="num_frames" in given, strict=asked.strict)]
+            said += size_warnings(request, clip, strict=validated_fields.strict)
+        said += describe_changes(
+            changed_span(request, family=family, strict=validated_fields.strict), family=family, strict=validated_fields.strict
+        )
+    return request, [*said, *cut_media(request, family=family, has_length="num_frames" in given, strict=validated_fields.strict)]
 
 
 def _check_seconds(seconds: float, request: VideoRequest, *, strict: bool) -> list[str]:
@@ -518,12 +520,12 @@ def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: 
     return record
 
 
-def _fit(request: VideoRequest, asked: VideoFields, *, family: Family) -> tuple[VideoRequest, list[str]]:
+def _fit(request: VideoRequest, validated_fields: VideoFields, *, family: Family) -> tuple[VideoRequest, list[str]]:
     """Give the request the nearest length and size that the family can make, and say what has changed.
 
     Raises InvalidRequestError for seconds beyond the limit, and with `strict` for any change.
     """
-    rate, seconds, lengths = request.frame_rate, asked.seconds, request.lengths(family)
+    rate, seconds, lengths = request.frame_rate, validated_fields.seconds, request.lengths(family)
     if seconds is not None and request.num_frames >= lengths.stop:
         longest = math.floor(100 * lengths[-1] / rate) / 100
         raise InvalidRequestError(f"seconds must be at most {longest:g} at {rate:g} fps, got {seconds:g}", field="seconds")
@@ -534,10 +536,10 @@ def _fit(request: VideoRequest, asked: VideoFields, *, family: Family) -> tuple[
     elif fitted.num_frames != request.num_frames:
         changes.append(("num_frames", f"{request.num_frames}", f"{fitted.num_frames}"))
     sizes = [f"{each.width}x{each.height}" for each in (request.video, fitted.video)]
-    has_size = "size" in asked.model_fields_set and dict(asked)["size"] != AUTO
+    has_size = "size" in validated_fields.model_fields_set and dict(validated_fields)["size"] != AUTO
     if has_size and sizes[0] != sizes[1]:
         changes.append(("size", sizes[0], sizes[1]))
-    return fitted, describe_changes(changes, family=family, strict=asked.strict)
+    return fitted, describe_changes(changes, family=family, strict=validated_fields.strict)
 
 
 def changed_seconds(seconds: float, *, num_frames: int, rate: float) -> list[Change]:

@@ -7,7 +7,7 @@ from typing import Any
 
 from aiprod_components.errors import InvalidRequestError, MissingArtifactError, NotFoundError, shown
 from deployments.service.parsing.body import MAX_BYTES, MAX_WITH_FILES, Body
-from deployments.service.parsing.uploads import LISTS, URL_KEYS, large_media, placed_media, with_large_files
+from deployments.service.parsing.uploads import LISTS, URL_KEYS, large_media, media_by_path, with_large_files
 from deployments.service.upload_budget import CountBytes
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
@@ -18,7 +18,7 @@ FILE_ID = "file_id"
 
 async def read_stored_media(body: Body, storage: Storage, *, tenant: str, count: CountBytes) -> Body:
     """Return the body with contents in place of the ids of the tenant's files. Raises InvalidRequestError or NotFoundError."""
-    if not any(map(_names_file, placed_media(body.fields).values())):
+    if not any(map(_names_file, media_by_path(body.fields).values())):
         return body
     return await in_store_thread(_StoredMedia(storage, tenant, count).put_into, body)
 
@@ -45,7 +45,7 @@ class _StoredMedia:
             if isinstance(listed := fields.get(name), list):
                 placed = {f"{name}.{index}": each for index, each in enumerate(listed)}
                 media[name] = [each if at in large else self._with_url(each, key, at=at) for at, each in placed.items()]
-        files = {name: self._read(file_id, field=f"{name}.{FILE_ID}", most=MAX_WITH_FILES) for name, file_id in large.items()}
+        files = {name: self._read(file_id, field=f"{name}.{FILE_ID}", max_bytes=MAX_WITH_FILES) for name, file_id in large.items()}
         return with_large_files(replace(body, fields={**fields, **media}), files)
 
     def _with_url(self, medium: Any, key: str, *, at: str) -> Any:
@@ -53,17 +53,17 @@ class _StoredMedia:
             return medium
         if key in medium:
             raise InvalidRequestError(f"{at} has both {FILE_ID} and {key}; leave one out", field=at)
-        data = self._read(medium[FILE_ID], field=f"{at}.{FILE_ID}", most=MAX_BYTES)
+        data = self._read(medium[FILE_ID], field=f"{at}.{FILE_ID}", max_bytes=MAX_BYTES)
         others = {name: value for name, value in medium.items() if name != FILE_ID}
         return {**others, key: f"data:application/octet-stream;base64,{base64.b64encode(data).decode()}"}
 
-    def _read(self, file_id: Any, *, field: str, most: int) -> bytes:
+    def _read(self, file_id: Any, *, field: str, max_bytes: int) -> bytes:
         if not isinstance(file_id, str):
             raise InvalidRequestError(f"{field} must be the id that POST /v1/files has returned, got {shown(file_id)}", field=field)
         file = self._storage.files.get(self._tenant, file_id, field)
         self._bytes += file.bytes
-        if self._bytes > most:
-            raise InvalidRequestError(f"{field}: the files of a request must have at most {most} bytes; use smaller ones", field=field)
+        if self._bytes > max_bytes:
+            raise InvalidRequestError(f"{field}: the files of a request must have at most {max_bytes} bytes; use smaller ones", field=field)
         self._count(file.bytes)
         try:
             return self._storage.artifacts.get(batch_file_key(file.id))

@@ -73,7 +73,7 @@ def unwrap_medium(medium: Any, key: str) -> Any:
     return {**plain, key: inner["url"]} if isinstance(inner, Mapping) and "url" in inner else plain
 
 
-def placed_media(fields: Mapping[str, Any]) -> dict[str, Any]:
+def media_by_path(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Return a body's media by their paths, such as `sound` or `keyframes.0`."""
     media = {name: fields[name] for name in URL_KEYS if name in fields}
     for name in LISTS:
@@ -85,7 +85,7 @@ def placed_media(fields: Mapping[str, Any]) -> dict[str, Any]:
 def large_media(fields: Mapping[str, Any], *, key: str | None = None) -> dict[str, Any]:
     """Return what names each video or audio file, by its path: the value of its only key, `key` or its URL's."""
     found: dict[str, Any] = {}
-    for at, medium in placed_media(fields).items():
+    for at, medium in media_by_path(fields).items():
         name = at.partition(".")[0]
         own = key or (URL_KEYS | LISTS)[name]
         if name in LARGE_MEDIA and isinstance(medium, Mapping) and list(medium) == [own]:

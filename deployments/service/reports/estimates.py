@@ -22,7 +22,7 @@ from deployments.service.documents.catalogue import Expected
 
 READ_JOBS = 200  # recent jobs that are read per query
 READ_SECONDS = 2.0
-KEPT_STEPS = 50  # measured steps that are remembered per stage
+MAX_SAMPLES = 50  # measured steps that are remembered per stage
 
 
 class Sample(NamedTuple):
@@ -39,7 +39,7 @@ class Estimator:
     def __init__(self, jobs: LiveJobs, *, gpu_hour_price: float | None) -> None:
         self._jobs = jobs
         self._price = gpu_hour_price
-        self._samples: dict[str, deque[Sample]] = defaultdict(lambda: deque(maxlen=KEPT_STEPS))
+        self._samples: dict[str, deque[Sample]] = defaultdict(lambda: deque(maxlen=MAX_SAMPLES))
         self._learned_at = 0.0
 
     async def expect(self, plan: Plan) -> Expected | None:

@@ -65,29 +65,29 @@ class UsageService:
         self._database = database
         self._queue = ReportQueue()
 
-    async def report(self, asked: UsageFields, *, caller: Caller) -> UsageReport:
+    async def report(self, options: UsageFields, *, caller: Caller) -> UsageReport:
         """Report on all tenants to an admin, and else on the caller's own."""
         tomorrow = (time.time() // DAY + 1) * DAY
-        since, until = read_period(asked.since, asked.until)
+        since, until = read_period(options.since, options.until)
         if until is None:
             until = max(tomorrow, since or 0.0)
         if since is None:
             since = until - USUAL_DAYS * DAY
-        filters = _read_filters(asked, caller)
-        if model := stored_name(asked.model, self._names):
+        filters = _read_filters(options, caller)
+        if model := stored_name(options.model, self._names):
             filters["model"] = model
-        query = UsageQuery(since, until, _read_groups(asked.group_by), filters)
+        query = UsageQuery(since, until, _read_groups(options.group_by), filters)
         price = self._args.gpu_hour_price
         rows = await self._queue.run(read_usage, self._database, query, price, tenant=caller.tenant)
-        kept = self._args.kept_days
-        warning = f"only the last {kept} days are kept (analytics.kept_days); earlier jobs are missing"
+        days = self._args.kept_days
+        warning = f"only the last {days} days are kept (analytics.kept_days); earlier jobs are missing"
         return {
             "object": "usage",
             "since": since,
             "until": until,
             "columns": columns_of(query.group_by),
             "gpu_hour_price": price,
-            "warnings": [warning] if since < tomorrow - kept * DAY else [],
+            "warnings": [warning] if since < tomorrow - days * DAY else [],
             "data": rows,
         }
 
@@ -116,7 +116,7 @@ def _read_groups(texts: list[str]) -> list[str]:
     return list(dict.fromkeys(names))
 
 
-def _read_filters(asked: UsageFields, caller: Caller) -> dict[str, str]:
-    filters = asked.model_dump(include=set(GROUPS), exclude_none=True)
-    tenant = visible_tenant(asked.tenant, caller)
+def _read_filters(query: UsageFields, caller: Caller) -> dict[str, str]:
+    filters = query.model_dump(include=set(GROUPS), exclude_none=True)
+    tenant = visible_tenant(query.tenant, caller)
     return filters if tenant is None else {**filters, "tenant": tenant}

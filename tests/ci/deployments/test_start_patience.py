@@ -9,7 +9,7 @@ from aiprod_components.hub.repositories import fetch_folder
 from deployments import start_retries
 from deployments.config.settings import ApiArgs, FamilyArgs
 from deployments.dispatcher.dispatcher import Dispatcher
-from deployments.start_retries import patiently
+from deployments.start_retries import call_with_retries
 from testbed.servers.serve_stand_in import ServeStandIn
 from tests.support.hub import running_hub
 
@@ -59,18 +59,18 @@ def hub(tmp_path, monkeypatch):
 def test_a_model_is_fetched_once_the_hub_is_back(outage, hub, pauses):
     hub.outage = outage
     pauses.then = lambda: setattr(hub, "outage", None)
-    assert (patiently(fetch_folder, "ada/model") / "config.json").read_text() == "{}"
+    assert (call_with_retries(fetch_folder, "ada/model") / "config.json").read_text() == "{}"
     assert len(pauses.seconds) == 3
 
 
 def test_a_wait_with_a_limit_ends_with_the_reason(hub, pauses):
     hub.outage = 503
     with pytest.raises(CheckpointError, match="could not be fetched"):
-        patiently(fetch_folder, "ada/model", patience=2)
+        call_with_retries(fetch_folder, "ada/model", timeout=2)
     assert pauses.seconds == [1, 2]
 
 
 def test_a_mistyped_model_ends_the_start_at_once(hub, pauses):
     with pytest.raises(CheckpointError, match="neither a folder here nor a model"):
-        patiently(fetch_folder, "ada/modle")
+        call_with_retries(fetch_folder, "ada/modle")
     assert pauses.seconds == []

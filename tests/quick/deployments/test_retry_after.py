@@ -7,7 +7,7 @@ import pytest
 
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.retry_after import LONGEST_PAUSE, read_retry_after
-from deployments.failures import asked_pause, is_transient
+from deployments.failures import is_transient, requested_pause
 from deployments.outgoing import Outgoing
 from tests.support.deployments.listening import LOCAL, fetched, saying, serving, silence
 
@@ -54,7 +54,7 @@ def test_a_failed_fetch_says_whether_it_can_pass(reply, passes, pause):
 
     with pytest.raises(InvalidRequestError) as raised:
         asyncio.run(fetch())
-    assert (is_transient(raised.value), asked_pause(raised.value)) == (passes, pause)
+    assert (is_transient(raised.value), requested_pause(raised.value)) == (passes, pause)
 
 
 @pytest.mark.parametrize(("number", "passes"), [(socket.EAI_AGAIN, True), (socket.EAI_NONAME, False)])

@@ -97,8 +97,8 @@ def test_a_key_that_is_made_while_the_server_runs_is_its_tenants_at_once(api):
 
 
 def test_a_running_server_notices_a_first_key_that_nobody_sends(api, monkeypatch):
-    monkeypatch.setattr("deployments.service.auth.LOOK_SECONDS", 0)
-    monkeypatch.setattr("deployments.service.auth.LOOK_TIMEOUT", 60)
+    monkeypatch.setattr("deployments.service.auth.KEY_CHECK_SECONDS", 0)
+    monkeypatch.setattr("deployments.service.auth.KEY_CHECK_TIMEOUT", 60)
     assert api.client().get("/v1/videos").status_code == 200
     api.key("acme")
     assert api.client().get("/v1/videos").status_code == 401

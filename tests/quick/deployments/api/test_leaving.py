@@ -20,7 +20,7 @@ def in_pod(monkeypatch, tmp_path):
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     monkeypatch.setattr(leaving, "ENDING", tmp_path / "ending")
     monkeypatch.setattr(leaving, "UNLISTED", tmp_path / "unlisted")
-    monkeypatch.setattr(leaving, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(leaving, "POLL_SECONDS", 0.01)
 
 
 def test_the_script_of_a_pods_end_writes_the_files_that_are_read():

@@ -15,7 +15,7 @@ from aiprod_components.errors import ModeratorBusyError, ModeratorError, Unsuppo
 from aiprod_components.models import classifier
 from deployments.config.moderation import ScorerArgs
 from deployments.config.settings import ApiArgs
-from deployments.failures import asked_pause
+from deployments.failures import requested_pause
 from deployments.jobs.records import Claim
 from deployments.messages.orders import ForJob, Order
 from deployments.moderation import scorers
@@ -156,7 +156,7 @@ def test_no_check_asks_a_server_during_the_pause_that_it_wants(tmp_path, moderat
         for prompt in ("a ball", "a star"):
             with pytest.raises(ModeratorBusyError) as raised:
                 await check(replica, prompt)
-            assert 3600 < asked_pause(raised.value) <= 7200
+            assert 3600 < requested_pause(raised.value) <= 7200
 
     moderator.on_text = lambda text: (status, b"{}")
     moderator.headers = {"retry-after": "7200"}

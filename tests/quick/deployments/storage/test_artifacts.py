@@ -54,11 +54,11 @@ def test_what_is_not_there_is_missing(store):
 
 
 def test_folders_are_listed_a_part_at_a_time(store):
-    assert store.folders_after("paged", "", most=2) == []
+    assert store.folders_after("paged", "", limit=2) == []
     for key in ("d/video", "a/1/video", "b/1/video", "b/2/video", "c/video"):
         store.put(f"paged/{key}", b"x")
-    assert store.folders_after("paged", "", most=3) == ["a", "b", "c"]
-    assert store.folders_after("paged", "b", most=3) == ["c", "d"]
+    assert store.folders_after("paged", "", limit=3) == ["a", "b", "c"]
+    assert store.folders_after("paged", "b", limit=3) == ["c", "d"]
 
 
 def test_a_prefix_is_copied_and_removed_alone(store):
@@ -131,7 +131,7 @@ def test_a_bucket_that_takes_connections_and_never_answers_is_away(monkeypatch):
         access = {"ACCESS_KEY_ID": "test", "SECRET_ACCESS_KEY": "test", "REGION": "us-east-1", "ALLOW_HTTP": "true"}
         for name, value in (access | {"ENDPOINT_URL": f"http://127.0.0.1:{silent.getsockname()[1]}"}).items():
             monkeypatch.setenv(f"AWS_{name}", value)
-        store = ArtifactStore("s3://bucket/prefix", patience=Timeouts(silent_seconds=1, retry_seconds=0))
+        store = ArtifactStore("s3://bucket/prefix", timeouts=Timeouts(silent_seconds=1, retry_seconds=0))
         with pytest.raises(StoreUnavailableError):
             store.stat("videos/a/1/video")
 
@@ -175,7 +175,7 @@ def answering(status, code, monkeypatch, *, before=lambda method: None):
     for name, value in (access | {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{server.server_port}"}).items():
         monkeypatch.setenv(name, value)
     try:
-        yield ArtifactStore("s3://bucket/prefix", patience=Timeouts(silent_seconds=30, retry_seconds=0))
+        yield ArtifactStore("s3://bucket/prefix", timeouts=Timeouts(silent_seconds=30, retry_seconds=0))
     finally:
         server.shutdown()
         server.server_close()

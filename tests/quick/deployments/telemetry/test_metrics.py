@@ -17,7 +17,7 @@ from deployments.jobs.records import COMPLETED, Claim
 from deployments.messages.orders import ForJob, Report
 from deployments.service.problems import JOB_STATUS
 from deployments.storage.stores import open_storage
-from deployments.telemetry.metric_table import METRICS, OF_DISPATCHERS
+from deployments.telemetry.metric_table import DISPATCHER_METRICS, METRICS
 from deployments.version import RELEASE
 from testbed.servers.api import make_api
 from testbed.servers.serve_stand_in import ServeStandIn
@@ -96,7 +96,7 @@ def test_every_series_is_there_before_the_first_job(args, monkeypatch):
 
     before = measured(args, Stages(), monkeypatch, jobs=0)
     assert series(before) == series(measured(args, Stages(), monkeypatch, jobs=2))
-    counted = {name for metric in OF_DISPATCHERS if metric.kind != "gauge" for name in metric.series}
+    counted = {name for metric in DISPATCHER_METRICS if metric.kind != "gauge" for name in metric.series}
     assert {(each.name, each.value) for each in before.samples if each.name in counted} == {(name, 0) for name in counted}
     assert {each.labels.get("reason") for each in before.samples} >= {*JOB_STATUS, "internal", "engine_failed"}
     assert {each.labels.get("kind") for each in before.samples} >= LOOKS.keys()

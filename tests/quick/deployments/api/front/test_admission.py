@@ -8,14 +8,14 @@ import pytest
 
 from aiprod_components.errors import OverloadedError
 from deployments.api.front import admission
-from deployments.api.front.admission import MAX_TURNS, MAX_TURNS_OF_TENANT, Admission
+from deployments.api.front.admission import MAX_SLOTS, MAX_SLOTS_PER_TENANT, Admission
 
 REQUEST_SECONDS = 0.025  # of the ingress's one thread, so it answers 40 a second
 
 
 @pytest.fixture(autouse=True)
 def turns_end_only_with_their_answers(monkeypatch):
-    monkeypatch.setattr(admission, "TURN_SECONDS", 3600)
+    monkeypatch.setattr(admission, "SLOT_SECONDS", 3600)
 
 
 class Server:
@@ -114,12 +114,12 @@ def test_a_tenant_may_burst_again_after_its_flood():
 def test_floods_get_equal_shares_whatever_their_rates():
     rates = {"a": 50, "b": 100, "c": 400}
     server = simulated(lambda server: server.run(15, rates=rates))
-    assert [len(server.answered[tenant]) for tenant in rates] == pytest.approx([200] * 3, abs=MAX_TURNS)
+    assert [len(server.answered[tenant]) for tenant in rates] == pytest.approx([200] * 3, abs=MAX_SLOTS)
 
 
 def test_a_backlog_has_a_limit_from_its_first_moment():
     async def scenario(server):
-        server.send("a", admission.MAX_WAITING + MAX_TURNS_OF_TENANT + 7)
+        server.send("a", admission.MAX_WAITING + MAX_SLOTS_PER_TENANT + 7)
         await server.run(0.05)
 
     assert len(simulated(scenario).refused["a"]) == 7
@@ -128,7 +128,7 @@ def test_a_backlog_has_a_limit_from_its_first_moment():
 @pytest.mark.parametrize("just_admitted", [False, True])
 def test_a_request_whose_client_has_left_takes_no_turn(just_admitted):
     async def scenario(server):
-        server.send("a", 2 * MAX_TURNS_OF_TENANT)
+        server.send("a", 2 * MAX_SLOTS_PER_TENANT)
         await asyncio.sleep(0)
         turns = [turn for *_, turn in server.inside]
         for turn in turns if just_admitted else ():
@@ -138,21 +138,21 @@ def test_a_request_whose_client_has_left_takes_no_turn(just_admitted):
         for turn in turns:
             turn.end()
         server.inside.clear()
-        server.send("a", MAX_TURNS_OF_TENANT)
+        server.send("a", MAX_SLOTS_PER_TENANT)
         await asyncio.sleep(0.01)
 
-    assert len(simulated(scenario).inside) == MAX_TURNS_OF_TENANT
+    assert len(simulated(scenario).inside) == MAX_SLOTS_PER_TENANT
 
 
-@pytest.mark.parametrize(("answer_seconds", "turn_seconds"), [(0.0, 0.03), (0.05, 0.1), (0.6, 0.25)])
-def test_a_request_that_waits_for_its_video_keeps_its_turn_only_while_the_ingress_is_slow(answer_seconds, turn_seconds, monkeypatch):
+@pytest.mark.parametrize(("answer_seconds", "slot_seconds"), [(0.0, 0.03), (0.05, 0.1), (0.6, 0.25)])
+def test_a_request_that_waits_for_its_video_keeps_its_turn_only_while_the_ingress_is_slow(answer_seconds, slot_seconds, monkeypatch):
     async def run(server):
         for _ in range(100):
             turn = await server.admission.enter("a")
             server.now += answer_seconds
             turn.end()
-        monkeypatch.setattr(admission, "Turn", lambda leave, seconds, ended: seconds)
-        assert await server.admission.enter("a", may_wait=True) == pytest.approx(turn_seconds, rel=0.01)
+        monkeypatch.setattr(admission, "Slot", lambda leave, seconds, ended: seconds)
+        assert await server.admission.enter("a", may_wait=True) == pytest.approx(slot_seconds, rel=0.01)
 
     simulated(run)
 
@@ -177,20 +177,20 @@ def test_a_flood_keeps_as_many_waiting_as_are_answered_in_two_seconds():
     async def scenario(server):
         await server.run(20, rates={"flood": 150})
 
-    assert simulated(scenario).answered["flood"][-1] == pytest.approx(2 + MAX_TURNS_OF_TENANT * REQUEST_SECONDS, abs=0.1)
+    assert simulated(scenario).answered["flood"][-1] == pytest.approx(2 + MAX_SLOTS_PER_TENANT * REQUEST_SECONDS, abs=0.1)
 
 
 def test_a_turn_that_has_timed_out_frees_no_second_place_when_it_ends(monkeypatch):
     async def run():
         turns = Admission()
-        monkeypatch.setattr(admission, "TURN_SECONDS", 0)
+        monkeypatch.setattr(admission, "SLOT_SECONDS", 0)
         slow = await turns.enter("a")
         await asyncio.sleep(0.001)
-        monkeypatch.setattr(admission, "TURN_SECONDS", 3600)
-        for _ in range(MAX_TURNS_OF_TENANT):
+        monkeypatch.setattr(admission, "SLOT_SECONDS", 3600)
+        for _ in range(MAX_SLOTS_PER_TENANT):
             await turns.enter("a")
         slow.end()
-        return turns.has_room("a")
+        return turns.has_free_slot("a")
 
     assert not asyncio.run(run())
 
@@ -199,7 +199,7 @@ def test_a_request_whose_client_has_left_frees_its_place_in_the_backlog(monkeypa
     monkeypatch.setattr(admission, "MAX_WAITING", 2)
 
     async def scenario(server):
-        server.send("a", MAX_TURNS_OF_TENANT + 2)
+        server.send("a", MAX_SLOTS_PER_TENANT + 2)
         await asyncio.sleep(0)
         server.requests[-1].cancel()
         await asyncio.wait([server.requests[-1]])
@@ -207,25 +207,25 @@ def test_a_request_whose_client_has_left_frees_its_place_in_the_backlog(monkeypa
         await server.run(1)
 
     server = simulated(scenario)
-    assert len(server.answered["a"]) == MAX_TURNS_OF_TENANT + 2 and not server.refused
+    assert len(server.answered["a"]) == MAX_SLOTS_PER_TENANT + 2 and not server.refused
 
 
 def test_a_free_turn_goes_to_the_tenant_with_the_fewest_requests_under_way():
     async def scenario(server):
-        for tenant, count in (("many", 7), ("few", 2), ("other", MAX_TURNS - 9), ("many", 1), ("few", 1)):
+        for tenant, count in (("many", 7), ("few", 2), ("other", MAX_SLOTS - 9), ("many", 1), ("few", 1)):
             server.send(tenant, count)
         await asyncio.sleep(0)
-        assert len(server.inside) == MAX_TURNS
+        assert len(server.inside) == MAX_SLOTS
         server.inside[-1][2].end()
         await asyncio.sleep(0)
 
-    assert [tenant for tenant, *_ in simulated(scenario).inside][MAX_TURNS:] == ["few"]
+    assert [tenant for tenant, *_ in simulated(scenario).inside][MAX_SLOTS:] == ["few"]
 
 
 def test_one_tenants_waiting_uploads_leave_room_for_anothers():
     async def scenario(server):
-        server.send("a", MAX_TURNS_OF_TENANT)
-        server.send("b", MAX_TURNS_OF_TENANT)
+        server.send("a", MAX_SLOTS_PER_TENANT)
+        server.send("b", MAX_SLOTS_PER_TENANT)
         uploads = [asyncio.create_task(server.admission.enter(tenant, nbytes=admission.MAX_WAITING_BYTES)) for tenant in "aab"]
         await server.run(1)
         assert [type(each.exception()) for each in uploads] == [NoneType, OverloadedError, NoneType]

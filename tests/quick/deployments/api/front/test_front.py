@@ -16,7 +16,7 @@ from ray.serve.grpc_util import RayServegRPCContext
 
 from aiprod_components.errors import AiprodError
 from deployments.api.front import admission, downloads
-from deployments.api.front.admission import MAX_TURNS_OF_TENANT
+from deployments.api.front.admission import MAX_SLOTS_PER_TENANT
 from deployments.api.front.front import ANONYMOUS, Front
 from deployments.api.front.grpc import front_handlers
 from deployments.api.front.http import HttpFront
@@ -73,7 +73,7 @@ class Server:
 
     async def take_all_turns(self):
         tenant = await self.front.tenant_of(self.key)
-        return [await self.front.requests.enter(tenant) for _ in range(MAX_TURNS_OF_TENANT)]
+        return [await self.front.requests.enter(tenant) for _ in range(MAX_SLOTS_PER_TENANT)]
 
     @asynccontextmanager
     async def stub(self):
@@ -105,7 +105,7 @@ class Server:
 
 @pytest.fixture
 def server(tmp_path, monkeypatch):
-    monkeypatch.setattr(admission, "TURN_SECONDS", 3600)
+    monkeypatch.setattr(admission, "SLOT_SECONDS", 3600)
     monkeypatch.setattr(downloads, "HOLD_SECONDS", 3600)
     return Server(tmp_path)
 
@@ -234,7 +234,7 @@ def test_a_flood_of_health_checks_gets_only_its_own_refused(server, monkeypatch)
     async def run():
         flooded = HttpFront(lambda *_: never(), server.front)
         scope = server.scope("/healthz") | {"client": ("127.0.0.2", 1)}
-        flood = [asyncio.create_task(flooded(scope, never, send)) for _ in range(2 * admission.MAX_TURNS)]
+        flood = [asyncio.create_task(flooded(scope, never, send)) for _ in range(2 * admission.MAX_SLOTS)]
         await asyncio.wait(flood, return_when=asyncio.FIRST_COMPLETED)
         return await server.get("/healthz", server.key)
 

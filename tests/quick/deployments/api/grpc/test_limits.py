@@ -92,7 +92,7 @@ def test_an_upload_needs_memory_of_its_tenant_and_of_the_ingress(api, is_limited
     def find_limited():
         return [name for name in ("ada", "eve") if is_limited(api.key(name), rpc, UPLOADS[rpc])]
 
-    room = api.service.upload_room
+    room = api.service.upload_budget
     monkeypatch.setattr(room, "small_bytes", 1)
     with room.hold("ada") as adas, room.hold("bob") as bobs:
         adas(1_100_000_000 - 2)

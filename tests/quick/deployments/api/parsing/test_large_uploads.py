@@ -11,7 +11,7 @@ from aiprod_components.errors import InvalidRequestError, RateLimitedError
 from deployments.api.http import bodies
 from deployments.api.proto.aiprod.v1.video_pb2 import UploadMediaRequest
 from deployments.service.parsing.body import MAX_BYTES
-from deployments.service.upload_budget import UploadRoom
+from deployments.service.upload_budget import UploadBudget
 from tests.support.bodies import footage, video_url
 from tests.support.deployments.api.asking import SMALL
 from tests.support.deployments.api.grpc.fuzzing import call
@@ -64,7 +64,7 @@ def test_without_room_media_are_refused_and_words_are_not(api):
     file = {"data": {"purpose": "user_data"}, "files": {"file": footage()}}
     by_id = {"reference_video": {"file_id": http.post("/v1/files", **file).json()["id"]}}
     source = http.post("/v1/videos", **form).json()["id"]
-    room = api.service.upload_room
+    room = api.service.upload_budget
     room.small_bytes = len(footage()) - 1
     with room.hold("ada") as count_ada, room.hold("eve") as count_eve:
         count_ada(room.max_bytes // 2)
@@ -81,7 +81,7 @@ def test_without_room_media_are_refused_and_words_are_not(api):
 
 
 def test_a_tenant_gets_half_of_the_room_and_an_ended_request_none():
-    room = UploadRoom(200, small_bytes=0)
+    room = UploadBudget(200, small_bytes=0)
     with room.hold("ada") as ended, pytest.raises(InvalidRequestError):
         ended(101)
     ended(100)
