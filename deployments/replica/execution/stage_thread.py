@@ -22,10 +22,10 @@ from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import CancelledError, NotReadyError, UnavailableError
 from deployments.messages.threads import refuse
 from deployments.replica.execution.batch_sizes import BatchSizes
-from deployments.replica.execution.chore import Turn
 from deployments.replica.execution.cpu_threads import CpuThreads, Threads
 from deployments.replica.execution.host import Host
 from deployments.replica.execution.subgroup_tasks import SubgroupTasks
+from deployments.replica.execution.task import Turn
 from deployments.replica.execution.task_order import TaskOrder
 from deployments.replica.execution.watchdog import Watchdog
 from deployments.replica.gpu.lost_device import describe_loss, is_device_lost
