@@ -43,7 +43,7 @@ def count_bytes(change: Change) -> int:
 
 
 def read_lora(path: Path, naming: LayerNames | None = None) -> Lora:
-    """Read a LoRA. Raises CheckpointError naming the file and the fault."""
+    """Read a LoRA. Raises CheckpointError naming the file and the problem."""
     file = TensorFile(path)
     return lora_of(layout_of(file.shapes, path, naming), file.read, read_alphas(file), path)
 

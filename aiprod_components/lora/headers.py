@@ -157,7 +157,7 @@ def _product(up: Shape, down: Shape) -> Shape | None:
 
 @dataclass(frozen=True)
 class Alphas:
-    """How strong a file's factors are: alphas by layer, by PEFT's patterns of names, and one for all other layers."""
+    """The alphas that scale a file's factors: by layer, by PEFT's patterns of names, and one for all other layers."""
 
     own: Mapping[str, float]
     patterns: Mapping[re.Pattern[str], float]

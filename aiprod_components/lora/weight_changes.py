@@ -153,6 +153,6 @@ def _dense_weight(layer: Any) -> Tensor:
 
         return dequantize_gguf_tensor(layer.weight).float()
     weight = layer.weight.float()
-    if hasattr(layer, "scale"):  # of each row in float8; offloading leaves it on the card
+    if hasattr(layer, "scale"):  # FP8's scale for each row; offloading leaves it on the GPU
         return weight * layer.scale.to(weight.device)
     return weight

@@ -19,7 +19,7 @@ from aiprod_components.media.readers.audio_probe import MAX_CHANNELS, MAX_SAMPLE
 from aiprod_components.media.sandbox.client import CHECKING, READING, Answers, Task, read_in_sandbox, unreadable
 from aiprod_components.values import Footage, InputAudio
 
-FIELD = "sound"  # named in errors about a sound that was already checked
+FIELD = "sound"  # named in errors about audio that was already checked
 REMEDY = "make it shorter, or save it again as wav"
 STEREO = 2
 PLAYED_RATE = 48_000  # sample rate of uploaded audio in a finished video
@@ -50,7 +50,7 @@ class Block(NamedTuple):
 
 
 def check_audio(data: bytes, *, field: str) -> InputAudio:
-    """Check an uploaded sound and decode its beginning. Raises InvalidMediaError naming the field and the way out."""
+    """Check uploaded audio and decode its beginning. Raises InvalidMediaError naming the field and the way out."""
     task = audio_task(data, field=field)
     with read_in_sandbox([task], limits=CHECKING) as answers:
         return audio_from_answer(task, answers)
@@ -61,7 +61,7 @@ def audio_task(data: bytes, *, field: str) -> Task:
 
 
 def audio_from_answer(task: Task, answers: Answers) -> InputAudio:
-    """Return the checked sound from the sandbox's answer. Raises InvalidMediaError."""
+    """Return the checked audio from the sandbox's answer. Raises InvalidMediaError."""
     match answers.header(task):
         case {"seconds": float(seconds), "tracks": int(tracks)} if isfinite(seconds) and seconds > 0:
             return InputAudio(task.data, seconds, tracks)
@@ -70,7 +70,7 @@ def audio_from_answer(task: Task, answers: Answers) -> InputAudio:
 
 
 def probe_audio(audio: InputAudio | Footage) -> float:
-    """Return the seconds of sound, 0 for none. A sound that was not checked yet is checked here."""
+    """Return the seconds of audio, 0 for none. Audio that was not checked yet is checked here."""
     if isinstance(audio, Footage):
         return probe_footage(audio).audio_seconds
     return cast(float, check_audio(audio.data, field=FIELD).seconds) if audio.seconds is None else audio.seconds
@@ -85,7 +85,7 @@ def read_audio(
     watch: Callable[[], None] = lambda: None,
     field: str = "",
 ) -> Float[np.ndarray, "2 N"]:
-    """Return `seconds` of stereo sound from second `start` on, with silence where the file has none.
+    """Return `seconds` of stereo audio from second `start` on, with silence where the file has none.
 
     Raises InvalidMediaError when the file is damaged. `watch` is called at every block; what it raises stops the work.
     """
@@ -99,7 +99,7 @@ def read_audio(
 
 
 def _take_until(blocks: Iterator[Block], seconds: float) -> Iterator[Block]:
-    """Yield blocks until one ends after so many seconds. Blocks that overlap are played in turn."""
+    """Yield blocks until one ends after the given time. Blocks that overlap are played in turn."""
     end = -inf
     for block in blocks:
         yield block
@@ -140,7 +140,7 @@ def receive_blocks(task: Task, answers: Answers, *, watch: Callable[[], None] = 
 
 
 def receive_block(task: Task, answers: Answers, header: Mapping[str, Any], *, max_samples: int = MAX_SAMPLES) -> Block:
-    """Read the block that a header announces, of at `most` so many samples."""
+    """Read the block that a header announces, of at most `max_samples` samples."""
     match header:
         case {
             "samples": int(count),

@@ -61,7 +61,7 @@ def draw_tracks(tracks: Sequence[Track], *, video: VideoShape, watch: Callable[[
 
 
 def draw_poses(middles: Float[Tensor, "T O 2"], tips: Float[Tensor, "T O 2"], *, height: int, width: int) -> UInt8[Tensor, "1 T H W 3"]:
-    """Draw on black, in every frame, a disc in the middle of each thing, and a line to its tip."""
+    """Draw on black, in every frame, a disc in the middle of each object, and a line to its tip."""
     images = torch.zeros(len(middles), height, width, 3)
     for image, places, ends in zip(images, middles.tolist(), tips.tolist(), strict=True):
         for (x, y), (tip_x, tip_y), colour in zip(places, ends, cycle(TRACK_COLOURS), strict=False):
@@ -73,7 +73,7 @@ def draw_poses(middles: Float[Tensor, "T O 2"], tips: Float[Tensor, "T O 2"], *,
 
 
 def draw_pose_of(thing: Bool[Tensor, "T H W"]) -> UInt8[Tensor, "1 T H W 3"]:
-    """Draw the pose of one flat thing: its middle, its size, and how far it has turned since it was first seen.
+    """Draw the pose of one flat object: its middle, its size, and how far it has turned since it was first seen.
 
     The k-th moment of a shape with k corners, the sum of z^k over its pixels z, turns k times as fast as the shape.
     """
@@ -140,7 +140,7 @@ def _cover(drawn: Float[Tensor, "H W"], begin: tuple[float, float], end: tuple[f
 def move_things(image: UInt8[Tensor, "H W 3"], tracks: Sequence[Track], *, frame: int) -> UInt8[Tensor, "H W 3"]:
     """Move what is around the first point of each track to where that is at `frame`.
 
-    What differs from the ground around it counts as the thing. Its old place is filled with that ground.
+    Whatever differs from the surrounding background counts as the object. Its old position is filled with that background.
     """
     height, width, _ = image.shape
     moved, reach, lifted = image.float(), round(REACH * height), list[tuple[Tensor, Tensor, int, int]]()
@@ -160,7 +160,7 @@ def move_things(image: UInt8[Tensor, "H W 3"], tracks: Sequence[Track], *, frame
 
 
 def _ground_of(part: Float[Tensor, "H W 3"]) -> Float[Tensor, "H W 3"]:
-    """Fill a part of a picture from its border: the nearer a side, the more it counts."""
+    """Fill a part of an image from its border: the nearer a side, the more it counts."""
     height, width, _ = part.shape
     down, right = torch.arange(height)[:, None, None] + 1.0, torch.arange(width)[None, :, None] + 1.0
     sides = ((part[:1], 1 / down), (part[-1:], 1 / (height + 1 - down)), (part[:, :1], 1 / right), (part[:, -1:], 1 / (width + 1 - right)))
@@ -168,7 +168,7 @@ def _ground_of(part: Float[Tensor, "H W 3"]) -> Float[Tensor, "H W 3"]:
 
 
 def find_things(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "1 T H W"]:
-    """Return where flat things cover a ground, which has the clip's usual colour. A soft edge is cut at half its height."""
+    """Return where flat objects cover the background, which has the clip's usual colour. A soft edge is cut at half its height."""
     ground = frames.flatten(end_dim=-2).median(dim=0).values
     apart = (frames.float() - ground).abs().amax(dim=-1)
     highest = F.max_pool2d(apart, 5, stride=1, padding=2)
@@ -176,7 +176,7 @@ def find_things(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "1 T H W"]:
 
 
 def find_main_thing(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "T H W"]:
-    """Return where the thing is whose colour covers most of a clip, with its soft edge."""
+    """Return the mask of the object whose colour covers most of a clip, with its soft edge."""
     things = find_things(frames)[0]
     if not things.any():
         return things
@@ -188,7 +188,7 @@ def find_main_thing(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "T H W"]
 
 
 def draw_nearness(nearness: Float[Tensor, "B T H W"]) -> UInt8[Tensor, "B T H W 3"]:
-    """Draw a clip's nearest thing white, its farthest black. A clip of one depth is black."""
+    """Draw a clip's nearest point white, its farthest black. A clip of one depth is black."""
     low, high = (bound(nearness, dim=(1, 2, 3), keepdim=True) for bound in (torch.amin, torch.amax))
     greys = (nearness - low).div_((high - low).clamp(min=1e-6))
     return repeat(greys.mul_(255).round_().to(torch.uint8), "b t h w -> b t h w c", c=3).contiguous()

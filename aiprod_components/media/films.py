@@ -33,7 +33,7 @@ DAY = 24 * 3600
 PATIENT = Limits(cpu_seconds=DAY, wall_seconds=float(DAY))
 MAX_SIDE = 65_536  # max width or height accepted from the sandbox
 IMAGE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif", ".heic", ".heif")
-# The first bytes of a picture, and of a film. The first box of an mp4 names its brand, as does that of HEIC and AVIF.
+# The first bytes of an image, and of a film. The first box of an mp4 names its brand, as does that of HEIC and AVIF.
 IMAGE_START = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF.{4}WEBP|.{4}ftyp(?:he[iv][cxms]|m[is]f1|avi[fs])", re.DOTALL)
 FILM_START = re.compile(rb".{4}ftyp|\x1aE\xdf\xa3", re.DOTALL)
 BEGINNING = 16  # bytes that are read to recognize a file's type
@@ -49,7 +49,7 @@ See = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
 class Film:
     """A file's properties, measured from its frames and not its header: displayed size, duration, and mean frame rate.
 
-    A picture lasts 0 seconds. `misstated_seconds` is the length that the header claims, where the file has another.
+    An image lasts 0 seconds. `misstated_seconds` is the length that the header claims, where the file has another.
     """
 
     width: int
@@ -67,7 +67,7 @@ class Film:
 
 
 def watch_film(path: Path, *, side: int, see: See = lambda at, image: None) -> Film:
-    """Decode every frame, and call `see` with its time in seconds and a small picture of it, whose longer side is `side`.
+    """Decode every frame, and call `see` with its time in seconds and a small image of it, whose longer side is `side`.
 
     Raises InvalidMediaError, whose `field` is the file's name, when the file is damaged, truncated or not a video.
     """
@@ -130,12 +130,12 @@ def _length_of(times: list[float], end: float) -> tuple[float, bool]:
 
 
 def is_image(path: Path) -> bool:
-    """Return whether a file is named like a picture."""
+    """Return whether a file is named like an image."""
     return path.suffix.lower() in IMAGE_ENDINGS
 
 
 def _holds_image(path: Path) -> bool:
-    """Return whether a file is read as a picture: by its first bytes, and by its name where they do not tell."""
+    """Return whether a file is read as an image: by its first bytes, and by its name where they do not tell."""
     beginning = _beginning_of(path)
     return bool(IMAGE_START.match(beginning)) or (is_image(path) and not FILM_START.match(beginning))
 
@@ -174,7 +174,7 @@ def stream_film(path: Path, shape: VideoShape, *, start: int = 0) -> Iterator[tu
 
 
 def read_film_mask(path: Path, shape: VideoShape) -> Mask:
-    """Read a picture or a film as the mask of a video of this shape."""
+    """Read an image or a film as the mask of a video of this shape."""
     if _holds_image(path):
         return read_mask(_open(path), shape, field=path.name)
     with reading(path, "read_mask_video", **mask_arguments(shape)) as (task, answers):
@@ -182,9 +182,9 @@ def read_film_mask(path: Path, shape: VideoShape) -> Mask:
 
 
 def read_film_audio(path: Path, *, seconds: float) -> Float[np.ndarray, "2 N"]:
-    """Return stereo samples at SAMPLE_RATE from the first frame on, with silence where the sound track has none.
+    """Return stereo samples at SAMPLE_RATE from the first frame on, with silence where the audio track has none.
 
-    Raises InvalidMediaError when the file has no sound that can be decoded.
+    Raises InvalidMediaError when the file has no audio that can be decoded.
     """
     (samples,) = stream_film_audio(path, [(0.0, seconds)])
     return samples
@@ -204,7 +204,7 @@ def stream_film_audio(path: Path, spans: Iterable[tuple[float, float]]) -> Itera
 
 
 def measure_peaks(beginnings: Sequence[tuple[Path, float]]) -> list[float | InvalidMediaError]:
-    """Return the largest sample in the first so many seconds of each file, or why its sound cannot be read. Takes few processes."""
+    """Return the largest sample in the first `seconds` of each file, or why its audio cannot be read. Takes few processes."""
 
     def receive(seconds: float, task: Task, answers: Answers) -> float:
         blocks = list(receive_blocks(task, answers, any_length=True))
@@ -225,7 +225,7 @@ class _Order(Generic[T]):
 
 
 def _read_many(orders: Sequence[_Order[T]], *, watch: Callable[[], None]) -> list[T | InvalidMediaError]:
-    """Share the files among as many threads as there are processors. A confined process opens nothing, so all its files are open."""
+    """Divide the files among as many threads as there are processors. A confined process opens nothing, so all its files are open."""
     threads, is_over = usable_cores(), Event()
     open_files = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2 // threads
     size = max(min(ceil(len(orders) / threads), open_files, MAX_TOGETHER), 1)
@@ -273,7 +273,7 @@ def _read_together(orders: Sequence[_Order[T]]) -> Generator[T | InvalidMediaErr
 
 
 def _task(path: Path, kind: str, arguments: dict[str, object]) -> Task:
-    """A picture's first bytes tell the sandbox whether to load HEIC's decoder."""
+    """An image's first bytes tell the sandbox whether to load HEIC's decoder."""
     return Task(kind, path.name, _beginning_of(path) if kind == "watch_image" else b"", REMEDY, arguments)
 
 

@@ -44,7 +44,7 @@ def draw_grids(grids: Float[Tensor, "F h w 2"], *, start: int, video: VideoShape
 
 
 def brighten(images: UInt8[Tensor, "B T H W 3"]) -> UInt8[Tensor, "B T H W 3"]:
-    """Make pictures of flow up to `GAIN` times brighter, in the same hues: a VAE takes dark colours for black."""
+    """Make images of flow up to `GAIN` times brighter, in the same hues: a VAE takes dark colours for black."""
     brightest = images.amax(dim=-1, keepdim=True).float()
     gain = (255 / brightest.clamp(min=1)).clamp(max=GAIN)
     return (images * gain).round().to(torch.uint8)

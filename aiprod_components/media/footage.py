@@ -123,7 +123,7 @@ def receive_frames(
 
 
 def _receive_spans(task: Task, answers: Answers, *, num_frames: int) -> Iterator[range]:
-    """Yield the output frames that show each of the sandbox's pictures. The caller reads its pixels."""
+    """Yield the output frames that show each of the sandbox's images. The caller reads its pixels."""
     done = 0
     while done < num_frames:
         times = answers.header(task).get("times")

@@ -6,7 +6,7 @@ import numpy as np
 
 from aiprod_components.byte_cache import ByteCache
 
-MAX_BYTES = 128_000_000  # one picture of 8K, or three of 12 megapixels
+MAX_BYTES = 128_000_000  # one image of 8K, or three of 12 megapixels
 MIN_BYTES = 1_000_000  # each image counts as at least this many bytes, so that tiny ones do not pile up
 
 

@@ -13,7 +13,7 @@ from aiprod_components.media.sandbox.client import CHECKING, Answers, Task, read
 from aiprod_components.plan import Input
 from aiprod_components.values import InputImage, Video
 
-FIELD = "image"  # named in errors about a picture that was already checked
+FIELD = "image"  # named in errors about an image that was already checked
 REMEDY = "make it smaller, or save it again as PNG or JPEG"
 PIXELS_PER_BYTE = 4  # rough compression ratio of a photo
 
@@ -25,12 +25,12 @@ def as_image(given: InputImage | Input[Video]) -> InputImage:
 
 
 def guess_pixels(given: InputImage | Input[Video]) -> int:
-    """Guess how many pixels a picture has, by the size of its file."""
+    """Guess how many pixels an image has, by the size of its file."""
     return min(PIXELS_PER_BYTE * len(as_image(given).data), MAX_PIXELS)
 
 
 def check_image(data: bytes, *, field: str) -> InputImage:
-    """Check an uploaded picture by decoding it. Raises InvalidMediaError naming the field and the way out."""
+    """Check an uploaded image by decoding it. Raises InvalidMediaError naming the field and the way out."""
     task = image_task(data, field=field)
     with read_in_sandbox([task], limits=CHECKING) as answers:
         return image_from_answer(task, answers)
@@ -41,7 +41,7 @@ def image_task(data: bytes, *, field: str) -> Task:
 
 
 def image_from_answer(task: Task, answers: Answers) -> InputImage:
-    """Return the checked picture from the sandbox's answer. Raises InvalidMediaError, also when all pictures together are too large."""
+    """Return the checked image from the sandbox's answer. Raises InvalidMediaError, also when all images together are too large."""
     match answers.header(task):
         case {"width": int(width), "height": int(height)} as facts if 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE:
             return InputImage(task.data, width / height, facts.get("is_animated") is True)
@@ -50,7 +50,7 @@ def image_from_answer(task: Task, answers: Answers) -> InputImage:
 
 
 def read_image(image: InputImage, *, height: int, width: int, field: str = FIELD) -> UInt8[np.ndarray, "1 1 H W 3"]:
-    """Return the picture upright, cropped to its middle and resized, with transparency on white."""
+    """Return the image upright, cropped to its middle and resized, with transparency on white."""
     task = Task("read_image", field, image.data, REMEDY, {"height": height, "width": width})
     pixels = np.empty((height, width, 3), np.uint8)
     with read_in_sandbox([task], limits=CHECKING) as answers:
@@ -60,7 +60,7 @@ def read_image(image: InputImage, *, height: int, width: int, field: str = FIELD
 
 
 def read_whole_image(image: InputImage, *, field: str = FIELD) -> UInt8[np.ndarray, "h w 3"]:
-    """Return the picture upright in its own size, or half of one beyond 8K, with transparency on white."""
+    """Return the image upright in its own size, or half of one beyond 8K, with transparency on white."""
     task = Task("read_whole_image", field, image.data, REMEDY, {})
     with read_in_sandbox([task], limits=CHECKING) as answers:
         header = answers.header(task)

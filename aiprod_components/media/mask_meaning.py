@@ -1,6 +1,6 @@
 """Decide which pixels a mask selects, from its histogram of level and alpha, and warn if the mask is ambiguous.
 
-People draw masks in three ways: white on black, strokes on a transparent layer, and a transparent hole in the picture. One choice holds
+People draw masks in three ways: white on black, strokes on a transparent layer, and a transparent hole in the image. One choice holds
 for all frames of a video. A level is the brightest channel of a pixel, so that a colour on black counts as white does.
 """
 

@@ -20,7 +20,7 @@ Sampled = Iterator[tuple[float, Image.Image]]  # each with its time in seconds
 
 
 def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: float) -> Sampled:
-    """Sample a picture, or the first `seconds` of footage. The sandbox decodes them. Raises InvalidMediaError."""
+    """Sample an image, or the first `seconds` of footage. The sandbox decodes them. Raises InvalidMediaError."""
     if isinstance(upload, InputImage):
         yield 0.0, _shrink(Image.fromarray(read_whole_image(upload)))
         return

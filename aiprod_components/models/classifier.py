@@ -1,4 +1,4 @@
-"""Score a text or a picture with a classifier from a `transformers` folder."""
+"""Score a text or an image with a classifier from a `transformers` folder."""
 
 import json
 from functools import partial
@@ -42,7 +42,7 @@ class Classifier:
 
     @torch.inference_mode()
     def score(self, item: str | Image.Image) -> list[dict[str, float]]:
-        """Return each label's score from 0 to 1, for a picture or for each window of a text."""
+        """Return each label's score from 0 to 1, for an image or for each window of a text."""
         inputs = ({name: part.to(self._network.device) for name, part in window.items()} for window in self._windows(item))
         logits = torch.cat([self._network(**window).logits for window in inputs])
         logits = logits.where(logits.isfinite(), torch.nan)  # an overflow must not look like a score of 0

@@ -58,7 +58,7 @@ class AudioStreamConfig:
     lag: float = 1.0
 
     def lagging(self, sigma: Any) -> Any:
-        """Return the sound's noise level for one of the pictures', or for a tensor of them."""
+        """Return the audio's noise level for a noise level of the video, or for a tensor of them."""
         return self.lag * sigma / (1 + (self.lag - 1) * sigma)
 
 
@@ -142,11 +142,11 @@ class AudioVAEConfig:
     bands: int
     latent_channels: int
     width: int
-    halvings: int  # of the spectrogram's frame rate
+    halvings: int  # how often the spectrogram's frame rate is halved
 
     @property
     def compression(self) -> int:
-        """How many frames of the spectrogram a latent stands for."""
+        """Return the number of spectrogram frames per latent."""
         return 2**self.halvings
 
     @property
@@ -199,8 +199,8 @@ class RAFTConfig:
     context_widths: tuple[int, int, int, int, int] = (64, 64, 96, 128, 256)
     bottleneck: bool = False
     context_norm: bool = True  # whether the context encoder has batch norms
-    levels: int = 4  # of the correlation
-    radius: int = 4  # of the window around the present flow, in positions
+    levels: int = 4  # levels of the correlation pyramid
+    radius: int = 4  # radius of the lookup window around the current flow, in positions
     correlation_widths: tuple[int, ...] = (256, 192)
     flow_widths: tuple[int, int] = (128, 64)
     motion_width: int = 128

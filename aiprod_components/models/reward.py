@@ -64,7 +64,7 @@ class RewardHead(nn.Module):
         return list(range(video.num_frames))
 
     def score(self, frames: UInt8[Tensor, "T H W 3"], prompt: str) -> float:
-        """Return the expected share of attributes that the judge finds right.
+        """Return the expected fraction of attributes that the judge finds right.
 
         The prompt is not read: a clean clip nearly always shows what was asked for.
         """
@@ -80,7 +80,7 @@ def _level(channels: int, *widths: int) -> nn.Sequential:
 
 
 def summarize(clip: FrameReading) -> Float[Tensor, " S"]:
-    """Return a clip's statistics: its usual and its worst faults, how its shape wavers, and how unevenly its thing grows and moves."""
+    """Return a clip's statistics: its mean and worst defects, how its shape wavers, and how unevenly its object grows and moves."""
     outline, stray, distances = clip.faults[:, 0], clip.faults[:, 1], clip.faults[:, 2:]
     own = distances.index_select(1, distances.mean(dim=0).argmin()[None])[:, 0]  # from the shape that fits the whole clip best
     cover = F.threshold(clip.cover, 0.05, 0.0)

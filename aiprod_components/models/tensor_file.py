@@ -1,6 +1,6 @@
-"""Read a safetensors file into memory of our own. Planning reads headers, so only the reading of tensors imports torch.
+"""Read a safetensors file without memory-mapping it. torch is imported only to read tensors, since planning reads just headers.
 
-`safetensors.safe_open` does not serve, even with `backend="pread"`. It maps the file to parse the header, and a process dies of SIGBUS
+`safetensors.safe_open` is not used, even with `backend="pread"`. It maps the file to parse the header, and a process dies of SIGBUS
 when it touches a mapped page that has been cut off. It is also no faster, keeps dropped tensors on the heap, and fills RAM for the holes
 of a sparse file.
 """
@@ -27,13 +27,15 @@ from aiprod_components.files.unfinished_downloads import check_download
 if TYPE_CHECKING:
     import torch
 
-LONGEST_HEADER = 100_000_000  # that safetensors reads
-OWN_PAGES = 1 << 20  # bytes from which a tensor is kept off the heap, so that the system gets them back when it is dropped
-PROBE = 64  # bytes of zeros in a row that trained weights do not have by chance
-ROW_END = 8  # bytes that hold a row's last number
+LONGEST_HEADER = 100_000_000  # max header size in bytes, as in safetensors
+OWN_PAGES = 1 << 20  # tensors from this size in bytes get their own pages, which return to the system when they are freed
+PROBE = 64  # this many zero bytes in a row do not occur in trained weights by chance
+ROW_END = 8  # bytes at the end of a row, enough to hold its last value
 
 
 class Dtype(NamedTuple):
+    """A safetensors dtype: its size in bits, and its name in torch (None if it cannot be read)."""
+
     bits: int
     in_torch: str | None
 
@@ -57,7 +59,7 @@ DTYPES = {
 
 
 class Entry(BaseModel, frozen=True, strict=True):
-    """What a header says of a tensor. The offsets count from the header's end."""
+    """A tensor's entry in the header. The offsets count from the header's end."""
 
     dtype: str
     shape: tuple[NonNegativeInt, ...]
@@ -71,7 +73,7 @@ class _Header(BaseModel, extra="allow"):
 
 
 class TensorFile:
-    """A file whose header has been checked. Errors say that it is or has the `fault`.
+    """A safetensors file with a validated header. Error messages begin with its path, followed by `fault`.
 
     Opening and reading raise CheckpointError. That is a FileChangingError if the file may still be
     being copied, or has changed since it was opened.
@@ -239,14 +241,14 @@ def read_tensor(file: Path, start: int, shape: Sequence[int], dtype: "torch.dtyp
 
 
 def _allocate(size: int) -> "torch.Tensor":
-    """Return so many bytes, which from `OWN_PAGES` on are zeros."""
+    """Allocate `size` bytes. From `OWN_PAGES` on, they are zeroed."""
     import torch
 
     if size < OWN_PAGES:
         return torch.empty(size, dtype=torch.uint8, device="cpu")
     try:
         return torch.frombuffer(mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE), dtype=torch.uint8)
-    except OSError as error:  # which is no fault of the file
+    except OSError as error:  # not the file's fault
         raise MemoryError(f"main memory has no room for a tensor of {size} bytes") from error
 
 
@@ -260,7 +262,7 @@ def _find_data(descriptor: int, start: int) -> int:
 
 @contextmanager
 def copy_errors(folder: Path) -> Iterator[None]:
-    """Make any fault of a folder transient while weights are being copied into it: what it lacks may come next."""
+    """Report a folder's errors as transient while weights are being copied into it: what it lacks may still arrive."""
     try:
         yield
     except CheckpointError as error:
@@ -272,7 +274,7 @@ def copy_errors(folder: Path) -> Iterator[None]:
 
 def _find_copy(folder: Path) -> Path | None:
     """Return a file of weights in a folder or its parts that is being copied, or None."""
-    with suppress(OSError):  # the folder's own fault
+    with suppress(OSError):  # the caller reports an unreadable folder
         for file in filter(Path.is_file, (*folder.glob("*.safetensors"), *folder.glob("*/*.safetensors"))):
             try:
                 TensorFile(file)

@@ -51,10 +51,10 @@ def find_cuts(length: int, *, small: int, overlap: int) -> list[Cut]:
 
 
 def choose_size(cuts: Sequence[Sequence[Cut]], need: Callable[[Size], float], room: Room, *, is_modest: bool, ranks: int = 1) -> Size:
-    """Return the tiles that are done soonest of those that fit, or else the smallest. `need` returns the bytes for a size.
+    """Return the fastest tile size that fits the budget, or else the smallest. `need` returns the bytes for a size.
 
-    `cuts` are those of time, height and width; ranks share the tiles of a frame. A modest video may take more than its stage's share to
-    stay whole, since configs are made with room for that.
+    `cuts` are those of time, height and width; the ranks divide a frame's tiles among them. A video that `is_modest` may exceed
+    its stage's planned budget to stay in one tile, since configs leave enough memory for that.
     """
     work = {
         (time.size, rows.size, columns.size): time.tiles * math.ceil(rows.tiles * columns.tiles / ranks)

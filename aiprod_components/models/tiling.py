@@ -105,7 +105,7 @@ def blend_weights(tiles: Sequence[slice], *, scale: int) -> tuple[Float[Tensor, 
 def decode_stream(
     vae: VideoVAE, latents: Float[Tensor, "B C T H W"], *, tiling: Tiling, last: int | None = None
 ) -> Iterator[Float[Tensor, "B 3 t h w"]]:
-    """Decode normalized latents to frames in [0, 1], one chunk at a time: all of its frames, or only the `last` so many."""
+    """Decode normalized latents to frames in [0, 1], one chunk at a time: all of its frames, or only its `last` frames."""
     _, space = _compression(vae)
     mosaic = _TiledStream(partial(vae.decode, last=last), (latents.shape[3], latents.shape[4]), tiling=tiling, source=1, target=space)
     for chunk in latents.split(tiling.chunk, dim=2):

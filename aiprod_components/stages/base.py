@@ -60,9 +60,9 @@ class SizedStage(Protocol):
     """A stage whose memory grows with its calls, so that GPU memory must be freed before a call runs."""
 
     def working_bytes(self, call: Any) -> float | None:
-        """Estimate the most bytes that a call takes on the device beside the weights, workspaces included, or return None.
+        """Estimate the peak bytes that a call takes on the device beside the weights, workspaces included, or return None.
 
-        This is asked before each step, so it must be quick.
+        This is called before each step, so it must be quick.
         """
         ...
 
@@ -71,9 +71,9 @@ class SizedStage(Protocol):
 class Unfinished(Generic[R]):
     """An answer that the host must finish, such as frames that are not encoded yet.
 
-    pieces  tensors in main memory that do not change later; taking the next may compute on the device
+    pieces  tensors in RAM that do not change later; taking the next may compute on the device
     finish  makes the answer of these pieces, in any thread, and does not touch the device
-    nbytes  about how much main memory the pieces take together
+    nbytes  about how much RAM the pieces take together
     """
 
     pieces: Iterable[Tensor]
@@ -118,7 +118,7 @@ class StepState(Protocol):
 
     @property
     def rows(self) -> int:
-        """How many rows of a batch the next step takes: one for each pass of guidance."""
+        """Return how many batch rows the next step takes: one for each pass of guidance."""
         ...
 
 
@@ -142,11 +142,11 @@ class SteppedStage(Protocol[C, S, R]):
     def finish(self, state: S) -> R: ...
 
     def save_checkpoint(self, state: S) -> TensorTree | None:
-        """Return what the steps have changed (None: this state cannot be kept)."""
+        """Return a sampler checkpoint of what the steps have changed, or None if this state cannot be saved."""
         ...
 
     def resume(self, state: S, checkpoint: TensorTree) -> S:
-        """Return the kept state of a call that has just started."""
+        """Apply a checkpoint to the state of a call that has just started."""
         ...
 
     def preview(self, before: S, after: S) -> UInt8[Tensor, "T h w 3"] | None:
@@ -181,7 +181,7 @@ Preview = Callable[[], UInt8[Tensor, "T h w 3"] | None]
 
 @runtime_checkable
 class Notes(Protocol):
-    """What a stage must remember of a call when its process ends. The next attempt at the call reads it, wherever it runs."""
+    """Stores a note on a call that outlives the stage's process. The next attempt at the call reads it, wherever it runs."""
 
     def read(self) -> str:
         """Return the newest note; an empty text if there is none."""

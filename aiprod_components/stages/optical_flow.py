@@ -143,7 +143,7 @@ class FlowEstimator:
 def _load(family: Family, device: torch.device) -> RAFT:
     if family.flow_estimator is None:
         return cast(RAFT, load_shared(family, "optical_flow", "raft", device=device))
-    if device.type == "meta":  # a rehearsal fetches nothing
+    if device.type == "meta":  # a dry run downloads nothing
         return RAFT(family.flow_estimator.config).eval()
     return read_raft(family.flow_estimator.fetch())[1]
 
@@ -214,7 +214,7 @@ def find_hidden(forward: Float[Tensor, "T 2 H W"], backward: Float[Tensor, "T 2 
 
 
 def _draw(call: DrawFlow, progress: Progress) -> Video:
-    """Encode the pictures as they come. The digest is that of all of them."""
+    """Encode the images as they come. The digest is that of all of them."""
     digest = hashlib.sha256()
 
     def hashed() -> Iterator[UInt8[Tensor, "1 t H W 3"]]:
@@ -226,7 +226,7 @@ def _draw(call: DrawFlow, progress: Progress) -> Video:
 
 
 def _images(call: DrawFlow, progress: Progress) -> Iterator[UInt8[Tensor, "1 t H W 3"]]:
-    """Yield the pictures of all parts, then the last one again. A cancelled call ends after a few of them."""
+    """Yield the images of all parts, then the last one again. A cancelled call ends after a few of them."""
     done, image = 0, torch.empty(0)
     for flow in cast(tuple[OpticalFlow, ...], call.flows):
         for first in range(0, flow.forward.shape[1], DRAWN_AT_ONCE):

@@ -63,7 +63,7 @@ class TinyDecoderRunner:
         return _in_bytes([F.avg_pool2d(self._network.draw(frame), factor, ceil_mode=True) for frame in shown]).cpu()[0]
 
     def working_bytes(self, video: VideoShape) -> float:
-        """Estimate the memory that `frames` takes, a little above what a rehearsal counts."""
+        """Estimate the memory that `frames` takes, a little above what a dry run counts."""
         config = self._network.config
         *sizes, grown = (
             frames * width * 4**level

@@ -60,10 +60,10 @@ def _weights_of(process: Sequence[tuple[Family, str]]) -> float:
 def budget_of_replica(
     family: Family, stage: str, *, process: Sequence[tuple[Family, str]], memory: float, share: float = 1.0, cards: float = 1.0
 ) -> Room:
-    """Return the room of one of the stages of a `process`, which has a `share` of one of its machine's `cards`.
+    """Return the budget of one stage of a `process`, which has the fraction `share` of one of its machine's GPUs.
 
-    Ray does not say who has the rest of a card. That is taken to be the family's other pools, of which those that sample
-    have cards of their own where there are several.
+    Ray does not say who has the rest of a GPU. That is taken to be the family's other pools, of which those that sample
+    have GPUs of their own where there are several.
     """
     if len(process) > 1 or share >= 1:
         return room_in_shared_process(min(share, 1) * memory, weights=_weights_of(process), own=resident_bytes(family, stage))

@@ -119,7 +119,7 @@ def _with_watermark(frames: Pixels, watermark: Watermark | None, *, start: int) 
 
 
 def _audio_of(call: DecodeVideo, *, seconds: float, start: float = 0.0) -> Waveform | None:
-    """Return the sound that a call brings, which begins at second `start` of the video. Of an upload, read the first `seconds`."""
+    """Return the audio that a call brings, which begins at second `start` of the video. Of an upload, read the first `seconds`."""
     if call.kept_audio is not None:
         return with_preserved_audio(cast(Waveform, call.sound), call.kept_audio, start=start, end=seconds)
     if not isinstance(call.sound, Footage):

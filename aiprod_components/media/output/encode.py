@@ -49,7 +49,7 @@ def encode_chunks(
 ) -> bytes:
     """Encode frames that arrive in chunks, in order. Each chunk is encoded before the next one is requested.
 
-    The sound is cut or padded with silence to the length of the frames. The default encoding is `FOR_MODELS`.
+    The audio is cut or padded with silence to the length of the frames. The default encoding is `FOR_MODELS`.
     """
     encoder = encoder or Encoder(FOR_MODELS)
     chunks, height, width = peek_size(chunks)
@@ -114,7 +114,7 @@ class _Track:
         self._written = 0
 
     def write(self, *, until: float) -> None:
-        """Write the samples up to a time in seconds; past the end of the sound, silence."""
+        """Write the samples up to a time in seconds; past the end of the audio, silence."""
         end = round(until * self._rate)
         part = self._samples[:, self._written : end]
         silence = np.zeros((len(part), end - self._written - part.shape[1]), np.float32)
@@ -128,7 +128,7 @@ class _Track:
 
 
 def encode_audio(audio: Waveform, *, container: str) -> bytes:
-    """Encode the first sound of the batch in its exact length: as AAC (m4a) or 16-bit PCM (wav)."""
+    """Encode the batch's first waveform in its exact length: as AAC (m4a) or 16-bit PCM (wav)."""
     return {"m4a": _m4a, "wav": _wav}[container](audio)
 
 

@@ -43,7 +43,7 @@ X264_AUTO = {
 }
 # `info` would write the processor's features into the header.
 X265 = f"info=0:log-level=error:frame-threads=2:pools={MAX_THREADS}"
-X265_DELAY = 2  # a video of at most so many frames gets arbitrary decoding times from x265
+X265_DELAY = 2  # a video of at most this many frames gets arbitrary decoding times from x265
 
 
 @dataclass(frozen=True)
@@ -179,7 +179,7 @@ class Encoder:
         coded.height = target.height
         coded.pix_fmt = "yuv420p"
         coded.codec_tag = self._codec.tag
-        # Without colour tags, each player guesses by the picture's size.
+        # Without colour tags, each player guesses by the image's size.
         coded.colorspace = BT709_MATRIX
         coded.color_range = ColorRange.MPEG
         coded.color_primaries = ColorPrimaries.BT709

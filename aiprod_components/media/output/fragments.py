@@ -61,7 +61,7 @@ def encode_fragment(
 
 
 def _audio_packets(track: AudioStream, audio: Waveform, blocks: range, *, begin: float) -> Iterator[Any]:
-    """Yield these packets of the whole video's sound. Their neighbours are encoded too, so that no packet is the encoder's first."""
+    """Yield these packets of the whole video's audio. Their neighbours are encoded too, so that no packet is the encoder's first."""
     samples = audio.samples[0].clamp(-1, 1).numpy()
     origin, count = (blocks.start - OVERLAP) * BLOCK, (len(blocks) + 2 * OVERLAP) * BLOCK
     places = np.arange(count) + origin - round(begin * audio.sample_rate)

@@ -27,7 +27,7 @@ STILL_SECONDS = 1.0  # a thrown object pauses for less at the top of its path
 FLICKER_LEVEL = 4.0  # the whole frame's brightness jumps by this much and back; eyes notice 1.5 % at 10 Hz
 CUT_LEVEL, CUT_RATIO = 4.0, 4.0  # a cut is a change this large, and this many times its neighbours; motion would go on
 SILENCE_LEVEL = 0.001  # root mean square of the samples, from 0 to 1: -60 dB, below the noise of a quiet room
-OTHER_IMAGE_LEVEL = 25.0  # difference between picture and first frame: encoding and decoding alone cause less than 10
+OTHER_IMAGE_LEVEL = 25.0  # difference between image and first frame: encoding and decoding alone cause less than 10
 
 Cells = Float[Tensor, "h w 3"]
 Span = tuple[int, int]  # the first frame, and the one after the last
@@ -65,7 +65,7 @@ class TechnicalCheck:
             self._first, self._last = cells if self._first is None else self._first, cells
 
     def findings(self, *, sound: Waveform | None = None, picture: Cells | None = None) -> tuple[Finding, ...]:
-        """Return what was seen, and heard in `sound`. `picture`: the cells of the picture that should be the first frame."""
+        """Return the defects found in the frames and in `sound`. `picture`: the cells of the image that should be the first frame."""
         found = [self._describe(kind, what, spans) for kind, (find, what) in LOOKS.items() if (spans := find(self._frames, self._rate))]
         if sound is not None and sound.samples.square().mean().sqrt() < SILENCE_LEVEL:
             found.append(Finding("silence", 0.0, "no sound can be heard"))
@@ -105,13 +105,13 @@ def find_flicker(frames: Sequence[FrameStats], rate: float) -> list[Span]:
 
 
 def find_cuts(frames: Sequence[FrameStats], rate: float) -> list[Span]:
-    """Find where the picture becomes another from one frame to the next."""
+    """Find hard cuts: where the content changes abruptly from one frame to the next."""
     changes = [frame.change for frame in frames]
     beside = [max([*changes[max(place - 1, 1) : place], *changes[place + 1 : place + 2]], default=0.0) for place in range(len(changes))]
     return [(place, place + 1) for place, change in enumerate(changes) if change >= max(CUT_LEVEL, CUT_RATIO * beside[place])]
 
 
-# Kind of finding -> how it is found in the frames, and its words.
+# For each kind of finding: the function that detects it in the frames, and its message.
 LOOKS: dict[str, tuple[Callable[[Sequence[FrameStats], float], list[Span]], str]] = {
     "black": (find_black, "black"),
     "no_motion": (find_still, "no motion"),

@@ -85,7 +85,7 @@ def _frames(data: bytes, media_type: str, wanted: set[int]) -> Iterator[Image.Im
 
 
 def _shrink(image: Image.Image, *, width: int, height: int | None) -> Image.Image:
-    """Shrink a picture to fit, keeping its aspect ratio."""
+    """Shrink an image to fit, keeping its aspect ratio."""
     scale = min(1.0, width / image.width, (height or image.height) / image.height)
     size = max(round(image.width * scale), 1), max(round(image.height * scale), 1)
     return image.resize(size, Image.Resampling.LANCZOS, reducing_gap=2.0)

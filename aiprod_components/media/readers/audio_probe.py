@@ -28,7 +28,7 @@ from aiprod_components.media.readers.video_probe import (
 )
 
 ACCEPTED_AUDIO = "a wav, mp3, aac, flac, m4a, ogg, aiff, caf, mp4, mov or webm"
-# Accepted codecs. Uncompressed sound has many names.
+# Accepted codecs. Uncompressed audio has many names.
 CODEC_NAMES = "AAC, MP3, MP2, Opus, Vorbis, FLAC, ALAC, AC-3, E-AC-3, DTS, AMR or PCM"
 AUDIO_CODECS = (
     *("aac", "mp3", "mp3float", "mp2", "mp2float", "opus", "libopus", "vorbis", "flac", "alac"),
@@ -37,7 +37,7 @@ AUDIO_CODECS = (
 PCM_CODECS = (
     *("pcm_u8", "pcm_s8", "pcm_s16le", "pcm_s16be", "pcm_s24le", "pcm_s24be", "pcm_s32le", "pcm_s32be"),
     *("pcm_f32le", "pcm_f32be", "pcm_f64le", "pcm_f64be"),
-    *("pcm_mulaw", "pcm_alaw"),  # of telephones
+    *("pcm_mulaw", "pcm_alaw"),  # used by telephones
 )
 MIN_SECONDS, MIN_SAMPLE_RATE = 0.01, 4000  # anything below is inaudible
 MAX_SAMPLE_RATE, MAX_CHANNELS = 192_000, 8
@@ -59,7 +59,7 @@ SAMPLE_BYTES: dict[str, int] = {"u8": 1, "s16": 2, "s32": 4, "flt": 4, "dbl": 8}
 
 
 def measure_audio(data: bytes, *, field: str) -> tuple[float, int]:
-    """Return the seconds of sound by its packets, and the number of tracks. Decodes the first packet. Raises InvalidMediaError."""
+    """Return the seconds of audio by its packets, and the number of tracks. Decodes the first packet. Raises InvalidMediaError."""
     with _open_audio(data, field=field) as (container, stream):
         seconds = _measure_seconds(container, stream, field=field)
         if seconds > MAX_SECONDS:
@@ -70,9 +70,9 @@ def measure_audio(data: bytes, *, field: str) -> tuple[float, int]:
 
 
 def measure_audio_of_video(data: bytes, *, field: str) -> tuple[float, int, int]:
-    """Return the seconds of a video's sound, the number of its tracks, and the channels of the one that is read.
+    """Return the seconds of a video's audio, the number of its tracks, and the channels of the one that is read.
 
-    The seconds are 0 when it has none that can be read, since a video needs no sound.
+    The seconds are 0 when it has none that can be read, since a video needs no audio.
     """
     tracks = 0
     with suppress(InvalidMediaError), _open_file(data, field=field) as container:
@@ -83,7 +83,7 @@ def measure_audio_of_video(data: bytes, *, field: str) -> tuple[float, int, int]
 
 
 def decode_audio(data: bytes, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
-    """Yield decoded frames with their start in seconds, counted from the first video frame, or from the first sound if there is none.
+    """Yield decoded frames with their start in seconds, counted from the first video frame, or from the first sample if there is none.
 
     Raises InvalidMediaError when the file is damaged or has too many samples.
     """
@@ -116,7 +116,7 @@ def _start(container: InputContainer) -> Fraction | None:
 
 @contextmanager
 def _open_audio(data: bytes, *, field: str) -> Iterator[tuple[InputContainer, AudioStream]]:
-    """Open the container and find the first sound stream with an accepted codec."""
+    """Open the container and find the first audio stream with an accepted codec."""
     with _open_file(data, field=field) as container:
         stream = find_audio(container)
         if stream is None and container.streams.audio:
@@ -137,7 +137,7 @@ def _open_file(data: bytes, *, field: str) -> AbstractContextManager[InputContai
 
 
 def find_audio(container: InputContainer, *, codecs: Collection[str] = (*AUDIO_CODECS, *PCM_CODECS)) -> AudioStream | None:
-    """Return the first sound stream with an accepted codec, ready to be decoded, or None."""
+    """Return the first audio stream with an accepted codec, ready to be decoded, or None."""
     stream = next((each for each in container.streams.audio if _is_known(each, codecs)), None)
     if stream is not None:
         stream.codec_context.thread_count = 1  # the sandbox allows no other threads

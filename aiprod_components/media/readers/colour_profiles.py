@@ -20,7 +20,7 @@ SAMPLES = Image.frombytes("RGB", (216, 1), bytes(51 * (index // step % 6) for in
 
 
 def to_srgb(image: Image.Image, icc: bytes) -> Image.Image:
-    """Convert a picture of mode L, RGB or CMYK. It stays as it is when its profile is sRGB, damaged, or for another mode."""
+    """Convert an image of mode L, RGB or CMYK. It stays as it is when its profile is sRGB, damaged, or for another mode."""
     try:
         profile = ImageCms.ImageCmsProfile(io.BytesIO(icc))
         if MODES.get(cast(Any, profile.profile).xcolor_space.strip()) != image.mode:

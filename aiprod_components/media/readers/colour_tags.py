@@ -32,7 +32,7 @@ PRIMARIES: dict[int, Primaries] = {
 
 @cache
 def profile_of(primaries: int, transfer: int) -> bytes | None:
-    """Return the colour profile of a video's or a picture's tags (ITU-T H.273), or None where sRGB is close enough."""
+    """Return the colour profile of a video's or an image's tags (ITU-T H.273), or None where sRGB is close enough."""
     if transfer in HDR_LIGHT:
         return make_profile(PRIMARIES.get(primaries, PRIMARIES[BT2020]), HDR_LIGHT[transfer])
     if transfer == LINEAR:

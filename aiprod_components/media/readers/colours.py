@@ -1,6 +1,6 @@
 """Convert decoded video frames to the sRGB pixels that a player shows. The sandbox runs this too, so it imports neither torch nor NumPy.
 
-swscale converts the matrix and the range; a colour profile does the rest for HDR and for wide primaries, also of pictures.
+swscale converts the matrix and the range; a colour profile does the rest for HDR and for wide primaries, also of images.
 """
 
 from av.video.frame import VideoFrame
@@ -12,7 +12,7 @@ from aiprod_components.media.readers.colour_tags import UNSPECIFIED, profile_of
 
 # For an untagged video, players assume BT.709 from this height up, and BT.601 below it.
 HD_LINES = 720
-# Without these flags swscale darkens the picture by one level on average.
+# Without these flags swscale darkens the image by one level on average.
 EXACT = Interpolation.BILINEAR | Interpolation.ACCURATE_RND | Interpolation.FULL_CHR_H_INT
 
 
@@ -29,6 +29,6 @@ def as_rgb(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, No
 
 
 def as_shown(image: Image.Image, frame: VideoFrame) -> Image.Image:
-    """Convert a picture made from the RGB of `frame` to sRGB. Most videos are close enough to it and stay as they are."""
+    """Convert an image made from the RGB of `frame` to sRGB. Most videos are close enough to it and stay as they are."""
     profile = profile_of(int(frame.color_primaries), int(frame.color_trc))
     return image if profile is None else to_srgb(image, profile)

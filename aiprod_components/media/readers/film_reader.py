@@ -155,7 +155,7 @@ def _stated_seconds(container: InputContainer, descriptor: int) -> float:
 
 
 def _facts_of(container: InputContainer, stream: VideoStream, frame: VideoFrame, *, side: int) -> dict[str, Any]:
-    """Return the size as it is shown, that of the small pictures, and what else is of interest."""
+    """Return the size as it is shown, that of the small images, and what else is of interest."""
     width, height = shown_size(frame, stream)
     scale = side / max(width, height)
     return {

@@ -40,9 +40,9 @@ def fit_mask_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> 
 def pick_frames(
     data: bytes, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0, fit: Fit = fit_frame
 ) -> Picked:
-    """Yield pictures of `size` (width, height), each with the number of consecutive output frames that show it.
+    """Yield images of `size` (width, height), each with the number of consecutive output frames that show it.
 
-    The numbers add up to `num_frames`. A picture that only frames before `start` show is empty.
+    The numbers add up to `num_frames`. An image that only frames before `start` show is empty.
     Raises InvalidMediaError when the video is damaged, MemoryError at the sandbox's limit.
     """
     with open_video(data, field=field) as (container, stream):
@@ -117,7 +117,7 @@ def _with_alpha(frame: VideoFrame, *, size: tuple[int | None, int | None] = (Non
 
 
 def turn_upright(image: Image.Image, frame: VideoFrame) -> Image.Image:
-    """Rotate and mirror a picture as the frame's display matrix says."""
+    """Rotate and mirror an image as the frame's display matrix says."""
     (a, b), (c, d) = display_matrix(frame)
     across, down = a, d
     if is_turned(frame):

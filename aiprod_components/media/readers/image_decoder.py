@@ -62,7 +62,7 @@ def load_heic() -> None:
 
 
 def decode_image(data: bytes, *, field: str, max_pixels: int = MAX_PIXELS) -> Image.Image:
-    """Decode a picture of at most `max_pixels` pixels; a larger one is refused unread. Raises InvalidMediaError or MemoryError."""
+    """Decode an image of at most `max_pixels` pixels; a larger one is refused unread. Raises InvalidMediaError or MemoryError."""
     with _refusing_damage(field):
         image, metadata = _decode_upright(data, field=field, max_pixels=max_pixels)
         if image.mode in ("RGB", "RGBA") and "transparency" not in image.info:
@@ -71,7 +71,7 @@ def decode_image(data: bytes, *, field: str, max_pixels: int = MAX_PIXELS) -> Im
 
 
 def decode_mask(data: bytes, *, field: str, height: int, width: int) -> tuple[Image.Image, bool]:
-    """Return a picture as `fit_mask` does, and whether further frames follow it. Raises what `decode_image` raises."""
+    """Return an image as `fit_mask` does, and whether further frames follow it. Raises what `decode_image` raises."""
     with _refusing_damage(field):
         image, metadata = _decode_upright(data, field=field, max_pixels=MAX_PIXELS)
         mask = fit_mask(image, height=height, width=width)
@@ -83,7 +83,7 @@ def decode_mask(data: bytes, *, field: str, height: int, width: int) -> tuple[Im
 def is_animated(data: bytes) -> bool:
     """Return whether further frames follow the first of a PNG, WebP, AVIF or GIF that `decode_image` has read."""
     bare, metadata = split_metadata(data)
-    with suppress(Exception):  # the second picture of a JPEG or a HEIC is a preview or a depth map
+    with suppress(Exception):  # the second image of a JPEG or a HEIC is a preview or a depth map
         formats = ("PNG", "WEBP", "AVIF", "GIF")
         return metadata.is_animated or getattr(Image.open(io.BytesIO(bare), formats=formats), "is_animated", False)
     return False
@@ -125,7 +125,7 @@ def _load(data: bytes, *, field: str, max_pixels: int) -> Image.Image:
 def _refusing_damage(field: str) -> Iterator[None]:
     """Turn what Pillow raises into InvalidMediaError."""
     try:
-        # Pillow warns of faults in EXIF, and of sizes below our limits, which are checked before any pixel is decoded.
+        # Pillow warns of errors in EXIF, and of sizes below our limits, which are checked before any pixel is decoded.
         with warnings.catch_warnings(action="ignore"):
             yield
     except (InvalidMediaError, MemoryError):
@@ -142,7 +142,7 @@ def _refusing_damage(field: str) -> Iterator[None]:
 
 
 def fit_image(image: Image.Image, *, height: int, width: int, stretch: float = 1.0) -> Image.Image:
-    """Crop a picture or a frame of a video to its middle and resize it. `stretch`: how much wider than high its pixels are.
+    """Crop an image or a frame of a video to its middle and resize it. `stretch`: how much wider than high its pixels are.
 
     All uploads are resized alike: bilinear, antialiased when they shrink, which is how LTX-2's own pipelines prepare them.
     """
@@ -201,5 +201,5 @@ def _as_rgb(image: Image.Image, *, profile: bytes | None) -> Image.Image:
 
 
 def on_white(image: Image.Image) -> Image.Image:
-    """Return a picture in RGBA as it looks on white."""
+    """Return an image in RGBA as it looks on white."""
     return Image.alpha_composite(Image.new("RGBA", image.size, "white"), image).convert("RGB")

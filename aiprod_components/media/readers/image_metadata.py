@@ -36,7 +36,7 @@ WEBP_START = re.compile(rb"RIFF.{4}WEBP", re.DOTALL)
 WEBP_METADATA = (b"EXIF", b"XMP ", b"ICCP")
 
 HEIF_START = re.compile(rb".{4}ftyp", re.DOTALL)  # AVIF too
-HEIF_METADATA = (b"Exif", b"mime")  # types of items; the orientation is a property of the picture itself
+HEIF_METADATA = (b"Exif", b"mime")  # types of items; the orientation is a property of the image itself
 VERSION_BYTES = 4  # with which the content of many boxes begins
 
 
@@ -180,7 +180,7 @@ def _split_heif(data: bytes) -> tuple[bytes, Metadata]:
 
 
 def _primary_properties(data: bytes, boxes: dict[bytes, tuple[int, int]]) -> Iterator[tuple[bytes, bytes]]:
-    """Yield type and content of the main picture's properties. Thumbnails and gain maps have others (ISO/IEC 23008-12)."""
+    """Yield type and content of the main image's properties. Thumbnails and gain maps have others (ISO/IEC 23008-12)."""
     file = io.BytesIO(data)
     parts = boxes | find_boxes(file, *boxes.get(b"iprp", (0, 0)))
     if not parts.keys() >= {b"pitm", b"ipco", b"ipma"}:

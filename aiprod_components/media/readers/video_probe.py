@@ -48,7 +48,7 @@ MAX_FRAMES = 60 * MAX_RATE
 MAX_DECODED = 60 * 120 * 4096 * 2304  # pixels in all frames: a minute of 4K at 120 frames a second
 MAX_PACKETS = 4 * MAX_FRAMES  # of all streams together
 MAX_STREAMS = 50  # cameras write ten at most
-MAX_ENTRIES = 60 * 48_000  # in an mp4's index; uncompressed sound has one for each sample
+MAX_ENTRIES = 60 * 48_000  # in an mp4's index; uncompressed audio has one for each sample
 END_SLACK = 0.5  # seconds by which a Matroska header may overstate the length
 IO_SECONDS = 10  # for one read by FFmpeg, which takes milliseconds; a last resort besides the limits above
 # Titles are often not in UTF-8. PyAV 18 fails on them without this argument, which later versions neither need nor take.
@@ -155,7 +155,7 @@ def open_container(
 
     Whatever FFmpeg fails on is refused.
     """
-    # FFmpeg checks max_pixels itself, before it allocates: a stream may announce a small picture and contain a large one.
+    # FFmpeg checks max_pixels itself, before it allocates: a stream may announce a small image and contain a large one.
     limits = {
         "max_pixels": str(MAX_PIXELS),
         "max_streams": str(MAX_STREAMS),
@@ -217,7 +217,7 @@ def _open_nothing(url: str, flags: int, options: dict[str, str]) -> None:
 
 
 def find_video(container: InputContainer, *, field: str, codecs: Mapping[str, str] = CODECS) -> VideoStream:
-    """Return the first video stream that is no cover picture, ready to be decoded. Raises InvalidMediaError for other codecs."""
+    """Return the first video stream that is no cover image, ready to be decoded. Raises InvalidMediaError for other codecs."""
     streams = [stream for stream in container.streams.video if not stream.disposition & Disposition.attached_pic]
     if not streams:
         raise InvalidMediaError.about(field, "has no video stream", hint=f"use {ACCEPTED} with pictures in it")

@@ -61,7 +61,7 @@ class Limits:
     memory_bytes: int = MEMORY_BYTES
 
 
-# Several times what the largest allowed media need: checking two 8K pictures and a video, and reading an 8K video.
+# Several times what the largest allowed media need: checking two 8K images and a video, and reading an 8K video.
 CHECKING = Limits(cpu_seconds=15, wall_seconds=60.0)
 READING = Limits(cpu_seconds=300, wall_seconds=600.0)
 

@@ -20,7 +20,7 @@ class ImageReaders:
     """One method for each kind of task. They raise InvalidMediaError, or MemoryError at the limit."""
 
     def __init__(self) -> None:
-        self._pixels = 0  # of all pictures checked so far
+        self._pixels = 0  # of all images checked so far
 
     def check_image(self, upload: Upload) -> Iterator[Answer]:
         image = decode_image(upload.data, field=upload.field, max_pixels=MAX_PIXELS_TOGETHER - self._pixels)

@@ -7,7 +7,7 @@ tokens of the same time. The video backbone knows nothing of this, so its weight
                                        ↕                     ↕
     audio ────────── attention block ──●── attention block ──●── velocity
 
-Attention between the streams would have to learn first which moments belong together, and took many times longer to learn a bounce's sound.
+Attention between the streams would have to learn first which moments belong together, and took many times longer to learn how a bounce sounds.
 """
 
 import math
@@ -74,7 +74,7 @@ class Look(nn.Module):
 
 
 class Listen(nn.Module):
-    """What the pictures take from the sounds around their time. Nothing before training."""
+    """Feeds the video stream from the audio latents around each frame's time. Its output is zero before training."""
 
     def __init__(self, width: int, audio_width: int, *, inner: int) -> None:
         super().__init__()
@@ -84,14 +84,14 @@ class Listen(nn.Module):
         nn.init.zeros_(self.out.bias)
 
     def forward(self, s: Float[Tensor, "B L W"], grid: tuple[int, int, int], moments: Moments, *, count: int) -> Float[Tensor, "B N V"]:
-        """Return it for `count` tokens; those after the grid's get none."""
+        """Return the update for `count` tokens; those after the grid's get none."""
         t, h, w = grid
         heard = self.out(F.gelu(self.sounds(plain_norm(s).transpose(1, 2))).transpose(1, 2))[:, moments.sounds]
         return F.pad(heard.repeat_interleave(h * w, dim=1), (0, 0, 0, count - t * h * w))
 
 
 class SoundStream(nn.Module):
-    """`sound` alone makes a sound without pictures."""
+    """The audio backbone (`sound`) and its bridges to the video backbone. `sound` by itself generates audio without video."""
 
     def __init__(self, config: AudioStreamConfig) -> None:
         super().__init__()
@@ -112,9 +112,9 @@ class SoundStream(nn.Module):
         joined: Float[Tensor, " B"] | None = None,
         hears: bool = True,
     ) -> Velocities:
-        """Predict with `backbone` for the pictures.
+        """Predict the velocities of both streams, with `backbone` for the video.
 
-        `joined` weights what the streams take from each other, by sample (None: all of it). `hears` is whether the pictures listen.
+        `joined` weights what the streams take from each other, by sample (None: all of it). `hears` is whether audio feeds the video.
         """
         x, shared = backbone.begin(tokens, context)
         s, own = self.sound.begin(audio, context)
@@ -123,7 +123,7 @@ class SoundStream(nn.Module):
         return Velocities(backbone.end(x, shared), self.sound.end(s, own))
 
     def scales_of(self, self_attention_scales: Float[Tensor, "B K"] | None) -> Float[Tensor, "B k"] | None:
-        """Return the weights of self-attention for the sound's blocks, which are beside the pictures' last ones."""
+        """Return the weights of self-attention for the audio's blocks, which are beside the video's last ones."""
         return None if self_attention_scales is None else self_attention_scales[:, -len(self.look) :]
 
     def after_first(
@@ -136,10 +136,10 @@ class SoundStream(nn.Module):
         joined: Float[Tensor, " B"] | None,
         hears: bool,
     ) -> tuple[Tensor, Tensor]:
-        """Apply all that follows the first block of the pictures and that of the sound, to `streams` in this order."""
+        """Apply all that follows the first block of the video and that of the audio, to `streams` in this order."""
         (x, s), (shared, own) = streams, shared_by_stream
         weight, scales = 1.0 if joined is None else joined[:, None, None], self.scales_of(self_attention_scales)
-        alone = len(backbone.attention_blocks) - len(self.look)  # blocks of the pictures before the sound's first
+        alone = len(backbone.attention_blocks) - len(self.look)  # video blocks before the audio's first
         for index in range(len(backbone.attention_blocks)):
             x = backbone.relate(index, x, shared, self_attention_scales) if index else x
             if (beside := index - alone) >= 0:
@@ -151,7 +151,7 @@ class SoundStream(nn.Module):
 
     @torch.no_grad()
     def watch(self, backbone: HybridBackbone, tokens: Tokens, context: Context) -> list[Float[Tensor, "B N V"]]:
-        """Return what the sound sees of pictures that do not hear it. This needs neither their velocity nor gradients."""
+        """Return the video features for the audio stream, with no feedback from the audio. This needs neither video velocity nor gradients."""
         x, shared = backbone.begin(tokens, context)
         seen: list[Tensor] = []
         for index in range(len(backbone.attention_blocks)):
@@ -169,7 +169,7 @@ class SoundStream(nn.Module):
         *,
         patch: int = 1,
     ) -> Float[Tensor, "B L A"]:
-        """Predict the sound for what `watch` returned of a backbone with this `patch`."""
+        """Predict the audio for what `watch` returned of a backbone with this `patch`."""
         s, own = self.sound.begin(audio, context)
         moments, weight = Moments.of(tokens, audio), 1.0 if joined is None else joined[:, None, None]
         for index, x in enumerate(seen):

@@ -50,7 +50,7 @@ class AudioVAE(nn.Module):
         self.register_buffer("std", torch.ones(config.latent_channels))
 
     def spectrogram(self, samples: Float[Tensor, "B 2 N"]) -> Float[Tensor, "B 2 T bands"]:
-        """Return the log-mel spectrogram of a sound, without the last frame, which begins where the sound has ended."""
+        """Return the log-mel spectrogram of audio, without the last frame, which begins where the audio has ended."""
         config = self.config
         filters = mel_filters(rate=config.sample_rate, window=config.window, bands=config.bands).to(samples.device)
         return log_mel(samples, window=config.window, hop=config.hop, filters=filters)[:, :, :-1]

@@ -73,7 +73,7 @@ def blur_down(x: Float[Tensor, "B C T H W"], *, denominator: int) -> Float[Tenso
     """Blur with a binomial filter (Burt & Adelson 1983) and keep one of `denominator` positions in height and width.
 
     The filter has denominator^2 taps: a standard deviation of half the stride, and centred on the positions that become one. An odd number
-    of taps at an even stride would shift the picture.
+    of taps at an even stride would shift the image.
     """
     if denominator == 1:
         return x

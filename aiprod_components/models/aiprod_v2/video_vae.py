@@ -62,7 +62,7 @@ class CausalConv3d(Conv3d):
     def __init__(self, in_channels: int, out_channels: int, *, kernel: Stride = (3, 3, 3), stride: Stride = (1, 1, 1)) -> None:
         space = ((kernel[1] - stride[1] + 1) // 2, (kernel[2] - stride[2] + 1) // 2)
         super().__init__(in_channels, out_channels, kernel, stride, padding=(0, *space))
-        # Keeps the variance and starts without bias: PyTorch's default biases dominate flat pictures, and training stalls.
+        # Keeps the variance and starts without bias: PyTorch's default biases dominate flat images, and training stalls.
         nn.init.kaiming_normal_(self.weight, nonlinearity="linear")
         nn.init.zeros_(self.bias)
 
@@ -197,7 +197,7 @@ class Decoder(nn.Module):
         self.to_pixels = CausalConv3d(config.widths[0], 3 * self.pixel_stride[1] * self.pixel_stride[2], kernel=(1, 1, 1))
 
     def forward(self, z: Tensor, history: History, *, last: int | None = None) -> Tensor:
-        """With `last`, return at most so many frames, the last ones. No layer then computes frames that do not reach them."""
+        """With `last`, return only that many frames from the end. No layer then computes frames that do not reach them."""
         x, layers = self.attention(z, history), [*self.levels, self.smooth]
         for index, layer in enumerate(self.levels):
             x = layer(_reaching(x, layers[index:], last=last), history)
@@ -288,7 +288,7 @@ class VideoVAE(nn.Module):
     def decode(
         self, latents: Float[Tensor, "B C t h w"], history: History | None = None, *, last: int | None = None
     ) -> Float[Tensor, "B 3 T H W"]:
-        """Decode normalized latents to frames in [0, 1]: all of them, or only the `last` so many, which takes less time."""
+        """Decode normalized latents to frames in [0, 1]: all of them, or only the `last` frames, which takes less time."""
         frames = self._frames(latents * self._per_channel(self.std) + self._per_channel(self.mean), history or History(), last=last)
         return frames if self.linear is None else frames.clamp_(0, 1)
 

@@ -114,7 +114,7 @@ def _vote(group: dist.ProcessGroup | None, own: int) -> int:
 
 
 def _connect(subgroup: Subgroup) -> None:
-    """Make a subgroup's first exchanges while there is room: NCCL takes its buffers then, and not from PyTorch's cache."""
+    """Make a subgroup's first exchanges while GPU memory is free: NCCL takes its buffers then, and not from PyTorch's cache."""
     if subgroup.is_connected:
         return
     group = subgroup.group
