@@ -1,5 +1,6 @@
 """Decode audio latents into a waveform, with the audio VAE and the vocoder."""
 
+import hashlib
 from typing import Any, cast
 
 import torch
@@ -8,11 +9,11 @@ from torch import Tensor
 
 from aiprod_components.calls import DecodeAudio, DecodeSound
 from aiprod_components.families.base import Family
-from aiprod_components.stages.audio_file import make_audio_file
+from aiprod_components.media.output.encode import encode_audio
 from aiprod_components.stages.base import Progress, Unfinished, finish_here
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import AudioLatents, Latents, Waveform
-from aiprod_components.values import Video
+from aiprod_components.values import AUDIO_TYPES, Video
 
 
 class BaseAudioDecoder:
@@ -34,7 +35,7 @@ class BaseAudioDecoder:
         if not isinstance(call, DecodeSound):
             return audio
         rate = audio.sample_rate
-        return Unfinished([audio.samples], lambda pieces: make_audio_file(Waveform(next(pieces), rate), call), audio.samples.nbytes)
+        return Unfinished([audio.samples], lambda pieces: _make_audio_file(Waveform(next(pieces), rate), call), audio.samples.nbytes)
 
     def _decode(self, audio: Float[Tensor, "1 A L F"]) -> Waveform:
         raise NotImplementedError
@@ -49,3 +50,13 @@ def _audio_of(call: DecodeAudio | DecodeSound) -> Float[Tensor, "1 A L F"]:
         return cast(AudioLatents, call.audio).audio
     clips = [cast(Tensor, cast(Latents, clip).audio) for clip in call.clips]
     return torch.cat([clip[:, :, repeated:] for clip, repeated in zip(clips, call.heard, strict=True)], dim=2)
+
+
+def _make_audio_file(audio: Waveform, call: DecodeSound) -> Video:
+    """Trim the audio, or pad it with silence, to the length of `call.video`, and encode it. The digest is that of the samples."""
+    length = round(call.video.seconds * audio.sample_rate)
+    samples = audio.samples[:, :, :length]
+    fitted = torch.nn.functional.pad(samples, (0, length - samples.shape[2]))
+    digest = hashlib.sha256(fitted.contiguous().numpy().tobytes()).hexdigest()
+    data = encode_audio(Waveform(fitted, audio.sample_rate), container=call.container)
+    return Video(data, call.video, digest, AUDIO_TYPES[call.container])
