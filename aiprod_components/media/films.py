@@ -204,7 +204,7 @@ def stream_film_audio(path: Path, spans: Iterable[tuple[float, float]]) -> Itera
 
 
 def measure_peaks(beginnings: Sequence[tuple[Path, float]]) -> list[float | InvalidMediaError]:
-    """Return the largest sample in the first `seconds` of each file, or why its audio cannot be read. Takes few processes."""
+    """Return the peak sample within each file's given first seconds, or why its audio cannot be read. Files share processes."""
 
     def receive(seconds: float, task: Task, answers: Answers) -> float:
         blocks = list(receive_blocks(task, answers, any_length=True))

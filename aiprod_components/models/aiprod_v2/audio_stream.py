@@ -7,7 +7,7 @@ tokens of the same time. The video backbone knows nothing of this, so its weight
                                        ↕                     ↕
     audio ────────── attention block ──●── attention block ──●── velocity
 
-Attention between the streams would have to learn first which moments belong together, and took many times longer to learn how a bounce sounds.
+Attention between the streams would first have to learn which moments belong together, and was many times slower to learn a bounce.
 """
 
 import math
@@ -151,7 +151,7 @@ class SoundStream(nn.Module):
 
     @torch.no_grad()
     def watch(self, backbone: HybridBackbone, tokens: Tokens, context: Context) -> list[Float[Tensor, "B N V"]]:
-        """Return the video features for the audio stream, with no feedback from the audio. This needs neither video velocity nor gradients."""
+        """Return the video features for the audio stream, with no feedback from it. This needs neither video velocity nor gradients."""
         x, shared = backbone.begin(tokens, context)
         seen: list[Tensor] = []
         for index in range(len(backbone.attention_blocks)):
