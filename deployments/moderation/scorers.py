@@ -6,6 +6,7 @@ import io
 import math
 import os
 import time
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Annotated, Any, Protocol
 
@@ -18,7 +19,6 @@ from aiprod_components.files.written_values import meant_or_all
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.retry_after import read_retry_after
 from deployments.config.moderation import ScorerArgs
-from deployments.moderation.limits import refused_alone, refused_together
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -186,6 +186,30 @@ def _image_input(image: Image.Image) -> dict[str, Any]:
 def _busy(seconds: float) -> ModeratorBusyError:
     message = "the server's moderator takes no more checks for now, and nothing is shown unchecked; try again later"
     return ModeratorBusyError(message, retry_after=seconds)
+
+
+def refused_alone(scores: Mapping[str, float], limits: Mapping[str, float]) -> set[str]:
+    """Return the labels whose own score reaches their threshold."""
+    return {label for label, limit in limits.items() if scores[label] >= limit}
+
+
+def refused_together(scores: Mapping[str, float], limits: Mapping[str, float]) -> set[str]:
+    """Return the top labels whose scores together reach a threshold, for a classifier with mutually exclusive labels.
+
+    Such scores sum to 1, so a model that wavers between two refused labels gives neither a high score. Each threshold
+    is compared with the sum over the labels that are refused at least as strictly.
+    """
+    highest_first = sorted(limits, key=lambda label: -scores[label])
+    refused: set[str] = set()
+    for limit in set(limits.values()):
+        counted = [label for label in highest_first if limits[label] <= limit]
+        total = 0.0
+        for count, label in enumerate(counted, 1):
+            total += scores[label]
+            if total >= limit:
+                refused.update(counted[:count])
+                break
+    return refused
 
 
 def _no_verdict(reason: str) -> ModeratorError:

@@ -1,16 +1,19 @@
 """Assemble the HTTP application from its routers and pages."""
 
+from contextlib import suppress
 from functools import cache
 from typing import Any
 
 from fastapi import FastAPI
+from ray.exceptions import TaskCancelledError
+from starlette.requests import ClientDisconnect
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from deployments.api import explorer, playground
 from deployments.api.http import errors
 from deployments.api.http.access import Access
 from deployments.api.http.batch_routes import BatchRoutes
 from deployments.api.http.content_routes import ContentRoutes
-from deployments.api.http.disconnects import QuietDisconnects
 from deployments.api.http.documents import describe_api
 from deployments.api.http.image_routes import ImageRoutes
 from deployments.api.http.model_routes import ModelRoutes
@@ -28,6 +31,23 @@ from deployments.api.tracing import TracedRequests
 from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.videos import VideoService
 from deployments.version import RELEASE
+
+
+class QuietDisconnects:
+    """Keeps a disconnect from being logged and traced as an error (ASGI middleware)."""
+
+    def __init__(self, app: ASGIApp) -> None:
+        self._app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        async def receive_until_gone() -> Message:
+            try:
+                return await receive()
+            except TaskCancelledError:  # Serve has cancelled its read from the proxy with the request
+                return {"type": "http.disconnect"}
+
+        with suppress(ClientDisconnect):
+            await self._app(scope, receive_until_gone, send)
 
 
 def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatus) -> FastAPI:

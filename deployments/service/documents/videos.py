@@ -90,7 +90,7 @@ class StageLine(TypedDict):
 
 
 class FindingLine(TypedDict):
-    """Something that the technical check noticed in a finished video. It may be what the prompt requested for."""
+    """Something that the technical check noticed in a finished video. It may be what the prompt asked for."""
 
     kind: Annotated[str, Field(description="black, no_motion, flicker, cut, silence, first_frame or low_quality.")]
     at_seconds: Annotated[float, Field(description="Where it begins.")]

@@ -19,8 +19,8 @@ from deployments.failures import requested_pause
 from deployments.jobs.records import Claim
 from deployments.messages.orders import ForJob, Order
 from deployments.moderation import scorers
-from deployments.moderation.limits import refused_together
 from deployments.moderation.moderator import Moderator
+from deployments.moderation.scorers import refused_together
 from deployments.scheduling.job_priority import JobClass, JobPriority
 from tests.support.deployments.moderation.stand_in import verdict
 from tests.support.published import published
