@@ -25,7 +25,7 @@ from deployments.replica.execution.batch_sizes import BatchSizes
 from deployments.replica.execution.cpu_threads import CpuThreads, Threads
 from deployments.replica.execution.host import Host
 from deployments.replica.execution.subgroup_tasks import SubgroupTasks
-from deployments.replica.execution.task import Turn
+from deployments.replica.execution.task import Task
 from deployments.replica.execution.task_order import TaskOrder
 from deployments.replica.execution.watchdog import Watchdog
 from deployments.replica.gpu.lost_device import describe_loss, is_device_lost
@@ -54,15 +54,15 @@ class StageThread:
     def __init__(self, name: str, gpu: GPU | None = None, *, ranks: int = 1) -> None:
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
         self._lock = threading.Lock()
-        self._arrived = deque[Turn | _Chore]()
+        self._arrived = deque[Task | _Chore]()
         self._between_steps = deque[_Chore]()
-        self._stepped: list[Turn] = []
+        self._stepped: list[Task] = []
         self._is_working = False
         self._woken = threading.Event()  # by an arrival, or the end of a subgroup's step
         self._gpu = gpu or GPU(torch.device("cpu"))
         self._memory = StepMemory(self._gpu)
         self._cores = CpuThreads()
-        self._computing: list[Turn] = []
+        self._computing: list[Task] = []
         self._chore: _Chore | None = None  # the one that is running now
         self._refusal: str | None = None
         self.sizes = BatchSizes()
@@ -94,7 +94,7 @@ class StageThread:
         """Use this many threads from the next step on. With `auto`, use a fraction of the cores that is recomputed for each step."""
         self._cores.wanted = threads
 
-    def answer(self, task: Turn) -> Future[Any]:
+    def answer(self, task: Task) -> Future[Any]:
         self._arrive(task, queue=self._arrived)
         return task.answer
 
@@ -121,7 +121,7 @@ class StageThread:
         self.host.give_up(message)
         self._woken.set()
 
-    def _arrive(self, work: Turn | _Chore, *, queue: deque[Any]) -> None:
+    def _arrive(self, work: Task | _Chore, *, queue: deque[Any]) -> None:
         with self._lock:
             if self._refusal is not None:
                 refuse(work.answer, NotReadyError(self._refusal))
@@ -184,7 +184,7 @@ class StageThread:
         else:
             self._step(chosen)
 
-    def _divide_ranks(self, tasks: list[Turn]) -> None:
+    def _divide_ranks(self, tasks: list[Task]) -> None:
         """Begin the calls and the steps that have their ranks now. A step of the whole group is taken in this thread."""
         chosen = self.subgroups.choose(tasks)
         self._cores.adjust()
@@ -200,7 +200,7 @@ class StageThread:
             self.watchdog.rest()  # each subgroup has its own
             self._woken.wait()
 
-    def _without_held_up(self, tasks: list[Turn]) -> list[Turn]:
+    def _without_held_up(self, tasks: list[Task]) -> list[Task]:
         """Leave out the calls that would wait for the host on the device, if others of the first class can use it as it is."""
         if not self.host.finishers.is_behind:
             return tasks
@@ -224,13 +224,13 @@ class StageThread:
             refuse(chore.answer, error)
         self._chore = None
 
-    def _waiting_calls(self) -> list[Turn]:
+    def _waiting_calls(self) -> list[Task]:
         """Return the calls that have arrived before the next function. No weights are moved for those that are cancelled."""
         with self._lock:
             arrived = list(self._arrived)
-        calls = list[Turn]()
+        calls = list[Task]()
         for work in arrived:
-            if not isinstance(work, Turn):
+            if not isinstance(work, Task):
                 break
             if work.answer.cancelled():
                 self._take(work)
@@ -238,7 +238,7 @@ class StageThread:
                 calls.append(work)
         return calls
 
-    def _take(self, work: Turn | _Chore) -> bool:
+    def _take(self, work: Task | _Chore) -> bool:
         """Take work from those that have arrived. False: it was cancelled or refused."""
         with self._lock:
             if self._refusal is not None:
@@ -246,7 +246,7 @@ class StageThread:
             self._arrived.remove(work)
         return work.answer.set_running_or_notify_cancel()
 
-    def _begin(self, task: Turn) -> None:
+    def _begin(self, task: Task) -> None:
         if not self._take(task):
             return
         self._stepped.append(task)
@@ -261,7 +261,7 @@ class StageThread:
         self.watchdog.beat()
         self._cores.adjust()
 
-    def _step(self, chosen: list[Turn]) -> None:
+    def _step(self, chosen: list[Task]) -> None:
         """Take a step for the first of these calls, together with others of its kind."""
         first = chosen[0]
         # Others join once the weights are there, and the memory that is free beside them is known.
@@ -271,7 +271,7 @@ class StageThread:
         with self._working_for(tasks):
             self._advance(tasks)
 
-    def _gather_alike(self, chosen: list[Turn]) -> list[Turn]:
+    def _gather_alike(self, chosen: list[Task]) -> list[Task]:
         """Return the calls of the first one's kind. Begin new ones, whose state alone tells their kind."""
         first = chosen[0]
         for task in chosen:
@@ -281,7 +281,7 @@ class StageThread:
         return [task for task in chosen if task.state is not None and task.kind == first.kind]
 
     @contextmanager
-    def _working_for(self, tasks: list[Turn]) -> Iterator[None]:
+    def _working_for(self, tasks: list[Task]) -> Iterator[None]:
         self._computing = tasks
         self.watchdog.beat()
         try:
@@ -290,11 +290,11 @@ class StageThread:
         finally:
             self._computing = []
 
-    def _measured_as(self, task: Turn) -> Hashable:
+    def _measured_as(self, task: Task) -> Hashable:
         """Return what steps have in common whose times can be compared: on a CPU, more threads take more time for the same work."""
         return task.workload, self._cores.threads if self._gpu.is_cpu else 0
 
-    def _advance(self, tasks: list[Turn]) -> None:
+    def _advance(self, tasks: list[Task]) -> None:
         first = tasks[0]
         rows = sum(task.state.rows for task in tasks)
         computed = [task.state.rows - task.skipped_in(1) for task in tasks]
