@@ -16,16 +16,16 @@ class ByteCache(Generic[K, V]):
     def __init__(self, max_bytes: float) -> None:
         self.max_bytes = max_bytes
         self.nbytes = 0
-        self._kept = OrderedDict[K, tuple[V, int]]()
+        self._entries = OrderedDict[K, tuple[V, int]]()
         self._readers = WeakValueDictionary[K, Lock]()
         self._lock = RLock()
 
     def get(self, key: K) -> V | None:
         with self._lock:
-            if key not in self._kept:
+            if key not in self._entries:
                 return None
-            self._kept.move_to_end(key)
-            return self._kept[key][0]
+            self._entries.move_to_end(key)
+            return self._entries[key][0]
 
     def get_or_read(self, key: K, read: Callable[[], V], *, measure: Callable[[V], int]) -> V:
         """Return the cached value, or read and cache it. Threads that ask for the same key wait for one read."""
@@ -40,9 +40,9 @@ class ByteCache(Generic[K, V]):
     def put(self, key: K, value: V, *, nbytes: int, needed: Container[K] = ()) -> None:
         """Cache a value, unless its key has one. Keys in `needed` are never evicted, even above the limit."""
         with self._lock:
-            if key in self._kept or (nbytes > self.max_bytes and key not in needed):
+            if key in self._entries or (nbytes > self.max_bytes and key not in needed):
                 return
-            self._kept[key] = value, nbytes
+            self._entries[key] = value, nbytes
             self.nbytes += nbytes
             self.shrink(self.max_bytes, needed=needed)
 
@@ -51,17 +51,17 @@ class ByteCache(Generic[K, V]):
         with self._lock:
             before = self.nbytes
             leaving: list[K] = []
-            for key, (_, nbytes) in self._kept.items():
+            for key, (_, nbytes) in self._entries.items():
                 if self.nbytes <= max_bytes:
                     break
                 if key not in needed:
                     leaving.append(key)
                     self.nbytes -= nbytes
             for key in leaving:
-                del self._kept[key]
+                del self._entries[key]
             return before - self.nbytes
 
     def count_spare(self, *, needed: Container[K]) -> int:
         """Return the bytes of the values that are not `needed`."""
         with self._lock:
-            return sum(nbytes for key, (_, nbytes) in self._kept.items() if key not in needed)
+            return sum(nbytes for key, (_, nbytes) in self._entries.items() if key not in needed)

@@ -1,6 +1,7 @@
-"""All errors of the product. Messages name the value at fault and the way out.
+"""Define all of AIPROD's exceptions, as one tree below `AiprodError`.
 
-`deployments.service.problems` maps them to HTTP and gRPC.
+Each message names the invalid value and how to fix it. `deployments.service.problems` maps the errors to HTTP and gRPC
+status codes.
 """
 
 from collections.abc import Iterator
@@ -17,12 +18,12 @@ def shown(value: object) -> str:
 
 
 def with_hint(problem: str, hint: str | None) -> str:
-    """Join what is wrong and the way out to one message."""
+    """Join a problem and its fix into one message."""
     return problem if hint is None else f"{problem}; {hint}"
 
 
 class Subcode(StrEnum):
-    """Marks an error for which the command line or the playground has a way out of its own."""
+    """Identifies an error for which the command line or the playground gives its own advice."""
 
     BATCH_NOT_FOUND = "batch_not_found"
     FIELD_MISSING = "field_missing"
@@ -45,10 +46,10 @@ class AiprodError(Exception):
     Attributes:
       code: A name for programs, which never changes.
       message: What users see: the problem, then the hint.
-      problem: What is wrong. Without a `hint`, it may end with the way out.
+      problem: What is wrong. Without a `hint`, it may end with the fix.
       predicate: The problem without its subject, if the error was made by `about`; else the whole problem.
-      hint: The way out.
-      field: The field of the request that is at fault, if any.
+      hint: How to fix it.
+      field: The field of the request that is invalid, if any.
       subcode: Which of the errors with this code it is, where a client needs to know.
     """
 
@@ -215,7 +216,7 @@ class StoreRefusedError(StoreUnavailableError):
 
 
 class StorageFullError(UnavailableError):
-    """The disk of the database or of the artifact store is full, or nearly so. Deleting makes room."""
+    """The disk of the database or of the artifact store is full, or nearly so. Deleting frees space."""
 
     code = "storage_full"
 
@@ -377,7 +378,7 @@ class MissingArtifactError(AiprodError):
 
 
 def repair_hint(path: Path) -> str:
-    """Return the way out for damaged weights. Only what is in the Hugging Face Hub's cache can be fetched again."""
+    """Return advice for damaged weights. Only files in the Hugging Face Hub's cache can be downloaded again."""
     is_from_hub = any(folder.name == "snapshots" and folder.parent.name.startswith("models--") for folder in path.parents)
     return "fetch it again with `hf download --force-download`" if is_from_hub else "replace it with an intact copy"
 

@@ -38,9 +38,9 @@ RECENT_SECONDS = 3600.0
 STALLED_SECONDS = 120.0  # stop waiting for a writer that has made no progress for this long
 PAGE = 1 << 12  # bytes that the checksum adds up into one value
 BLOCK = 1 << 19  # bytes per read, small enough to stay in the CPU cache
-SHARE = 1 << 26  # consecutive bytes that one thread checks
+SHARD = 1 << 26  # consecutive bytes that one thread checks
 CHECKSUM = hashlib.sha256().digest_size
-ROOM_LOCK = "room.lock"  # held while files are counted, added or renamed
+SPACE_LOCK = "room.lock"  # held while files are counted, added or renamed
 OWN_FILE = re.compile(r"[0-9a-f]{64}\.(entry|lock|\w+\.part)")
 
 Pieces = Callable[[], Iterable[bytes | memoryview]]
@@ -84,7 +84,7 @@ class StartCache:
                 file.truncate()
                 file.write(self._checksum(key, file, file.tell()))
                 file.flush()
-                with locked(self.folder / ROOM_LOCK):
+                with locked(self.folder / SPACE_LOCK):
                     part.replace(entry)
                 return _map(file)
 
@@ -108,29 +108,29 @@ class StartCache:
             pages = np.zeros((BLOCK // PAGE, PAGE // 8), np.uint64)
             block = pages.data.cast("B")
             checksum = 0
-            for start in range(first, min(first + SHARE, size), BLOCK):
+            for start in range(first, min(first + SHARD, size), BLOCK):
                 os.preadv(file.fileno(), [block[: size - start]], start)
                 checksum = zlib.crc32(pages.sum(axis=1).data, checksum)  # a CRC of all bytes takes six times as long
             return checksum
 
         with ThreadPoolExecutor(self.threads) as readers:
-            shares = list(readers.map(check, range(0, size, SHARE)))
-        return hashlib.sha256(f"{key} {size} {shares}".encode()).digest()
+            checksums = list(readers.map(check, range(0, size, SHARD)))
+        return hashlib.sha256(f"{key} {size} {checksums}".encode()).digest()
 
     @contextmanager
     def _reserved(self, key: str, size: int) -> Iterator[Path]:
         """Give a temporary file that has its size already, so that other writers count it."""
         part = self.folder / f"{key}.{uuid.uuid4().hex}.part"
         try:
-            with locked(self.folder / ROOM_LOCK):
-                self._make_room(size)
+            with locked(self.folder / SPACE_LOCK):
+                self._free_space(size)
                 with part.open("xb") as file:
                     file.truncate(size)
             yield part
         finally:
             part.unlink(missing_ok=True)
 
-    def _make_room(self, size: int) -> None:
+    def _free_space(self, size: int) -> None:
         """Evict the least recently used entries. Raises OSError if that would not free enough space."""
         files = self._list_files()
         lacking = sum(status.st_size for status in files.values()) + size - self.limit

@@ -34,10 +34,11 @@ class PromptEmbeds:
 
 @dataclass(frozen=True)
 class Latents:
-    """Normalized video latents and, in families with sound, audio latents without normalization.
+    """Normalized video latents and, in families with audio, unnormalized audio latents.
 
-    `noise_state` is the state of stage 1's random generator, in families whose stage 2 continues it. `picture` has the mean colours of an
-    encoded picture, as `media.technical_check` compares them with the first frame. `score` is that of a draft, from 0 to 1.
+    `noise_state` is the state of stage 1's random generator, in families whose stage 2 continues it. `picture` has the
+    mean colours of an encoded image, which the technical check compares with the first frame. `score` is a draft's
+    score, from 0 to 1.
     """
 
     video: Float[Tensor, "B C T H W"]

@@ -64,8 +64,8 @@ def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
     if "acceleration" in known:  # whatever the default is, any client may ask for the VAE
         fields["acceleration"] = EXACT
     if pipeline == "native" and name not in SAMPLING:  # its passes cannot be left out on the meta device, and take seconds there
-        fewest = {"num_inference_steps": family.limits.min_steps, "guidance_scale": 1.0}
-        fields |= {field: value for field, value in fewest.items() if field in known}
+        cheapest = {"num_inference_steps": family.limits.min_steps, "guidance_scale": 1.0}
+        fields |= {field: value for field, value in cheapest.items() if field in known}
     if is_small:
         usual = parse_request(fields, family=family)
         lengths, side = usual.lengths(family), usual.sides(family)[0]
@@ -85,7 +85,7 @@ def _filled(step: Step, plan: Plan, family: Family, results: dict[str, Any]) -> 
 
 def _blank_prompt(family: Family, call: EncodePrompt) -> Any:
     """Outline a prompt once for all stages of a process. A large text encoder takes a quarter of a minute for it."""
-    known = next((result for asked, result in _prompts if asked == (replace(family, room=None), call)), None)
+    known = next((result for key, result in _prompts if key == (replace(family, room=None), call)), None)
     if known is None:
         known = _blank_result(family, call)
         _prompts.append(((replace(family, room=None), call), known))

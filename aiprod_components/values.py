@@ -132,10 +132,10 @@ class InputImage(Upload):
 
 @dataclass(frozen=True)
 class FootageShape:
-    """The size of a video as it is shown, upright and with square pixels; its length in seconds and its frames per second.
+    """The size of a video as it is shown (upright, with square pixels), its length in seconds and its frame rate.
 
-    `audio_seconds` is the length of its sound, 0 without one that can be read. One of its `audio_tracks` is read, with `audio_channels`.
-    `crowded_frames` come too soon after another to have a place at `frame_rate`.
+    `audio_seconds` is 0 if it has no readable audio. One of its `audio_tracks` is read, which has `audio_channels`.
+    `crowded_frames` follow another frame too closely to be shown at `frame_rate`.
     """
 
     width: int
@@ -204,11 +204,11 @@ class Finding:
 
 @dataclass(frozen=True)
 class Video:
-    """An encoded video (mp4), still (PNG, WebP) or sound alone (m4a, wav), whose width and height are 0.
+    """An encoded result: a video (mp4), an image (PNG, WebP), or audio (m4a, wav), whose width and height are 0.
 
-    The digest is that of the raw frames, or of the samples of a sound alone: equal frames, equal digest. `findings` are those of the
-    technical check (None: it was not made). `quality` is the score of its draft (None: it was not judged).
-    `thumbnails` are the thumbnail and the sprite sheet (None: they were not made from the raw frames).
+    The digest hashes the raw frames, or the samples of an audio file. `findings` come from the technical check (None:
+    it did not run). `quality` is the score of its draft (None: it was not scored). `thumbnails` are the thumbnail and
+    the sprite sheet (None: they were not made from the raw frames).
     """
 
     data: bytes

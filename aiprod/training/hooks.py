@@ -11,7 +11,7 @@ from aiprod_components.families.training import Training
 def hooks_of(family: Family) -> Training[Family]:
     """Return the training hooks of a family. Raises InvalidRequestError, naming the models that have some, when it has none."""
     hooks = None if family.architecture.training is None else family.architecture.training.load()
-    error = hooks and hooks.fault(family)
+    error = hooks and hooks.find_error(family)
     if hooks is None or error:
         raise InvalidRequestError(
             f"{family.name} can be served but not trained here{f': {error}' if error else ''}; {choose_trainable()}", field="model"

@@ -77,14 +77,16 @@ class DecodeClip(Call["DecodedClip"]):
 class DecodeVideo(Call[Video]):
     """Decode consecutive clips into an encoded file.
 
-    Each clip repeats the last `overlap` frames of the clip before, which are shown once. `video` is the size of the whole. `container` is
-    "mp4", or "png", "webp" or "jpeg" for a single frame. `sound` is as long as the video (None: silent), or the footage whose sound
-    it gets, in families without stages for sound.
-    `decoded` are the first clips, as far as they have been decoded already; they show `decoded_frames` frames.
-    `kept_frames` and `kept_audio` are copied from an upload over what is decoded.
+    - `video`: the size of the whole result.
+    - `overlap`: the frames at the start of each clip that repeat the previous clip. They are shown once.
+    - `container`: "mp4", or "png", "webp" or "jpeg" for a single frame.
+    - `sound`: audio as long as the video (None: silent). In families without audio stages, the upload whose audio is
+      copied.
+    - `decoded`: the first clips, as far as they have been decoded already. They show `decoded_frames` frames.
+    - `kept_frames`, `kept_audio`: parts of an upload that replace what is decoded.
 
-    The rest is for what is noticed in the video: the given `picture` that it should begin with, the `drafts` that were chosen by their
-    scores, and the score that would have been `enough`.
+    The other fields serve the technical check: the image that the video should begin with (`picture`), the `drafts`
+    that were chosen by their scores, and the score that would have been `enough`.
     """
 
     stage: ClassVar[str] = "vae_decoder"

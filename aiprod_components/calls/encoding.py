@@ -109,9 +109,9 @@ class EncodeTail(_Encoding):
     latent_frames: int
 
     def work(self, grid: LatentGrid) -> Work:
-        kept = grid.tokens_of(replace(self.video, num_frames=grid.frames_in(self.latent_frames)))
+        tail_tokens = grid.tokens_of(replace(self.video, num_frames=grid.frames_in(self.latent_frames)))
         # The decoder is causal, so the whole clip is decoded for its last frames.
-        return Work(2, grid.tokens_of(self.video), kept * grid.channels * FLOAT)
+        return Work(2, grid.tokens_of(self.video), tail_tokens * grid.channels * FLOAT)
 
 
 @dataclass(frozen=True)

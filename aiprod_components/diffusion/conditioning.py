@@ -17,8 +17,8 @@ from torch import Tensor
 class Conditioning:
     """Clean latents to start from. `denoise_mask` scales each position's noise level: 0 keeps it as it is, 1 generates it freely."""
 
-    clean: Float[Tensor, "1 C T *place"]
-    denoise_mask: Float[Tensor, "1 1 T *place"]
+    clean: Float[Tensor, "1 C T *space"]
+    denoise_mask: Float[Tensor, "1 1 T *space"]
 
 
 @dataclass(frozen=True)
@@ -36,8 +36,8 @@ def guide_tokens(
     """Turn the latents of a guide into tokens. Rows are padded, so that no group of `patch` tokens spans two rows."""
     _, _, frames, height, width = latents.shape
     values = whole_patches(rearrange(latents, "b c t h w -> b (t h w) c"), width=width, patch=patch)
-    places = whole_patches(repeat(positions, "n c -> b n c", b=len(latents), n=frames * height * width), width=width, patch=patch)
-    return GuideTokens(values, places, torch.full(values.shape[:2], level, device=values.device))
+    padded_positions = whole_patches(repeat(positions, "n c -> b n c", b=len(latents), n=frames * height * width), width=width, patch=patch)
+    return GuideTokens(values, padded_positions, torch.full(values.shape[:2], level, device=values.device))
 
 
 def join_guides(guides: Sequence[GuideTokens]) -> GuideTokens:
@@ -58,7 +58,7 @@ def whole_patches(tokens: Float[Tensor, "B N C"], *, width: int, patch: int) -> 
     return rearrange(torch.cat([rows, filling], dim=2), "b r w c -> b (r w) c")
 
 
-def pin_latents(free: Float[Tensor, "1 C T *place"], pins: Iterable[tuple[Float[Tensor, "1 C _ *place"], int, float]]) -> Conditioning:
+def pin_latents(free: Float[Tensor, "1 C T *space"], pins: Iterable[tuple[Float[Tensor, "1 C _ *space"], int, float]]) -> Conditioning:
     """Write each pin (latents, first latent in time, strength) over `free`, from which all other positions start."""
     clean = free.clone()
     denoise_mask = torch.ones_like(free[:, :1])

@@ -60,8 +60,8 @@ def projected(
 ) -> Float[Tensor, "B *shape"]:
     """Multiply the part that is parallel to `along`, which causes oversaturation, by `parallel` (Sadat et al. 2024)."""
     length = _mean(along.square(), counted)
-    share = torch.where(length > 0, _mean(difference * along, counted) / length, 0.0)
-    return difference + (parallel - 1) * share * along
+    coefficient = torch.where(length > 0, _mean(difference * along, counted) / length, 0.0)
+    return difference + (parallel - 1) * coefficient * along
 
 
 def rescaled(

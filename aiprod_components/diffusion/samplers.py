@@ -170,5 +170,5 @@ def _middle(sigma: Levels, next_sigma: Levels) -> Levels:
 def _weight_of_middle(sigma: Levels, next_sigma: Levels) -> Levels:
     """Return (1 - sigma') h phi_2(-h) / c2 with c2 = 1/2, or for steps from level 1 its limit 1 - sigma', as in the midpoint rule."""
     left = _noise_to_signal_left(sigma, next_sigma)
-    share = torch.where(left < 1, 2 * (1 + (1 - left) / left.log()), 0.0)
-    return (1 - next_sigma) * torch.where(sigma < 1, share, 1.0)
+    fraction = torch.where(left < 1, 2 * (1 + (1 - left) / left.log()), 0.0)
+    return (1 - next_sigma) * torch.where(sigma < 1, fraction, 1.0)

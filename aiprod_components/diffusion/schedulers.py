@@ -115,10 +115,10 @@ def explicit(sigmas: Sequence[float]) -> tuple[float, ...]:
     return numbers
 
 
-def check_sigmas(sigmas: Sequence[float], *, least_first: float = 1.0) -> tuple[float, ...]:
-    """Check a client's sigmas for a draft, which begins with noise alone: at `least_first` or above. Raises InvalidRequestError."""
-    if (checked := explicit(sigmas))[0] < least_first:
-        lower = f" or with as little as {least_first:g}," if least_first < 1 else ""
+def check_sigmas(sigmas: Sequence[float], *, min_first: float = 1.0) -> tuple[float, ...]:
+    """Check a client's sigmas for a draft, which begins with noise alone: at `min_first` or above. Raises InvalidRequestError."""
+    if (checked := explicit(sigmas))[0] < min_first:
+        lower = f" or with as little as {min_first:g}," if min_first < 1 else ""
         raise _refused(f"must begin with 1, pure noise,{lower} got {checked[0]:g}")
     return checked
 

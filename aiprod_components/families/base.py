@@ -11,10 +11,11 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
-from aiprod_components.calls import Denoise, Sample, Schedule
+from aiprod_components.calls import Denoise, Guidance, Sample, Schedule
 from aiprod_components.calls.images import Images
 from aiprod_components.calls.partial_guidance import PartialGuidance
 from aiprod_components.devices.vae_memory import Room
+from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
 from aiprod_components.families.chunks import UNCHAINED as UNCHAINED
@@ -26,8 +27,6 @@ from aiprod_components.families.fingerprint import files_below, files_of_package
 from aiprod_components.families.limits import Limits as Limits
 from aiprod_components.families.magnitudes import Magnitudes
 from aiprod_components.families.options import IN_FLOAT8, Options
-from aiprod_components.families.sampling_defaults import UNSHIFTED as UNSHIFTED
-from aiprod_components.families.sampling_defaults import SamplingDefaults as SamplingDefaults
 from aiprod_components.files.file_changes import SeenFiles
 from aiprod_components.hub.repositories import HubName, fetch_model, repository_of
 from aiprod_components.lora.description import COMPONENTS
@@ -53,6 +52,23 @@ REFINING = ("upsampler", "refiner")  # stages that only some pipelines use; a fa
 FLOW = "optical_flow"
 # The stage that runs each helper model, keyed by the arg that names the model.
 HELPERS = {"prompt_enhancer": "prompt_enhancer", "depth_estimator": "vae_encoder", "pose_estimator": "vae_encoder", "reward": "reward"}
+# A placeholder for models that use their own scheduler instead of AIPROD's.
+UNSHIFTED = TokenShift(few_tokens=1, few_shift=1.0, many_tokens=2, many_shift=1.0)
+
+
+@dataclass(frozen=True)
+class SamplingDefaults:
+    """Sampling settings for requests that leave them out."""
+
+    num_inference_steps: int
+    guidance: Guidance
+    shift: TokenShift = UNSHIFTED
+    refinement_sigmas: tuple[float, ...] = ()
+    distilled_sigmas: tuple[float, ...] = ()
+    audio_guidance: Guidance = Guidance()
+    scheduler: str = "shifted_flow"
+    draft_shift: float | None = None  # shift for drafts that are refined afterwards (None: `shift`)
+    negative_prompt: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -410,7 +426,7 @@ class Family(LoraLookup):
         raise NotImplementedError
 
     def load(self, name: str) -> "nn.Module":
-        """Load the network `name` for inference. Raises CheckpointError naming the file and the way out."""
+        """Load the network `name` for inference. Raises CheckpointError naming the file and the fix."""
         raise NotImplementedError
 
     @cached_property

@@ -42,7 +42,7 @@ class Component:
         return Description(asdict(self._config_in(name, folder)), shapes_in(folder / f"{name}.safetensors"))
 
     def load(self, name: str, folder: Path | None, *, narrowed: "Layers | None" = None) -> "nn.Module":
-        """Load the network for inference; `narrowed` as for `load_model`. Raises CheckpointError naming the file and the way out."""
+        """Load the network for inference; `narrowed` as for `load_model`. Raises CheckpointError naming the file and the fix."""
         from aiprod_components.models.aiprod_v2.builder import load_network, random_network
 
         if folder is not None:

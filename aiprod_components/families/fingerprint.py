@@ -18,7 +18,7 @@ from aiprod_components.files.digests import Stamp, digest_of_file, digests_of_fi
 from aiprod_components.models.tensor_file import LONGEST_HEADER
 
 CODE = Path(__file__).parents[1]
-# These make calls and hold weights, and both are hashed by themselves.
+# Folders that the code's hash leaves out. They only provide calls and weights, which are hashed themselves.
 NOT_EXECUTED_BY_STAGES = ("miniature", "pipelines")
 # The packages whose versions can change a result.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "ftfy")
@@ -86,13 +86,13 @@ def sample_of_file(file: Path) -> str:
 def _sample(file: Path, stamp: Stamp) -> str:
     size = stamp.size
     header, tensors = _read_header(file, size)
-    places = sorted({*range(0, size, min(size // (WHOLE // BLOCK), STRIDE)), *tensors, size - BLOCK})
+    offsets = sorted({*range(0, size, min(size // (WHOLE // BLOCK), STRIDE)), *tensors, size - BLOCK})
 
-    def read(share: int) -> bytes:
+    def read(reader: int) -> bytes:
         digest = hashlib.sha256()
         with file.open("rb", buffering=0) as content:
-            for place in places[share::READERS]:
-                content.seek(place)
+            for offset in offsets[reader::READERS]:
+                content.seek(offset)
                 digest.update(content.read(BLOCK))
         return digest.digest()
 

@@ -18,7 +18,7 @@ from aiprod_components.errors import ConfigError, shown
 from aiprod_components.files.config_files import read_json
 
 Ratios = Annotated[tuple[Annotated[float, Field(gt=0, allow_inf_nan=False)], ...], Field(min_length=2)]
-Share = Annotated[float, Field(ge=0, le=1)]
+Fraction = Annotated[float, Field(ge=0, le=1)]
 
 
 class Magnitudes(BaseModel, frozen=True, extra="forbid"):
@@ -34,7 +34,7 @@ class Magnitudes(BaseModel, frozen=True, extra="forbid"):
     source: str = ""
     threshold: float = Field(default=0.06, ge=0, allow_inf_nan=False)
     most_in_a_row: int = Field(default=2, ge=1)
-    retention: tuple[Share, Share] = (0.2, 0.2)
+    retention: tuple[Fraction, Fraction] = (0.2, 0.2)
     conditional: Ratios
     unconditional: Ratios | None = None
 
@@ -112,9 +112,9 @@ def read_tables(file: Path) -> tuple[Magnitudes, ...]:
     try:
         return TABLES.validate_python(read_json(file, refuse=ConfigError))
     except ValidationError as error:
-        fault = error.errors()[0]
-        place = ".".join(map(str, fault["loc"])) or "its content"
-        problem = f"{place}: {fault['msg']}, got {shown(fault['input'])}"
+        first_error = error.errors()[0]
+        location = ".".join(map(str, first_error["loc"])) or "its content"
+        problem = f"{location}: {first_error['msg']}, got {shown(first_error['input'])}"
         raise ConfigError(f"{file} is no list of tables of magnitudes ({problem}); mend it, or make one with `aiprod calibrate`") from error
 
 

@@ -24,7 +24,7 @@ MAX_VALUE = 60  # max characters of a value in an error message
 def with_weights(family: F, stage: str, folder: Path) -> F:
     """Return the family with `stage`'s networks from `folder`, laid out as the family's own. Missing optional ones do not change.
 
-    Raises CheckpointError naming the file and the way out when the stage has no weights, or they are missing, damaged or another network's.
+    Raises CheckpointError naming the file and the fix when the stage has no weights, or they are missing, damaged or another network's.
     """
     networks = family.networks_of(stage)
     if not networks:

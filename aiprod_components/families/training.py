@@ -103,8 +103,8 @@ class Defaults:
     rank: int = 32
     batch: int = 1
     steps_a_clip: int = 80
-    fewest: int = 1000
-    most: int = 4000
+    min_steps: int = 1000
+    max_steps: int = 4000
     checkpointing: bool = True
     uses_muon: bool = False
     composition: float = 0.0
@@ -113,7 +113,7 @@ class Defaults:
     ordinary_prompts: tuple[str, ...] = ()  # that the model follows without a LoRA (empty: scenes of the real world)
 
     def steps(self, clips: int, *, batch: float) -> int:
-        return min(max(int(self.steps_a_clip * clips / batch), self.fewest), self.most)
+        return min(max(int(self.steps_a_clip * clips / batch), self.min_steps), self.max_steps)
 
 
 @dataclass(frozen=True)
@@ -128,42 +128,43 @@ class AudioTokens(Generic[F]):
 class Training(Generic[F]):
     """How the denoiser of an architecture is trained. `F` is the class of its families.
 
-    layers            groups of layers, as patterns of their names; the first three are trained by default
-    network           loads the denoiser
-    save              writes a network with these unsharded weights, laid out as in the family's folder
-    defaults          a family, and whether the run teaches a new word -> its settings
-    fault             why a family of this architecture cannot be trained (None: it can)
-    warning           a family, and pictures of its clips -> why it will not learn them (None: it will)
-    experts           the denoisers of a family, which are trained one after the other
-    codec             None: the stages that serve encode clips and captions
-    shift             the mean log-odds of the noise levels at which a video is trained
-    pins_first_frame  whether a first frame can be given as tokens without noise
-    kept              numbers that a block keeps for the backward pass, for each token and unit of width
-    activations       None, or the bytes of a whole pass for each token and unit of width, by precision, whether all weights are
-                      trained, and checkpointing: for a network whose sums stay in float32
-    patch             latents that share a token of the network, beyond those of the family's grid
-    offloads          whether its weights can be stored in float8 and offloaded, by the options `precision` and `offload`
-    sound             None: only the video is trained. Otherwise `layers` has the groups `video`, `sound` and `both`
-    reader            the layer through which the whole network sees a prompt's embeds, if there is one
-    frozen            the ending of the names of layers that are never trained
-    untrained         a denoiser with random weights, with which a curriculum begins (None: its sizes are not known)
-    file_name         a layer's name -> that in a LoRA's file, by which ComfyUI knows it
-    names_family      whether that file is for the family of this name alone; otherwise for any whose shapes fit
-    check_lora        raises CheckpointError when other programs would not load a LoRA file
-    repository        the base model on the Hugging Face Hub, whose LoRAs diffusers and ComfyUI load
+    - `layers`: groups of layers, as patterns of their names. The first three are trained by default.
+    - `network`: loads the denoiser.
+    - `save`: writes a network with these unsharded weights, laid out as in the family's folder.
+    - `defaults`: returns the settings for a family, given whether the run teaches a new word.
+    - `find_error`: returns why a family of this architecture cannot be trained, or None.
+    - `warning`: returns why a family will not learn the clips that these frames come from, or None.
+    - `experts`: the denoisers of a family, which are trained one after the other.
+    - `codec`: encodes clips and captions. None: the serving stages do.
+    - `shift`: the mean log-odds of the noise levels at which a video is trained.
+    - `pins_first_frame`: whether a first frame can be given as tokens without noise.
+    - `saved_activations`: the values that a block saves for the backward pass, per token and unit of width.
+    - `activations`: for a network whose sums stay in float32, the bytes of a whole pass per token and unit of width,
+      given the precision, whether all weights are trained, and checkpointing. Otherwise None.
+    - `patch`: the latents that share one token of the network, beyond the family's grid.
+    - `offloads`: whether its weights can be stored in float8 and offloaded, by the options `precision` and `offload`.
+    - `sound`: converts audio latents; `layers` then has the groups `video`, `sound` and `both`. None: only video is
+      trained.
+    - `reader`: the layer through which the whole network sees a prompt's embeddings, if there is one.
+    - `frozen`: the suffix of the names of layers that are never trained.
+    - `untrained`: returns a denoiser with random weights, with which a curriculum begins (None: its sizes are unknown).
+    - `file_name`: returns a layer's name in a LoRA file, by which ComfyUI knows it.
+    - `names_family`: whether that file is only for the family of this name, or for any whose shapes fit.
+    - `check_lora`: raises CheckpointError if other programs would not load a LoRA file.
+    - `repository`: the base model on the Hugging Face Hub, whose LoRAs diffusers and ComfyUI load.
     """
 
     layers: Mapping[str, str]
     network: Callable[[F, Placement], TrainedNetwork]
     save: Callable[[Any, Mapping[str, Tensor], Path], None]
     defaults: Callable[[F, bool], Defaults] = lambda family, teaches_word: Defaults()
-    fault: Callable[[F], str | None] = lambda family: None
-    warning: Callable[[F, Iterable[UInt8[np.ndarray, "H W 3"]]], str | None] = lambda family, pictures: None
+    find_error: Callable[[F], str | None] = lambda family: None
+    warning: Callable[[F, Iterable[UInt8[np.ndarray, "H W 3"]]], str | None] = lambda family, frames: None
     experts: Callable[[F], Sequence[Expert[F]]] = lambda family: (Expert(family),)
     codec: Callable[[F, torch.device], Codec] | None = None
     shift: Callable[[Any, VideoShape], float] = lambda family, video: family.sampling.shift.at(family.grid.tokens_of(video))
     pins_first_frame: Callable[[F], bool] = lambda family: True
-    kept: Callable[[F], int] = lambda family: 34
+    saved_activations: Callable[[F], int] = lambda family: 34
     activations: Callable[[F, str, bool, bool], float] | None = None
     patch: Callable[[F], int] = lambda family: 1
     offloads: bool = False

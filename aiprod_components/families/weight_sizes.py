@@ -61,17 +61,17 @@ def weight_bytes(family: Family, stage: str) -> int:
 def added_shares(process: Sequence[tuple[Family, str]]) -> list[float]:
     """Return, for each stage of one process, the fraction of its weights that no earlier stage has loaded."""
     loaded: list[StageNetwork] = []
-    shares: list[float] = []
+    fractions: list[float] = []
     for family, stage in process:
         networks = networks_in(family, stage)
         new = [each for each in networks if not any(each.equals(old, is_exact=False) for old in loaded)]
         loaded += new
         if len(new) == len(networks):
-            shares.append(1.0)
+            fractions.append(1.0)
         else:
             added = sum(each.weight_bytes() for each in new)
-            shares.append(added and added / weight_bytes(family, stage))
-    return shares
+            fractions.append(added and added / weight_bytes(family, stage))
+    return fractions
 
 
 def added_by_stage(family: Family, stages: Collection[str]) -> dict[str, float]:

@@ -115,7 +115,7 @@ class Digests:
             return known
         if stamp.size < LARGE:
             return self._add(file, stamp, _hash(file, stamp))
-        with self._turn(file, waits=waits) as show_life:
+        with self._hashing_lock(file, waits=waits) as show_life:
             return self._find(file, stamp, reads_anew=True) or self._add(file, stamp, _hash(file, stamp, show_life))
 
     def _find(self, file: Path, stamp: Stamp, *, reads_anew: bool = False) -> str | None:
@@ -138,7 +138,7 @@ class Digests:
         return digest
 
     @contextmanager
-    def _turn(self, file: Path, *, waits: bool) -> Iterator[Callable[[], None]]:
+    def _hashing_lock(self, file: Path, *, waits: bool) -> Iterator[Callable[[], None]]:
         """Lock a file for hashing, if a cache supports locks. Yields a heartbeat function, which keeps the other
         processes waiting.
         """

@@ -76,17 +76,17 @@ def describe(content: Any, error: ErrorDetails, model: type[BaseModel], *, at: s
     """Return the invalid field, and one line that says what is wrong and what to do. `at` is the location of the
     content itself.
     """
-    place, value = _walk(content, error["loc"])
+    location, value = _walk(content, error["loc"])
     parts = [at] if at else []
     if error["type"] == "missing":
-        field = _dotted((*parts, *place, missing := str(error["loc"][-1])))
+        field = _dotted((*parts, *location, missing := str(error["loc"][-1])))
         unknown = value.keys() - known_at(model, error["loc"][:-1]) if isinstance(value, Mapping) else ()
         misspelt = near(missing, sorted(map(str, unknown)))
         return field, f"{field} is missing; {f'correct {misspelt}' if misspelt else 'add it'}"
-    field = _dotted((*parts, *place)) or "the file"
+    field = _dotted((*parts, *location)) or "the file"
     if error["type"] == "extra_forbidden":
         known = known_at(model, error["loc"][:-1])
-        return field, f"{field} is unknown; {meant_or_all(place[-1], known, others='known are')}"
+        return field, f"{field} is unknown; {meant_or_all(location[-1], known, others='known are')}"
     if value is None:
         return field, f"{field} has no value; give it one, or remove the line"
     message = " ".join(error["msg"].removeprefix("Value error, ").split())
@@ -113,26 +113,26 @@ def meant_or_all(key: object, known: Collection[str], *, others: str) -> str:
     return f"did you mean {meant}?" if (meant := near(key, known)) else f"{others} {', '.join(known)}"
 
 
-def known_at(model: Any, place: tuple[int | str, ...]) -> list[str]:
+def known_at(model: Any, location: tuple[int | str, ...]) -> list[str]:
     """Return the valid fields at a location in a model. Union tags and list indices in the location are skipped."""
     if isinstance(model, type) and issubclass(model, BaseModel):
-        if not place:
+        if not location:
             return list(model.model_fields)
-        if place[0] in model.model_fields:
-            return known_at(model.model_fields[str(place[0])].annotation, place[1:])
+        if location[0] in model.model_fields:
+            return known_at(model.model_fields[str(location[0])].annotation, location[1:])
         return []
-    found = [name for part in get_args(model) for name in known_at(part, place) or (known_at(part, place[1:]) if place else [])]
+    found = [name for part in get_args(model) for name in known_at(part, location) or (known_at(part, location[1:]) if location else [])]
     return list(dict.fromkeys(found))
 
 
-def _dotted(place: Iterable[int | str]) -> str:
-    return ".".join(map(str, place))
+def _dotted(location: Iterable[int | str]) -> str:
+    return ".".join(map(str, location))
 
 
-def _walk(content: Any, place: Iterable[int | str]) -> tuple[tuple[int | str, ...], Any]:
+def _walk(content: Any, location: Iterable[int | str]) -> tuple[tuple[int | str, ...], Any]:
     """Return the value at a location that pydantic names, and the location without what is not in the content, such as tags of unions."""
     found: list[int | str] = []
-    for part in place:
+    for part in location:
         key: Any = part
         if (isinstance(content, Mapping) and key in content) or (isinstance(content, list) and key in range(len(content))):
             content = content[key]
@@ -142,16 +142,16 @@ def _walk(content: Any, place: Iterable[int | str]) -> tuple[tuple[int | str, ..
 
 def _correct(content: Any, error: ErrorDetails, model: type[BaseModel]) -> bool:
     """Correct the value that an error is about, and return whether that was possible."""
-    place, value = _walk(content, error["loc"])
-    parent: Any = _walk(content, place[:-1])[1]
-    key: Any = place[-1] if place else None
+    location, value = _walk(content, error["loc"])
+    parent: Any = _walk(content, location[:-1])[1]
+    key: Any = location[-1] if location else None
     context, kind = error.get("ctx", {}), error["type"]
     if kind == "missing":
         return _rename(value, to=str(error["loc"][-1]))
     if kind == "union_tag_not_found":
         return _rename(value, to=context["discriminator"].strip("'"))
-    if kind == "extra_forbidden" and place:
-        meant = named(place[-1], known_at(model, error["loc"][:-1]))
+    if kind == "extra_forbidden" and location:
+        meant = named(location[-1], known_at(model, error["loc"][:-1]))
         return meant is not None and _rename(parent, to=meant)
     if kind == "union_tag_invalid":
         parent, key, choices = value, context["discriminator"].strip("'"), context["expected_tags"]

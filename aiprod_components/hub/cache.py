@@ -47,22 +47,22 @@ def cached_list(repository: str, commit: str, *, local_dir: Path | None = None) 
     return {}
 
 
-def kept_commit(cache: Path, path: str, revision: str) -> str | None:
+def pinned_commit(cache: Path, path: str, revision: str) -> str | None:
     """Return the commit that a name is pinned to, or else one whose weights another program has downloaded for it."""
     if own := _read_ref(_own_ref(cache, path, revision)):
         return own
     return _fetched_by_others(cache, path, revision)
 
 
-def brought_commit(repository: str, path: str, revision: str, *, kept: str) -> str | None:
+def brought_commit(repository: str, path: str, revision: str, *, pinned: str) -> str | None:
     """Return a commit that another program has downloaded for a name, if it has every file that the pinned commit has
     locally.
     """
     cache = cache_of(repository)
-    if (theirs := _fetched_by_others(cache, path, revision)) is None or theirs == kept:
+    if (theirs := _fetched_by_others(cache, path, revision)) is None or theirs == pinned:
         return None
     listed = cached_list(repository, theirs)
-    used = (file.relative_to(cache / "snapshots" / kept).as_posix() for file in files_in_snapshot(cache, kept, path))
+    used = (file.relative_to(cache / "snapshots" / pinned).as_posix() for file in files_in_snapshot(cache, pinned, path))
     is_whole = all((cache / "snapshots" / theirs / file).is_file() for file in used if file in listed or not listed)
     return theirs if is_whole else None
 
@@ -73,7 +73,7 @@ def _fetched_by_others(cache: Path, path: str, revision: str) -> str | None:
     return theirs if has_weights else None
 
 
-def keep_commit(cache: Path, path: str, revision: str, commit: str) -> None:
+def pin_commit(cache: Path, path: str, revision: str, commit: str) -> None:
     """Pin a name to a commit, if the cache is writable."""
     if _read_ref(ref := _own_ref(cache, path, revision)) != commit:
         _write_ref(ref, commit)
@@ -99,8 +99,8 @@ def fullest_commit(cache: Path, path: str, revision: str) -> str | None:
 
 
 def files_in_snapshot(cache: Path, commit: str, path: str) -> list[Path]:
-    place = cache / "snapshots" / commit / path
-    return [file for file in (place, *place.rglob("*")) if os.path.isfile(file)]  # noqa: PTH113  # Path raises for a forbidden folder
+    local_path = cache / "snapshots" / commit / path
+    return [file for file in (local_path, *local_path.rglob("*")) if os.path.isfile(file)]  # noqa: PTH113  # Path raises for a forbidden folder
 
 
 def link_unchanged(repository: str, commit: str, listed: Mapping[str, Listed]) -> None:

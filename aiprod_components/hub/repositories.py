@@ -34,10 +34,10 @@ from aiprod_components.hub.cache import (
     files_in_snapshot,
     find_wrong,
     fullest_commit,
-    keep_commit,
-    kept_commit,
     link_unchanged,
     note_newest,
+    pin_commit,
+    pinned_commit,
 )
 from aiprod_components.hub.cache import cache_of as cache_of
 from aiprod_components.hub.catalogue import CATALOGUE, short_name
@@ -52,7 +52,7 @@ PAGE = re.compile(
     r"(/(tree|blob|resolve)/(?P<revision>[^/?#]+))?(?P<path>/[^?#]*)?([?#].*)?"
 )
 LARGE_BYTES = 1e9  # downloads of at least this size are announced
-ROOM = "free some with `hf cache rm`, or set HF_HOME to a folder on a larger disk"
+FREE_SPACE_HINT = "free some with `hf cache rm`, or set HF_HOME to a folder on a larger disk"
 # Older models, such as mT5, have only pickles; these are read as tensors only.
 WEIGHTS, PICKLES = ".safetensors", ".bin"
 # The files that `transformers` needs: configs, tokenizers, and the weights in one format only.
@@ -177,7 +177,7 @@ class HubName:
         size = sum(self._listed[path].size for path in paths if path in self._listed and (replaces or not (self.root / path).is_file()))
         with _errors(self.repository):
             under_way = clear_parts(cache_of(self.repository))  # files that another process is downloading
-            _check_room(self, size - under_way)
+            _check_free_space(self, size - under_way)
             if size >= LARGE_BYTES:
                 CHECK_DOWNLOAD.get()(self.repository, size)
                 log.warning("downloading %.1f GB of %s to %s", size / 1e9, self.repository, self.root.parents[1])
@@ -195,11 +195,11 @@ class Pull:
     newest: dict[tuple[str, str, str], HubName] = field(default_factory=dict[tuple[str, str, str], HubName])
     former: dict[HubName, HubName] = field(default_factory=dict[HubName, HubName])
 
-    def note(self, name: HubName, revision: str, *, kept: str | None) -> HubName:
+    def note(self, name: HubName, revision: str, *, previous: str | None) -> HubName:
         """Record a name's new commit in place of the pinned one, and return the name."""
         self.newest[name.repository, name.path, revision] = name
-        if kept:
-            self.former[name] = replace(name, commit=kept)
+        if previous:
+            self.former[name] = replace(name, commit=previous)
         return name
 
 
@@ -215,7 +215,7 @@ def pulling() -> Iterator[Pull]:
     finally:
         _PULL.reset(token)
     for (repository, path, revision), name in pull.newest.items():
-        keep_commit(cache_of(repository), path, revision, name.commit)
+        pin_commit(cache_of(repository), path, revision, name.commit)
         note_newest(cache_of(repository), revision, name.commit, replaces=True)
 
 
@@ -238,7 +238,7 @@ def plain_name(text: str) -> str:
         revision = "" if page["revision"] in (None, MAIN) else f"@{unquote(page['revision'])}"
         return f"{page['repository']}{unquote(page['path'] or '').rstrip('/')}{revision}"
     cache = Path(text)
-    if cache.name.startswith("models--") and (commit := kept_commit(cache, "", MAIN) or fullest_commit(cache, "", MAIN)):
+    if cache.name.startswith("models--") and (commit := pinned_commit(cache, "", MAIN) or fullest_commit(cache, "", MAIN)):
         return str(cache / "snapshots" / commit)
     return text
 
@@ -278,17 +278,17 @@ def _resolve(repository: str, revision: str, path: str) -> HubName:
     cache, pull = cache_of(repository), _PULL.get()
     if pull is not None and (known := pull.newest.get((repository, path, revision))):
         return known
-    kept = kept_commit(cache, path, revision)
-    if kept and not is_planning():
-        keep_commit(cache, path, revision, kept)
-    if kept and pull is None:
-        return HubName(repository, kept, path)
+    previous = pinned_commit(cache, path, revision)
+    if previous and not is_planning():
+        pin_commit(cache, path, revision, previous)
+    if previous and pull is None:
+        return HubName(repository, previous, path)
     fallback = FALLBACK.get() if revision == MAIN else None
 
     def find_here() -> HubName | None:
-        if pull is not None and kept and (brought := brought_commit(repository, path, revision, kept=kept)):
-            return pull.note(HubName(repository, brought, path), revision, kept=kept)  # as on a machine without a network
-        commit = kept or fullest_commit(cache, path, revision)
+        if pull is not None and previous and (brought := brought_commit(repository, path, revision, pinned=previous)):
+            return pull.note(HubName(repository, brought, path), revision, previous=previous)  # as on a machine without a network
+        commit = previous or fullest_commit(cache, path, revision)
         return None if commit is None else HubName(repository, commit, path)
 
     if is_silent() or (fallback and fallback.is_used):
@@ -307,10 +307,10 @@ def _resolve(repository: str, revision: str, path: str) -> HubName:
             return found
         raise
     if pull is not None:
-        return pull.note(newest, revision, kept=kept)
+        return pull.note(newest, revision, previous=previous)
     note_newest(cache, revision, newest.commit, replaces=False)
     if not is_planning():
-        keep_commit(cache, path, revision, newest.commit)
+        pin_commit(cache, path, revision, newest.commit)
     return newest
 
 
@@ -450,10 +450,12 @@ def _warn_of_licence(snapshot: Path) -> None:
         log.warning("fetching %s; read its licence before you use it: %s", name, licence)
 
 
-def _check_room(name: HubName, needed: int) -> None:
+def _check_free_space(name: HubName, needed: int) -> None:
     folder = next(each for each in (name.root, *name.root.parents) if each.is_dir())
     if needed > (free := shutil.disk_usage(folder).free):
-        raise CheckpointError(f"{name.repository} needs {needed / 1e9:.1f} GB more, and the cache has room for {free / 1e9:.1f} GB; {ROOM}")
+        raise CheckpointError(
+            f"{name.repository} needs {needed / 1e9:.1f} GB more, and the cache has room for {free / 1e9:.1f} GB; {FREE_SPACE_HINT}"
+        )
 
 
 @contextmanager
@@ -482,7 +484,7 @@ def _errors(repository: str, *, asks: bool = True) -> Iterator[None]:
         ) from error
     except Exception as error:  # also of a proxy that lacks its package, or answers with a page of its own
         if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
-            raise CheckpointError(f"the disk became full while {repository} was fetched; {ROOM}") from error
+            raise CheckpointError(f"the disk became full while {repository} was fetched; {FREE_SPACE_HINT}") from error
         if isinstance(error, OSError) and error.errno in (errno.EACCES, errno.EROFS) and error.filename:
             way_out = f"let user {os.getuid()} write there, or set HF_HOME to a folder of that user"
             raise CheckpointError(f"{repository} cannot be kept in the cache ({error.strerror}: {error.filename}); {way_out}") from error

@@ -88,17 +88,17 @@ def _marks(name: str) -> Iterator[_Mark]:
     """Yield the marks of a name, those before `noise` first, and of the others the last one first."""
     written = _words(name)
     words = tuple(word.lower() for word in written)
-    for place in sorted(range(len(words)), key=lambda place: (words[place + 1 : place + 2] == ("noise",), place), reverse=True):
-        glued = GLUED.fullmatch(words[place])
-        start, mark = glued.groups() if glued else ("", words[place])
+    for index in sorted(range(len(words)), key=lambda index: (words[index + 1 : index + 2] == ("noise",), index), reverse=True):
+        glued = GLUED.fullmatch(words[index])
+        start, mark = glued.groups() if glued else ("", words[index])
         if mark not in MARKS:
             continue
-        later = [each for each in words[place + 1 :] if each.isascii() and not each.isdigit()]
-        is_last = place == len(words) - 1 and TECHNICAL.isdisjoint(words)  # of an ordinary name, such as sky_high
-        stands_out = mark in OTHER and (written[place].isupper() or (TECHNICAL.issuperset(later) and not is_last))
+        later = [each for each in words[index + 1 :] if each.isascii() and not each.isdigit()]
+        is_last = index == len(words) - 1 and TECHNICAL.isdisjoint(words)  # of an ordinary name, such as sky_high
+        stands_out = mark in OTHER and (written[index].isupper() or (TECHNICAL.issuperset(later) and not is_last))
         is_clear = not start and (stands_out or later[:1] == ["noise"])
-        rest = (each for each in (*words[:place], start, *words[place + 1 :]) if each not in MARKS)
-        before = sum(each in MARKS for each in words[:place])
+        rest = (each for each in (*words[:index], start, *words[index + 1 :]) if each not in MARKS)
+        before = sum(each in MARKS for each in words[:index])
         yield _Mark(MARKS[mark], tuple(filter(_is_telling, rest)), before, is_clear)
 
 

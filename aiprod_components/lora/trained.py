@@ -21,7 +21,7 @@ from aiprod_components.files.user_files import replacing, write_file
 
 DIGITS = 12  # hex digits of HASH
 HOLDER = ".run"  # the file NAME.run holds the folder of the training run that owns the name
-KEPT_SECONDS = 24 * 3600  # how long a replaced version stays, for videos that were planned with it
+RETENTION_SECONDS = 24 * 3600  # how long a replaced version stays, for videos that were planned with it
 
 
 class LoraRun(NamedTuple):
@@ -39,9 +39,9 @@ class LoraRun(NamedTuple):
 def find_run(folder: Path) -> LoraRun | None:
     """Return the training run of a folder, which may be the run's own, its `checkpoints`, or one checkpoint."""
     nearby = (folder, *(each.parent for each in (folder, folder.parent) if each.name == "checkpoints"))
-    for place in nearby:
-        if (place / "recipe.yaml").is_file() and (place / "data.jsonl").is_file():
-            return LoraRun(place, str(read_yaml(place / "recipe.yaml").content.get("name")))
+    for path in nearby:
+        if (path / "recipe.yaml").is_file() and (path / "data.jsonl").is_file():
+            return LoraRun(path, str(read_yaml(path / "recipe.yaml").content.get("name")))
     return None
 
 
@@ -55,10 +55,10 @@ def publish(file: Path, *, family: str, run: Path | None = None) -> None:
     folder = _folder_of(family)
     for each in (folder.parents[1], folder.parent, folder):  # from the data folder down
         make_private_folder(each)
-    place = folder / f"{file.stem}@{digest_of_file(file)[:DIGITS]}{file.suffix}"
-    if _newest(family).get(file.stem) != place:
+    path = folder / f"{file.stem}@{digest_of_file(file)[:DIGITS]}{file.suffix}"
+    if _newest(family).get(file.stem) != path:
         _remove_replaced(folder, file.stem)
-        with replacing(place) as partial:
+        with replacing(path) as partial:
             shutil.copyfile(file, partial)  # a link would change with the user's file
     if run is not None:
         write_file(folder / f"{file.stem}{HOLDER}", os.fsencode(run.resolve()))
@@ -74,7 +74,7 @@ def _remove_replaced(folder: Path, name: str) -> None:
     """Delete the versions whose successor has been served for a day."""
     versions = sorted((file.stat().st_mtime, file) for file in folder.glob("*@*.safetensors") if file.stem.rpartition("@")[0] == name)
     for (_, older), (replaced_at, _) in pairwise(versions):
-        if time.time() - replaced_at > KEPT_SECONDS:
+        if time.time() - replaced_at > RETENTION_SECONDS:
             older.unlink(missing_ok=True)
 
 

@@ -39,21 +39,21 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
     said = {prompt: read_prompt(prompt) for prompt in prompts}  # once, since finding the language may try a hundred lexicons
     found = {word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt, said[prompt].language), *grounds[prompt])}
     unknown = [word for plain, word in found.items() if plain not in taught]
-    faults = []
+    problems = []
     without_grounds = (reduce(lambda text, ground: text.replace(ground, ""), grounds[prompt], prompt) for prompt in prompts)
     if any((said.get(text) or read_prompt(text)).has_several for text in without_grounds):
-        faults.append("cannot draw two things, nor a second colour")
+        problems.append("cannot draw two things, nor a second colour")
     if thing := next((thing for prompt in prompts for thing in other_things(prompt)), None):
-        faults.append(f"has no {thing}: a thing is {one_of(COLOURS)}")
+        problems.append(f"has no {thing}: a thing is {one_of(COLOURS)}")
     if unknown:
         more = f" and {len(unknown) - MAX_NAMED} more" if len(unknown) > MAX_NAMED else ""
-        faults.append(f"did not understand: {', '.join(unknown[:MAX_NAMED])}{more}")
-    if not faults:
+        problems.append(f"did not understand: {', '.join(unknown[:MAX_NAMED])}{more}")
+    if not problems:
         return None
     example = _examples()[said[prompts[0]].language if len(prompts) == 1 else language_of(" ".join(prompts))]
     draws = f"one {one_of(lexicons()['en']['shape'])} on a ground of {one_of(BACKGROUNDS)}"
     advice = f'It draws {draws}, such as "{example["idea"]}"; anything else needs {serve_real(FOR_SCENES)}'
-    warning = f"This demo model {'. It '.join(faults)}. {advice}"
+    warning = f"This demo model {'. It '.join(problems)}. {advice}"
     return f"{example['intro']} {warning}" if "intro" in example else warning
 
 

@@ -22,28 +22,28 @@ NEAR = 24.0  # max distance in 8-bit levels between a pixel and a known colour; 
 MIN_GROUND, MAX_OTHER = 0.5, 0.3  # fractions of pixels: background, and unknown colours (such as edges)
 MIN_TONE = 0.08  # min fraction of pixels for each tone of a patterned background
 FRAMES, SECONDS = 3, 2.0  # a video is checked in 3 frames of its first 2 s, since the first may be black
-MAX_KEPT = 1000
+MAX_CACHED = 1000
 DRAWS = f"This demo model draws coloured shapes on a ground of {one_of(BACKGROUNDS)}"
 WARNING = f"{DRAWS}; photos need {serve_real(FOR_SCENES)}. It cannot continue a picture of anything else, which will fall apart"
 FOOTAGE_WARNING = f"{DRAWS}; real footage needs {serve_real(FOR_FOOTAGE)}. It cannot follow or retake a video of anything else"
 
 
-class _Look(NamedTuple):
+class _Verdict(NamedTuple):
     is_known: bool
     is_plain: bool
 
 
-_looks: dict[str, _Look] = {}  # results by digest: the playground plans again whenever a field changes
+_verdicts: dict[str, _Verdict] = {}  # results by digest: the playground plans again whenever a field changes
 
 
 def warn_of_images(images: Iterable[InputImage]) -> str | None:
     """Return a warning if the model cannot continue one of the images, else None. Decodes them in the sandbox."""
-    return None if all(_look_at_image(image).is_known for image in images) else WARNING
+    return None if all(_inspect_image(image).is_known for image in images) else WARNING
 
 
 def is_plain(image: InputImage) -> bool:
     """Return whether an image has a known background without a pattern."""
-    return _look_at_image(image).is_plain
+    return _inspect_image(image).is_plain
 
 
 def warn_of_footage(footage: Footage) -> str | None:
@@ -54,23 +54,23 @@ def warn_of_footage(footage: Footage) -> str | None:
         return read_footage(footage, num_frames=FRAMES, height=SIDE, width=SIDE, frame_rate=FRAMES / seconds)[0]
 
     try:
-        return None if _look(footage, read).is_known else FOOTAGE_WARNING
+        return None if _inspect(footage, read).is_known else FOOTAGE_WARNING
     except InvalidMediaError:  # the job reports this, if it needs the damaged part
         return None
 
 
-def _look_at_image(image: InputImage) -> _Look:
-    return _look(image, lambda: read_image(image, height=SIDE, width=SIDE)[0])
+def _inspect_image(image: InputImage) -> _Verdict:
+    return _inspect(image, lambda: read_image(image, height=SIDE, width=SIDE)[0])
 
 
-def _look(upload: Upload, read: Callable[[], UInt8[np.ndarray, "T H W 3"]]) -> _Look:
+def _inspect(upload: Upload, read: Callable[[], UInt8[np.ndarray, "T H W 3"]]) -> _Verdict:
     digest = upload.digest
-    if (look := _looks.get(digest)) is None:
-        if len(_looks) >= MAX_KEPT:
-            _looks.clear()
+    if (look := _verdicts.get(digest)) is None:
+        if len(_verdicts) >= MAX_CACHED:
+            _verdicts.clear()
         frames = read()
         is_known = all(map(shows_world, frames))
-        look = _looks[digest] = _Look(is_known, is_known and not shows_pattern(frames[0]))
+        look = _verdicts[digest] = _Verdict(is_known, is_known and not shows_pattern(frames[0]))
     return look
 
 

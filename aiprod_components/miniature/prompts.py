@@ -13,9 +13,8 @@ from aiprod_components.miniature.vocabulary import JOINT, SMALL_WORDS, UNSPACED,
 from aiprod_components.models.text.languages import find_language
 from aiprod_components.words import WORDS
 
-# A language's score is the number of letters in the words that it knows, since short words match many languages by
-# chance. These adjust the score: for the detected language, for English, and for each letter that is not in a
-# language's alphabet.
+# A language loses one point for each letter of the words that it does not know; short words match many languages by chance.
+# These points are added: for the detected language, for English, and for each letter that is not in a language's alphabet.
 FOUND, ENGLISH, FOREIGN_LETTER = 6, 4, -2
 # A slot is a category of phrases. If a phrase is in two slots, the later one wins. The first three are parsed only
 # because their phrases contain others: "dark blue", "in a circle".
@@ -23,7 +22,7 @@ SLOTS = ("camera", "motion", "relation", "background", "pattern", "colour", "sha
 
 
 @dataclass(frozen=True)
-class Said:
+class ParsedPrompt:
     """A parsed prompt: its language, and the (slot, value) pairs that it names, in order."""
 
     language: str
@@ -39,7 +38,7 @@ class Said:
         return len({*shapes}) > 1 or len({*self.values("colour")}) > 1 or (len(shapes) > 1 and bool(self.values("relation")))
 
 
-def read_prompt(prompt: str) -> Said:
+def read_prompt(prompt: str) -> ParsedPrompt:
     """Find the lexicon's phrases in a prompt, taking the longest match at each position."""
     language = language_of(prompt)
     phrases, tokens = _phrases(language), _tokens(prompt, language)
@@ -48,7 +47,7 @@ def read_prompt(prompt: str) -> Said:
         phrase = next((part for size in range(longest, 0, -1) if (part := tokens[at : at + size]) in phrases), ())
         named += phrases.get(phrase) or _colour_stems(language).get(tokens[at][:-1], ())
         at += len(phrase) or 1
-    return Said(language, tuple(named))
+    return ParsedPrompt(language, tuple(named))
 
 
 def language_of(prompt: str) -> str:

@@ -129,7 +129,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
             check_steps(self.num_inference_steps, family=family)
         else:
             published = family.published_settings(self.height * self.width).get("sigmas", (1.0,))
-            check_steps(len(check_sigmas(self.sigmas, least_first=published[0])) - 1, family=family, field="sigmas")
+            check_steps(len(check_sigmas(self.sigmas, min_first=published[0])) - 1, family=family, field="sigmas")
             if close := [pair for pair in pairwise(self.sigmas) if round(pair[0] - pair[1], 12) < SMALLEST_STEP]:
                 message = f"sigmas must lie at least {SMALLEST_STEP:g} apart, got {close[0][0]} and {close[0][1]}; leave one of them out"
                 raise InvalidRequestError(message, field="sigmas")
@@ -189,8 +189,8 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
 
     def _schedule_warnings(self, family: Family) -> Iterator[str]:
         for field, trained in family.trained_settings.items():
-            if (asked := getattr(self, field)) not in (None, trained):
-                yield f"{family.name} is trained for {field} {trained:g}, and this request has {asked:g}; leave it out for the best quality"
+            if (given := getattr(self, field)) not in (None, trained):
+                yield f"{family.name} is trained for {field} {trained:g}, and this request has {given:g}; leave it out for the best quality"
 
     def _mask_rate_warnings(self, footage: Footage) -> list[str]:
         """Warn of a mask that was drawn frame by frame, and saved at another rate."""

@@ -79,7 +79,7 @@ def _held(recipe: TuningRecipe, family: Family, *, blocks: int, number: int) -> 
     hooks = hooks_of(family)
     if hooks.activations is not None:
         return hooks.activations(family, recipe.precision, recipe.kind == "full", recipe.checkpointing)
-    of_block = hooks.kept(family)
+    of_block = hooks.saved_activations(family)
     return number * (of_block + blocks if recipe.checkpointing else of_block * blocks)
 
 

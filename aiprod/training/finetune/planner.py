@@ -175,7 +175,7 @@ def _check_repeated(run: Run, begun: TuningRecipe, *, data: str, has_steps: bool
     if is_phase and run.has_ended:  # which is not trained again, also without its checkpoints
         steps = {name: step or recipe.steps for name, step in steps.items()}
     check_seen(recipe, begun, run.family, run.clips, folder=folder, steps=steps)
-    is_trial = recipe.steps < hooks_of(run.family).defaults(run.family, recipe.teaches_word).fewest
+    is_trial = recipe.steps < hooks_of(run.family).defaults(run.family, recipe.teaches_word).min_steps
     if is_trial and not has_steps and min(steps.values()) == recipe.steps:
         usual = _with_steps(recipe, {}, run.family, clips=len(run.used)).steps
         raise InvalidRequestError(

@@ -1,1 +1,4 @@
-"""Features that extend the plan of any pipeline, such as drafts, chunks, streams and moderation."""
+"""Add features to the plan of any pipeline: long videos in chunks, drafts, streams, moderation and step skipping.
+
+Start with `chunks.py`, which adds the calls of stage 1 and stage 2 for most pipelines.
+"""

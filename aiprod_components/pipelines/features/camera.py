@@ -71,18 +71,18 @@ def guess_camera(prompt: str, family: Family) -> CameraGuess:
     """Find the one move that a prompt names and does not negate. A move takes precedence over a static camera."""
     loras = cameras_of(family)
     text = spaced(prompt.replace("\n", ";")) if loras else ""
-    asked: dict[str | None, _Mention] = {}
+    requested: dict[str | None, _Mention] = {}
     doubt = None
     for mention in _find_mentions(text, list(loras.values())):
         if (reason := _doubt_of(mention, text)) is None:
-            asked.setdefault(mention.lora.camera, mention)
+            requested.setdefault(mention.lora.camera, mention)
         elif _is_about_camera(mention):
             doubt = f"{mention.phrase.strip()!r} {reason}"
-    still = asked.pop(STATIC, None)
-    if len(asked) > 1:
-        doubt = f"{' and '.join(repr(each.phrase.strip()) for each in asked.values())} are different moves"
-    chosen = next(iter(asked.values())) if len(asked) == 1 else still
-    if chosen is not None and _is_about_camera(chosen) and len(asked) < 2:
+    still = requested.pop(STATIC, None)
+    if len(requested) > 1:
+        doubt = f"{' and '.join(repr(each.phrase.strip()) for each in requested.values())} are different moves"
+    chosen = next(iter(requested.values())) if len(requested) == 1 else still
+    if chosen is not None and _is_about_camera(chosen) and len(requested) < 2:
         note = f"camera: {chosen.phrase.strip()!r} in the prompt applies lora {chosen.lora.name!r}; set camera to decide yourself"
         return CameraGuess(chosen.lora, note)
     note = doubt and f"camera: no move is applied, since in the prompt {doubt}; set camera to decide yourself"
@@ -131,6 +131,6 @@ def _doubt_of(mention: _Mention, text: str) -> str | None:
 
 def _beginning_of(clause: str) -> str:
     """Return the words that can deny a phrase before them, as in "dolly in is not wanted" or "dolly in: no"."""
-    own, _, told = clause.partition(":")
+    own, _, after_colon = clause.partition(":")
     words = own.split()[:WORDS_AFTER]
-    return " ".join([*words, *told.split()] if len(told.split()) < WORDS_AFTER else words)
+    return " ".join([*words, *after_colon.split()] if len(after_colon.split()) < WORDS_AFTER else words)

@@ -90,9 +90,10 @@ AudioSource = Callable[[PlanBuilder], Ref["Waveform"] | Footage | None]
 
 @dataclass(frozen=True)
 class Stage1:
-    """How stage 1 makes drafts: sampling for a shape and a seed, LoRAs, and conditioning.
+    """The settings of stage 1: a function that returns the sampling for a shape and a seed, the LoRAs, and the
+    conditioning.
 
-    `makes_final_audio`: the video gets the drafts' sound. Otherwise it gets that of the refined latents.
+    With `makes_final_audio` the video gets stage 1's audio. Otherwise it gets that of the refined latents.
     """
 
     sampling: Callable[[VideoShape, int], Sampling]
@@ -165,7 +166,7 @@ class ChunkRecorder:
         self._decoded_bytes = 0
 
     def one_stage(self, stage1: Stage1, *, sound: AudioSource | None = None) -> None:
-        """Add stage 1 at full size and the video. `sound` replaces the sound that is decoded from the latents."""
+        """Add stage 1 at full size, and the decoding. `sound` replaces the audio that is decoded from the latents."""
         drafts: list[Ref[Latents]] = []
         for chunk in self._chunks:
             target = StageChunk(chunk, chunk.video)
@@ -176,9 +177,9 @@ class ChunkRecorder:
         self._finish(drafts, sound=sound or self._decode_audio(drafts))
 
     def two_stages(self, stage1: Stage1, *, upscale: float, condition_refiner: Conditioner, sound: AudioSource | None = None) -> None:
-        """Add drafts at 1 / `upscale` of the size, their upsampling, their refinement in a few unguided steps, and the video.
+        """Add stage 1 at 1 / `upscale` of the size, the upsampling, stage 2 in a few unguided steps, and the decoding.
 
-        `condition_refiner` is the conditioning of stage 2. `sound` replaces the sound that is decoded from the latents.
+        `condition_refiner` is the conditioning of stage 2. `sound` replaces the audio that is decoded from the latents.
         """
         numerator, denominator, network = UPSCALES[upscale]
         self._check_upscale(upscale)
@@ -260,10 +261,10 @@ class ChunkRecorder:
     def _with_tail(
         self, target: StageChunk, before: list[Ref["Latents"]], given: Conditioning, *, name: str, is_shown: bool
     ) -> Conditioning:
-        """Add the last frames of the chunk before, with their sound, to the conditioning.
+        """Add the last frames of the previous chunk, with their audio, to the conditioning.
 
-        They are decoded and encoded again: a chunk's first latent stands for one frame, its last latents for several each.
-        `is_shown`: the video consists of the chunks `before`.
+        They are decoded and encoded again: a chunk's first latent stands for one frame, its last latents for several
+        each. `is_shown` says that the final video consists of the chunks `before`.
         """
         if not before:
             return given

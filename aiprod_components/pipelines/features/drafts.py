@@ -16,7 +16,7 @@ from aiprod_components.values import Footage, VideoShape
 
 MAX_COST = 1 / 3  # max estimated cost of a draft, as a fraction of the video's
 MAX_COST_WITH_UPLOADS = 0.3  # lower, since the estimate omits starting the process that decodes uploads
-FEWEST_STEPS = 1 / 5  # min fraction of the sampler steps, whatever they cost
+MIN_STEP_FRACTION = 1 / 5  # min fraction of the sampler steps, whatever they cost
 STILL = "still"  # name of the step that generates a first frame, and prefix of the steps before it
 
 
@@ -26,14 +26,14 @@ def as_draft(plan: Plan, family: Family) -> Plan:
     """
     step = sampled_step(plan)
     call = cast(Denoise | Sample, step.call)
-    share = MAX_COST_WITH_UPLOADS if uses_uploads(plan)[step.name] else MAX_COST
-    fewest, max_cost = math.ceil(FEWEST_STEPS * call.steps), share * cost_of(plan)
+    fraction = MAX_COST_WITH_UPLOADS if uses_uploads(plan)[step.name] else MAX_COST
+    min_steps, max_cost = math.ceil(MIN_STEP_FRACTION * call.steps), fraction * cost_of(plan)
 
     def draft_of(steps: int) -> Plan:
         return with_tiny_decoder(_cut(plan, step, steps=steps), family)
 
-    shorter = map(draft_of, range(call.steps, fewest, -1))
-    return next((draft for draft in shorter if cost_of(draft) <= max_cost), None) or draft_of(fewest)
+    shorter = map(draft_of, range(call.steps, min_steps, -1))
+    return next((draft for draft in shorter if cost_of(draft) <= max_cost), None) or draft_of(min_steps)
 
 
 def sampled_step(plan: Plan) -> Step:
@@ -66,12 +66,12 @@ def _cut(plan: Plan, sampled: Step, *, steps: int) -> Plan:
     audio = _given_audio(plan, video) if call.video.num_frames == video.video.num_frames else None
     shown = DecodeVideo((Ref(sampled.name),), call.video, container=video.container, sound=audio)
     changed = {sampled.name: call if is_whole else Pause(call, steps), plan.output: shown}
-    kept, needed = list[Step](), {plan.output}
+    remaining, needed = list[Step](), {plan.output}
     for step in reversed(plan.steps):
         if step.name in needed:
-            kept.append(replace(step, call=changed.get(step.name, step.call)))
-            needed.update(kept[-1].inputs)
-    return replace(plan, steps=tuple(reversed(kept)))
+            remaining.append(replace(step, call=changed.get(step.name, step.call)))
+            needed.update(remaining[-1].inputs)
+    return replace(plan, steps=tuple(reversed(remaining)))
 
 
 def _given_audio(plan: Plan, video: DecodeVideo) -> Input[Any] | None:

@@ -53,7 +53,7 @@ def _still(request: FromImage, family: Family) -> VideoRequest:
     fields = {"prompt": request.prompt, "seed": request.seed, "num_frames": 1, "width": request.width, "height": request.height}
     still = parse_request(fields, family=family)
     width, height = still.sizes(family).nearest(request.width, request.height)
-    asked = request.camera if isinstance(request, WithCamera) else "auto"
-    camera = asked if asked in ("auto", *cameras_of(family)) else "none"
+    requested = request.camera if isinstance(request, WithCamera) else "auto"
+    camera = requested if requested in ("auto", *cameras_of(family)) else "none"
     acceleration = request.acceleration if isinstance(request, Prompted) else EXACT
     return still.model_copy(update={"width": width, "height": height, "camera": camera, "acceleration": acceleration})

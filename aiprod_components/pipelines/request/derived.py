@@ -13,8 +13,8 @@ from aiprod_components.pipelines.request.video_request import VideoRequest, chec
 
 def remix_request(request: VideoRequest, *, prompt: str) -> VideoRequest:
     """Return the request with another prompt for all chunks. Raises InvalidRequestError for an invalid prompt."""
-    kept = {name: value for name, value in request if name != "next_prompts"}
-    return validated(type(request), kept | {"prompt": prompt})
+    unchanged = {name: value for name, value in request if name != "next_prompts"}
+    return validated(type(request), unchanged | {"prompt": prompt})
 
 
 def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, family: Family) -> VideoRequest:
@@ -29,14 +29,14 @@ def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, famil
         raise InvalidRequestError(f"extends: a video of {request.pipeline} cannot be extended; ask for a longer one", field="extends")
     prompt = remix_request(request, prompt=prompt).prompt  # validated
     check_text(prompt, family=family, field="prompt")
-    more, room = num_frames - num_frames % family.grid.time, family.limits.max_frames - request.num_frames
-    if not family.grid.time <= more <= room:
-        raise InvalidRequestError(_error_of(num_frames, room=room, request=request, family=family), field="num_frames")
+    more, max_added = num_frames - num_frames % family.grid.time, family.limits.max_frames - request.num_frames
+    if not family.grid.time <= more <= max_added:
+        raise InvalidRequestError(_error_of(num_frames, max_added=max_added, request=request, family=family), field="num_frames")
     longer = {"num_frames": request.num_frames + more, "extends": (*request.extends, request.num_frames), "output_format": "mp4"}
     return request.model_copy(update=longer | {"next_prompts": (*request.chunk_prompts(family)[1:], prompt)})
 
 
-def _error_of(num_frames: int, *, room: int, request: VideoRequest, family: Family) -> str:
-    if room < family.grid.time:
+def _error_of(num_frames: int, *, max_added: int, request: VideoRequest, family: Family) -> str:
+    if max_added < family.grid.time:
         return f"num_frames: a video of {request.num_frames} frames is as long as {family.name} makes one, so none can be added"
-    return f"num_frames must be {family.grid.time} to {room} more for a video of {request.num_frames} frames, got {num_frames}"
+    return f"num_frames must be {family.grid.time} to {max_added} more for a video of {request.num_frames} frames, got {num_frames}"

@@ -163,12 +163,12 @@ class GuidedVideo(GuidedRequest, Chunked, frozen=True):
 
     @property
     def _audio_guidance(self) -> Guidance:
-        asked, images = self.audio_guidance, self.guidance
+        requested, images = self.audio_guidance, self.guidance
         return Guidance(
-            scale=asked.scale,
-            rescale=asked.rescale,
-            stg_scale=asked.skip_scale,
-            stg_blocks=images.stg_blocks if asked.skip_scale else (),
-            modality_scale=asked.modality_scale,
+            scale=requested.scale,
+            rescale=requested.rescale,
+            stg_scale=requested.skip_scale,
+            stg_blocks=images.stg_blocks if requested.skip_scale else (),
+            modality_scale=requested.modality_scale,
             interval=images.interval,
         )

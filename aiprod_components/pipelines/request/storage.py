@@ -57,8 +57,8 @@ def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], famil
     own = PIPELINES[name].model_fields
     unkept = {"keep_sound": False} if "keep_sound" in own else {}  # it is stored if it is true
     fields = {"camera": "none", "acceleration": EXACT, **unkept, **_load(record, media)}
-    kept = {field: value for field, value in fields.items() if field in own or field not in IN_ANY_RECORD}
-    return with_defaults(name, kept, family=family)
+    applicable = {field: value for field, value in fields.items() if field in own or field not in IN_ANY_RECORD}
+    return with_defaults(name, applicable, family=family)
 
 
 def _dump(value: Any, media: dict[str, bytes]) -> Any:

@@ -18,8 +18,10 @@ from aiprod_components.values import InputImage, Track, VideoShape
 MOVED = 4  # guide images per chunk, in which the objects have been moved along their tracks
 MAX_TRACKS, MAX_POINTS = 16, 1000
 
-Place = Annotated[float, Field(allow_inf_nan=False)]
-Points = Annotated[tuple[tuple[Annotated[int, Field(ge=0)], Place, Place], ...], Field(min_length=1, max_length=MAX_POINTS, fail_fast=True)]
+Coordinate = Annotated[float, Field(allow_inf_nan=False)]
+Points = Annotated[
+    tuple[tuple[Annotated[int, Field(ge=0)], Coordinate, Coordinate], ...], Field(min_length=1, max_length=MAX_POINTS, fail_fast=True)
+]
 
 
 def check_tracks(tracks: tuple[Track, ...], video: VideoShape) -> None:

@@ -179,15 +179,15 @@ class VideoRequest(BaseModel, frozen=True):
         return self.model_copy(update=fields)
 
     def _fitted_size(self, family: Family) -> Size:
-        asked = (self.video.width, self.video.height)
-        if asked in OPENAI_SIZES and not self.sizes(family).covers(*asked):
-            return self.sizes(family).nearest(*asked)
+        requested = (self.video.width, self.video.height)
+        if requested in OPENAI_SIZES and not self.sizes(family).covers(*requested):
+            return self.sizes(family).nearest(*requested)
         sides = self.sides(family)
-        if not family.limits.takes_size(self.video) or all(side in sides for side in asked):
-            return asked
-        width, height = (nearest(side, sides) for side in asked)
+        if not family.limits.takes_size(self.video) or all(side in sides for side in requested):
+            return requested
+        width, height = (nearest(side, sides) for side in requested)
         if width * height > family.limits.max_pixels:
-            return self.sizes(family).nearest(*asked)
+            return self.sizes(family).nearest(*requested)
         return width, height
 
     def check_shape(self, family: Family) -> None:
