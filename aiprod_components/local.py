@@ -11,7 +11,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.plan import Plan, Step, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.base import Progress, Stage
-from aiprod_components.values import KeptPrompt
+from aiprod_components.values import UnenhancedPrompt
 
 
 class NoProgress:
@@ -51,7 +51,7 @@ def run_plan(
         call = fill(step.call, results)
         known = call.answer() if isinstance(call, DenoiseAgain) else None
         results[step.name] = stages[step.place].run(call, watch(step)) if known is None else known
-        if isinstance(result := results[step.name], KeptPrompt):
+        if isinstance(result := results[step.name], UnenhancedPrompt):
             warn(result.warning)
     return results[plan.output]
 

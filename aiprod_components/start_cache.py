@@ -30,7 +30,7 @@ FOLDER = "AIPROD_START_CACHE"
 LIMIT = "AIPROD_START_CACHE_GB"
 RESERVE = "AIPROD_START_CACHE_RESERVE_GB"
 DEFAULT_GB = 100.0
-FREE_SHARE = 0.2  # min fraction of the disk that stays free; Kubernetes evicts pods below 0.15
+FREE_FRACTION = 0.2  # min fraction of the disk that stays free; Kubernetes evicts pods below 0.15
 SMALL = 1 << 16  # entries up to this many bytes are written however full the disk is
 # Entries used within this time are not evicted. Otherwise networks that do not fit together would evict each other at
 # every start.
@@ -48,7 +48,7 @@ Pieces = Callable[[], Iterable[bytes | memoryview]]
 
 @dataclass(frozen=True)
 class StartCache:
-    """A folder of at most `limit` bytes, which leaves `FREE_SHARE` of its disk and `reserve` bytes free."""
+    """A folder of at most `limit` bytes, which leaves `FREE_FRACTION` of its disk and `reserve` bytes free."""
 
     folder: Path
     limit: float
@@ -137,7 +137,7 @@ class StartCache:
         if size > SMALL:
             disk = shutil.disk_usage(self.folder)
             promised = sum(status.st_size for path, status in files.items() if path.suffix == ".part")
-            usable = disk.free - promised - FREE_SHARE * disk.total - self.reserve
+            usable = disk.free - promised - FREE_FRACTION * disk.total - self.reserve
             lacking = max(lacking, size - usable)
         leaving: list[Path] = []
         for path, status in sorted(files.items(), key=lambda item: item[1].st_mtime):

@@ -85,10 +85,10 @@ def _filled(step: Step, plan: Plan, family: Family, results: dict[str, Any]) -> 
 
 def _blank_prompt(family: Family, call: EncodePrompt) -> Any:
     """Outline a prompt once for all stages of a process. A large text encoder takes a quarter of a minute for it."""
-    known = next((result for key, result in _prompts if key == (replace(family, room=None), call)), None)
+    known = next((result for key, result in _prompts if key == (replace(family, vae_budget=None), call)), None)
     if known is None:
         known = _blank_result(family, call)
-        _prompts.append(((replace(family, room=None), call), known))
+        _prompts.append(((replace(family, vae_budget=None), call), known))
     return known
 
 

@@ -171,7 +171,7 @@ class InputAudio(Upload):
     tracks: int = field(default=1, compare=False)
 
 
-class KeptPrompt(str):
+class UnenhancedPrompt(str):
     """A prompt that a language model could not enhance. `warning` tells its client why."""
 
     warning: str = ""

@@ -96,7 +96,7 @@ class DeviceStages:
         if name in WITH_VAE and self._gpu.memory is not None:
             process = [(family, stage) for stage in stages_of(family)]
             room = budget_of_replica(family, name, process=process, memory=total_memory(self.device))
-            family = replace(family, room=room)
+            family = replace(family, vae_budget=room)
         return make_stage(name, family, device=self.device)
 
     def _compute(

@@ -12,7 +12,7 @@ from aiprod_components.calls.costs import (
     TINY_DECODER_WEIGHT,
     VAE_WEIGHT,
 )
-from aiprod_components.calls.preserved import KeptAudio, KeptFrames
+from aiprod_components.calls.preserved import PreservedAudio, PreservedFrames
 from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import Footage, LatentGrid, Video, VideoShape
 
@@ -101,8 +101,8 @@ class DecodeVideo(Call[Video]):
     enough: float = 0.0
     decoded: tuple[Input["DecodedClip"], ...] = ()
     decoded_frames: int = 0
-    kept_frames: KeptFrames | None = None
-    kept_audio: KeptAudio | None = None
+    kept_frames: PreservedFrames | None = None
+    kept_audio: PreservedAudio | None = None
 
     def work(self, grid: LatentGrid) -> Work:
         clips = len(self.clips) - len(self.decoded)

@@ -6,7 +6,7 @@ from aiprod_components.values import Footage, InputAudio, InputImage
 
 
 @dataclass(frozen=True)
-class KeptFrames:
+class PreservedFrames:
     """Frames that are copied from an uploaded video, except for the region that `mask` selects. Each span is (first
     frame, frame after the last).
     """
@@ -17,7 +17,7 @@ class KeptFrames:
 
 
 @dataclass(frozen=True)
-class KeptAudio:
+class PreservedAudio:
     """The `spans` of a file's audio that replace the generated audio, in seconds."""
 
     source: InputAudio | Footage

@@ -12,18 +12,19 @@ from aiprod_components.devices.cores import memory_limits
 
 PROCESS_GB = 0.5  # GPU memory of each process's CUDA context
 MARGIN = 1.05  # bytes that the allocator reserves for each byte in use
-MIN_ROOM = 2e9  # bytes; with less than this beside its weights, a shared process must offload some for any large video
+MIN_BUDGET = 2e9  # bytes; with less than this beside its weights, a shared process must offload some for any large video
 CHANNEL_BYTES = 12 * 2**20  # NCCL's buffers for one channel to another rank
 
 
 @dataclass(frozen=True)
-class Room:
-    """The bytes that a VAE may use besides the weights. Tiles grow to fill `planned`; the upper limit leaves nothing
-    for other stages.
+class MemoryBudget:
+    """The bytes that a VAE may use besides the weights.
+
+    Tiles grow to fill `planned`. At `limit`, other stages have no memory left to compute in.
     """
 
     planned: float
-    most: float
+    limit: float
 
 
 def exchange_bytes(ranks: int, *, has_nvlink: bool = True) -> float:
@@ -32,20 +33,20 @@ def exchange_bytes(ranks: int, *, has_nvlink: bool = True) -> float:
     return (ranks - 1) * channels * CHANNEL_BYTES
 
 
-NO_ROOM = Room(0.0, 0.0)  # selects the smallest tiles
+NO_BUDGET = MemoryBudget(0.0, 0.0)  # selects the smallest tiles
 
 
-def room_in_pool(memory: float, *, weights: float, share: float = 1.0, processes: int = 1) -> Room:
+def budget_in_pool(memory: float, *, weights: float, fraction: float = 1.0, processes: int = 1) -> MemoryBudget:
     """Return the budget of a stage that has a fraction of a GPU. `weights` are those of all processes on it."""
     left = max((memory - processes * PROCESS_GB * 1e9) / MARGIN - weights, 0.0)
-    return Room(min(share, 1) * left, left)
+    return MemoryBudget(min(fraction, 1) * left, left)
 
 
-def room_in_shared_process(memory: float, *, weights: float, own: float) -> Room:
+def budget_in_shared_process(memory: float, *, weights: float, own: float) -> MemoryBudget:
     """Return the budget of a stage whose process can offload the other stages. `weights` include its `own`."""
-    beside = room_in_pool(memory, weights=weights)
-    alone = room_in_pool(memory, weights=own)
-    return alone if beside.most < MIN_ROOM else Room(beside.most, alone.most)
+    beside = budget_in_pool(memory, weights=weights)
+    alone = budget_in_pool(memory, weights=own)
+    return alone if beside.limit < MIN_BUDGET else MemoryBudget(beside.limit, alone.limit)
 
 
 def total_bytes() -> float:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 from aiprod_components.calls import Denoise, Guidance, Sample, Schedule
 from aiprod_components.calls.images import Images
 from aiprod_components.calls.partial_guidance import PartialGuidance
-from aiprod_components.devices.vae_memory import Room
+from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.diffusion.schedulers import TokenShift
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
@@ -118,7 +118,7 @@ class Family(LoraLookup):
     # The Hub names of those paths above that come from the Hub. A node downloads their tensors only if its stages use
     # them.
     named: Mapping[Path, HubName] = field(default_factory=dict[Path, HubName])
-    room: Room | None = None  # the stage's memory budget for VAE tiles; None: it is measured on the device
+    vae_budget: MemoryBudget | None = None  # the stage's memory budget for VAE tiles; None: it is measured on the device
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
@@ -261,24 +261,24 @@ class Family(LoraLookup):
         return kind(**{each.name: getattr(self, each.name) for each in fields(self)} | changes)
 
     @property
-    def float8_shares(self) -> Mapping[str, float]:
+    def float8_fractions(self) -> Mapping[str, float]:
         """Each stage's size in float8, as a fraction of its size in bfloat16. Stages that do not shrink are left out."""
         return IN_FLOAT8
 
     @property
-    def offload_shares(self) -> Mapping[str, float]:
+    def offload_fractions(self) -> Mapping[str, float]:
         """The fraction of each stage's weights that is on the GPU at a time with `offload: group`."""
         return OFFLOADED
 
     @cached_property
-    def precomputed_share(self) -> float:
+    def precomputed_fraction(self) -> float:
         """The fraction of the denoiser's weights that `offload: conditioning` leaves in RAM."""
         return 0.0
 
     @property
     def can_precompute(self) -> bool:
         """Whether it has `offload: conditioning`, and offloads nothing yet."""
-        return self.precomputed_share > 0 and getattr(self.options, "offload", None) == "none"
+        return self.precomputed_fraction > 0 and getattr(self.options, "offload", None) == "none"
 
     def replicas_error(self, stage: str) -> str | None:
         """Return why a stage cannot have several replicas, or None."""

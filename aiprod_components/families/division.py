@@ -22,7 +22,7 @@ class Division:
     parallel: str = SEQUENCE
     heads: int = 0
 
-    def can_share_tokens(self, ranks: int) -> bool:
+    def can_split_tokens(self, ranks: int) -> bool:
         """Return whether this many ranks can split the tokens of one pass."""
         return ranks == 1 or (self.parallel != GUIDANCE and self.heads % ranks == 0)
 
@@ -31,7 +31,7 @@ class Division:
         if ranks % 2:
             return False
         if self.parallel == AUTO:
-            return not self.can_share_tokens(ranks) and self.can_share_tokens(ranks // 2)
+            return not self.can_split_tokens(ranks) and self.can_split_tokens(ranks // 2)
         return self.parallel != SEQUENCE
 
     def ranks_of_pair(self, ranks: int) -> int:
@@ -42,9 +42,9 @@ class Division:
         """Return how many ranks split an unguided step's only pass. If that is half of them, both halves compute the
         same.
         """
-        return ranks if self.can_share_tokens(ranks) else self.ranks_of_pair(ranks)
+        return ranks if self.can_split_tokens(ranks) else self.ranks_of_pair(ranks)
 
     def takes(self, ranks: int) -> bool:
         """Return whether a group may have this many ranks."""
         needs_halves = self.parallel in (GUIDANCE, BOTH)
-        return self.can_share_tokens(self.ranks_of_pair(ranks)) and (self.divides_passes(ranks) or not needs_halves)
+        return self.can_split_tokens(self.ranks_of_pair(ranks)) and (self.divides_passes(ranks) or not needs_halves)

@@ -53,7 +53,7 @@ class Magnitudes(BaseModel, frozen=True, extra="forbid"):
         return self.unconditional is not None
 
     @property
-    def fewest_steps(self) -> int:
+    def min_steps(self) -> int:
         """The min number of steps that the table is valid for: three fifths of its own. Longer steps change more than
         it predicts.
         """
@@ -100,7 +100,7 @@ def _stretch(ratios: Sequence[float], steps: int) -> list[float]:
 
 def find_table(tables: Iterable[Magnitudes], *, steps: int, is_guided: bool) -> Magnitudes | None:
     """Return the table with the nearest number of steps among those that serve a sampling, the first of equals, or None."""
-    serving = [table for table in tables if table.is_guided == is_guided and steps >= table.fewest_steps]
+    serving = [table for table in tables if table.is_guided == is_guided and steps >= table.min_steps]
     return min(serving, key=lambda table: abs(table.steps - steps), default=None)
 
 

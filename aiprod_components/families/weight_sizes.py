@@ -42,7 +42,7 @@ class StageNetwork:
 
     def resident_bytes(self) -> float:
         if (quantized := self.family.quantized_bytes(self.name)) is not None:  # the same in every precision
-            return quantized * resident_shares(self.family).get(self.stage, 1)
+            return quantized * resident_fractions(self.family).get(self.stage, 1)
         return self.weight_bytes() * _resident_factor(self.family, self.stage)
 
 
@@ -58,7 +58,7 @@ def weight_bytes(family: Family, stage: str) -> int:
     return sum(StageNetwork(family, stage, name).weight_bytes() for name in names)
 
 
-def added_shares(process: Sequence[tuple[Family, str]]) -> list[float]:
+def added_fractions(process: Sequence[tuple[Family, str]]) -> list[float]:
     """Return, for each stage of one process, the fraction of its weights that no earlier stage has loaded."""
     loaded: list[StageNetwork] = []
     fractions: list[float] = []
@@ -75,8 +75,8 @@ def added_shares(process: Sequence[tuple[Family, str]]) -> list[float]:
 
 
 def added_by_stage(family: Family, stages: Collection[str]) -> dict[str, float]:
-    """Return `added_shares` for a process with these stages of one family."""
-    return dict(zip(stages, added_shares([(family, stage) for stage in stages]), strict=True))
+    """Return `added_fractions` for a process with these stages of one family."""
+    return dict(zip(stages, added_fractions([(family, stage) for stage in stages]), strict=True))
 
 
 def loras_on_gpu(family: Family, stage: str) -> int:
@@ -98,24 +98,24 @@ def _lora_file_bytes(family: Family) -> int:
     return sum(file.stat().st_size for file in files if file.is_file())
 
 
-def stored_shares(family: Family) -> Mapping[str, float]:
+def stored_fractions(family: Family) -> Mapping[str, float]:
     """Return each stage's size in the family's precision, as a fraction of bfloat16. Stages that do not shrink are left
     out.
     """
-    return family.float8_shares if getattr(family.options, "precision", None) in (FLOAT8, PRODUCTS) else {}
+    return family.float8_fractions if getattr(family.options, "precision", None) in (FLOAT8, PRODUCTS) else {}
 
 
-def resident_shares(family: Family) -> Mapping[str, float]:
+def resident_fractions(family: Family) -> Mapping[str, float]:
     """Return the fraction of each offloaded stage's weights that is on the GPU at a time."""
     offload = getattr(family.options, "offload", None)
     if offload == CONDITIONING:
-        return {"text_encoder": family.offload_shares["text_encoder"], "denoiser": 1 - family.precomputed_share}
-    return family.offload_shares if offload == GROUP else {}
+        return {"text_encoder": family.offload_fractions["text_encoder"], "denoiser": 1 - family.precomputed_fraction}
+    return family.offload_fractions if offload == GROUP else {}
 
 
 def is_streamed(family: Family, stage: str) -> bool:
     """Return whether a stage's weights are copied to the GPU in every pass."""
-    return stage in resident_shares(family) and (stage == "text_encoder" or getattr(family.options, "offload", None) == GROUP)
+    return stage in resident_fractions(family) and (stage == "text_encoder" or getattr(family.options, "offload", None) == GROUP)
 
 
 def resident_bytes(family: Family, stage: str) -> float:
@@ -135,5 +135,5 @@ def arriving_bytes(family: Family, stage: str) -> float:
 
 def _resident_factor(family: Family, stage: str) -> float:
     wide = 2.0 if family.options.dtype_name == "float32" else 1.0
-    stored = stored_shares(family).get(stage, wide)
-    return stored * resident_shares(family).get(stage, 1)
+    stored = stored_fractions(family).get(stage, wide)
+    return stored * resident_fractions(family).get(stage, 1)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from itertools import product
 from typing import NamedTuple
 
-from aiprod_components.devices.vae_memory import Room
+from aiprod_components.devices.vae_memory import MemoryBudget
 
 Size = tuple[int, int, int]  # latent frames, height and width
 
@@ -50,7 +50,9 @@ def find_cuts(length: int, *, small: int, overlap: int) -> list[Cut]:
     return cuts
 
 
-def choose_size(cuts: Sequence[Sequence[Cut]], need: Callable[[Size], float], room: Room, *, is_modest: bool, ranks: int = 1) -> Size:
+def choose_size(
+    cuts: Sequence[Sequence[Cut]], need: Callable[[Size], float], room: MemoryBudget, *, is_modest: bool, ranks: int = 1
+) -> Size:
     """Return the fastest tile size that fits the budget, or else the smallest. `need` returns the bytes for a size.
 
     `cuts` are those of time, height and width; the ranks divide a frame's tiles among them. A video that `is_modest` may exceed
@@ -61,6 +63,6 @@ def choose_size(cuts: Sequence[Sequence[Cut]], need: Callable[[Size], float], ro
         for time, rows, columns in product(*map(reversed, cuts))  # of two cuts with one size, that with fewer tiles counts
     }
     whole = WORKSPACE * need(max(work))
-    limit = max(room.planned, whole) if is_modest and whole <= room.most else room.planned
+    limit = max(room.planned, whole) if is_modest and whole <= room.limit else room.planned
     fitting = [size for size in work if WORKSPACE * need(size) <= limit]
     return min(fitting, key=lambda size: work[size] * math.prod(size), default=min(work))

@@ -15,7 +15,7 @@ from einops import rearrange
 from jaxtyping import Float, Shaped
 from torch import Tensor
 
-from aiprod_components.devices.vae_memory import Room
+from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.errors import ConfigError
 from aiprod_components.models.aiprod_v2.video_vae import History, VideoVAE
 from aiprod_components.models.tile_choice import WORKSPACE, Size
@@ -50,14 +50,14 @@ def fit_tiling(height: int, width: int, *, largest: int = SMALL_TILE) -> Tiling:
     return Tiling(tile, OVERLAP, max(POSITIONS_AT_ONCE // (min(height, tile) * min(width, tile)), 1))
 
 
-def tiling_in(room: Room, vae: VideoVAE, height: int, width: int) -> Tiling:
+def tiling_in(room: MemoryBudget, vae: VideoVAE, height: int, width: int) -> Tiling:
     """Choose the largest tiles that fit the memory budget, or else small ones."""
     sides = range(max(height, width), SMALL_TILE, -1)
     fitting = (side for side in sides if _count_bytes(vae, height, width, side=side) <= room.planned)
     return fit_tiling(height, width, largest=next(fitting, SMALL_TILE))
 
 
-def working_bytes(room: Room, vae: VideoVAE, size: Size) -> float:
+def working_bytes(room: MemoryBudget, vae: VideoVAE, size: Size) -> float:
     """Estimate the memory for a video of this latent `size`, in the tiles that it gets."""
     frames, height, width = size
     tiling = tiling_in(room, vae, height, width)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal
 from pydantic import Field, ValidationError
 
 from aiprod_components.calls import AudioPin, EncodeAudio, ReadAudio
-from aiprod_components.calls.preserved import KeptAudio
+from aiprod_components.calls.preserved import PreservedAudio
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.families.base import Family
 from aiprod_components.media.audio import probe_audio
@@ -89,7 +89,7 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
             return replace(given, audio_pins=(AudioPin(encoded[chunk.index], 0, (0, count)),))
 
         stage1 = Stage1(self.sampling_of(family, is_draft=True), self.loras_of("denoiser", family), condition)
-        kept = KeptAudio(self.sound.sound, ((0.0, self.source_frames / self.frame_rate),)) if self.extends else None
+        kept = PreservedAudio(self.sound.sound, ((0.0, self.source_frames / self.frame_rate),)) if self.extends else None
         ChunkRecorder(self, steps, family, kept_audio=kept).two_stages(
             stage1, upscale=self.upscale, condition_refiner=condition, sound=self._audio()
         )

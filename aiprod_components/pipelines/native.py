@@ -14,7 +14,7 @@ from pydantic import Field
 from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample, SampleRest, Schedule
 from aiprod_components.calls.images import EncodeImages, EncodePromptWithImages, Images
 from aiprod_components.calls.partial_guidance import ALL_LEVELS, PartialGuidance
-from aiprod_components.calls.preserved import KeptFrames
+from aiprod_components.calls.preserved import PreservedFrames
 from aiprod_components.calls.sampling import OWN_SAMPLERS
 from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import InvalidRequestError
@@ -265,11 +265,11 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         decode = DecodeVideo(clips, self.video, container=self.output_format, sound=audio, picture=image)
         steps.add("video", replace(decode, kept_frames=self._kept_frames()))
 
-    def _kept_frames(self) -> KeptFrames | None:
+    def _kept_frames(self) -> PreservedFrames | None:
         """Return what a mask leaves of the clip, unless a strength below 1 lets the model change it. Given images replace whole frames."""
         mask = self.mask or self.mask_video
         if mask is None or self.reference_video is None or self.reference_video.strength != 1:
             return None
         first = 0 if self.image is None else 1
         end = self.num_frames - (0 if self.last_frame is None else 1)
-        return KeptFrames(self.reference_video.footage, ((first, end),), mask)
+        return PreservedFrames(self.reference_video.footage, ((first, end),), mask)

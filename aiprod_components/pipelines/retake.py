@@ -11,7 +11,7 @@ from typing import Any, ClassVar, Literal
 from pydantic import Field, ValidationError
 
 from aiprod_components.calls import AudioPin, EncodeAudio, EncodeFootage, Pin, ReadAudio
-from aiprod_components.calls.preserved import KeptAudio, KeptFrames
+from aiprod_components.calls.preserved import PreservedAudio, PreservedFrames
 from aiprod_components.errors import InvalidMediaError, InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.footage import probe_footage
@@ -124,17 +124,17 @@ class Retake(GuidedVideo, frozen=True):
         spans = ((0, begin), (end, self.source_frames)) if self.reference_video.strength == 1 else ()
         return tuple((first, behind) for first, behind in spans if first < behind)
 
-    def _kept_frames(self, grid: LatentGrid) -> KeptFrames | None:
+    def _kept_frames(self, grid: LatentGrid) -> PreservedFrames | None:
         """Return the frames to copy from the source. At a doubled rate there are none: they would flicker against the
         decoded ones.
         """
         spans = self._around(*self.made_frames(grid))
-        return KeptFrames(self.reference_video.footage, spans) if spans and not self.double_frame_rate else None
+        return PreservedFrames(self.reference_video.footage, spans) if spans and not self.double_frame_rate else None
 
-    def _kept_audio(self) -> KeptAudio | None:
+    def _kept_audio(self) -> PreservedAudio | None:
         spans = ((0, self.source_frames),) if self.keep_sound else self._around(*self.span)
         seconds = tuple((first / self.frame_rate, behind / self.frame_rate) for first, behind in spans)
-        return KeptAudio(self.reference_video.footage, seconds) if seconds else None
+        return PreservedAudio(self.reference_video.footage, seconds) if seconds else None
 
     def _audio(self, family: Family) -> AudioSource | None:
         """Return the source's audio if it is preserved or the family makes none; silence for a silent source. None:

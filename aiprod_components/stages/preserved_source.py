@@ -8,7 +8,7 @@ import torch
 from jaxtyping import UInt8
 from torch import Tensor
 
-from aiprod_components.calls.preserved import KeptAudio, KeptFrames
+from aiprod_components.calls.preserved import PreservedAudio, PreservedFrames
 from aiprod_components.media.audio import PLAYED_RATE, read_audio, to_played
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.mask_meaning import HALF
@@ -21,7 +21,9 @@ READ_BYTES = 500_000_000  # max bytes of source frames in RAM at a time
 FADE = 0.01  # seconds of crossfade between generated and source audio, since a hard cut clicks
 
 
-def with_preserved_frames(chunks: Iterator[Pixels], preserved: KeptFrames | None, video: VideoShape, *, start: int = 0) -> Iterator[Pixels]:
+def with_preserved_frames(
+    chunks: Iterator[Pixels], preserved: PreservedFrames | None, video: VideoShape, *, start: int = 0
+) -> Iterator[Pixels]:
     """Yield the chunks of `video` with the source's pixels where they are preserved. `start` is the number of its first frame."""
     if preserved is None:
         yield from chunks
@@ -40,7 +42,7 @@ def with_preserved_frames(chunks: Iterator[Pixels], preserved: KeptFrames | None
         start = numbers.stop
 
 
-def _read_preserved(preserved: KeptFrames, video: VideoShape, *, start: int) -> Iterator[UInt8[Tensor, "H W 3"]]:
+def _read_preserved(preserved: PreservedFrames, video: VideoShape, *, start: int) -> Iterator[UInt8[Tensor, "H W 3"]]:
     """Yield the preserved frames of `video` from `start` on. No reader stays open between pieces, because readers time out."""
     at_once = max(READ_BYTES // (3 * video.height * video.width), 1)
     for first, end in preserved.spans:
@@ -50,7 +52,7 @@ def _read_preserved(preserved: KeptFrames, video: VideoShape, *, start: int) -> 
             yield from torch.from_numpy(read_footage(preserved.footage, **asdict(piece), start=begin, holds_last=True)[0])
 
 
-def with_preserved_audio(made: Waveform, preserved: KeptAudio, *, start: float, end: float) -> Waveform:
+def with_preserved_audio(made: Waveform, preserved: PreservedAudio, *, start: float, end: float) -> Waveform:
     """Return the audio from second `start`, at which `made` begins, to `end`: the source's audio where it is preserved."""
     source = read_audio(preserved.source, sample_rate=PLAYED_RATE, start=start, seconds=end - start)
     generated = to_played(made.samples[0].float().numpy(), rate=made.sample_rate, count=source.shape[1])

@@ -15,7 +15,7 @@ from aiprod_components.models.text.prompt_sections import FORMS
 from aiprod_components.models.text.prompt_style import as_plain_text, error_in, make_instruction, read_answer, repair_answer, shorter_forms
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.shared_networks import HelperModel, load_once
-from aiprod_components.values import KeptPrompt
+from aiprod_components.values import UnenhancedPrompt
 
 log = logging.getLogger(__name__)
 
@@ -45,7 +45,7 @@ class PromptEnhancer:
         if problem is None:
             return enhanced
         log.warning("prompt not enhanced: %s", problem)
-        unchanged = KeptPrompt(prompt)
+        unchanged = UnenhancedPrompt(prompt)
         unchanged.warning = f"a prompt was used as it is, since the language model gave no answer that can be used: {problem}"
         return unchanged
 

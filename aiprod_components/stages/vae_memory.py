@@ -4,9 +4,9 @@ from collections.abc import Sequence
 
 import torch
 
-from aiprod_components.devices.vae_memory import Room, exchange_bytes, room_in_pool, room_in_shared_process, total_bytes
+from aiprod_components.devices.vae_memory import MemoryBudget, budget_in_pool, budget_in_shared_process, exchange_bytes, total_bytes
 from aiprod_components.families.base import Family
-from aiprod_components.families.weight_sizes import added_shares, resident_bytes
+from aiprod_components.families.weight_sizes import added_fractions, resident_bytes
 from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages import stages_of, stages_on_ranks
 
@@ -14,12 +14,12 @@ DRY_RUN_MEMORY = 80e9  # GPU memory in bytes that a dry run on the meta device a
 RAM_FRACTION = 0.25  # budget on a CPU, as a fraction of RAM; the rest is for weights, other processes and convolutions' copies
 
 
-def memory_budget_of(family: Family, device: torch.device) -> Room:
+def memory_budget_of(family: Family, device: torch.device) -> MemoryBudget:
     """Return the family's assigned budget. Without one, assume that all its stages share the device; in a dry run, that none does."""
-    if family.room is not None:
-        return family.room
+    if family.vae_budget is not None:
+        return family.vae_budget
     if device.type == "cpu":
-        return Room(RAM_FRACTION * total_bytes(), total_bytes())
+        return MemoryBudget(RAM_FRACTION * total_bytes(), total_bytes())
     if device.type == "meta":
         return budget_on_own_gpu(family, DRY_RUN_MEMORY)
     return budget_among_pools(family, "vae_decoder", memory=total_memory(device), share=1.0, beside=stages_of(family))
@@ -33,39 +33,39 @@ def total_memory(device: torch.device) -> float:
     return float(module.mem_get_info(device.index)[1]) if hasattr(module, "mem_get_info") else total_bytes()
 
 
-def budget_on_own_gpu(family: Family, memory: float) -> Room:
+def budget_on_own_gpu(family: Family, memory: float) -> MemoryBudget:
     """Return the budget of the family's VAE on a GPU of its own."""
-    return room_in_pool(memory, weights=resident_bytes(family, "vae_decoder"))
+    return budget_in_pool(memory, weights=resident_bytes(family, "vae_decoder"))
 
 
-def budget_among_pools(family: Family, stage: str, *, memory: float, share: float, beside: Sequence[str]) -> Room:
+def budget_among_pools(family: Family, stage: str, *, memory: float, share: float, beside: Sequence[str]) -> MemoryBudget:
     """Return a stage's budget beside others of its family. If their weights exceed the GPU, assume that the largest are elsewhere."""
     sizes = sorted(size for other in beside if other != stage and (size := resident_bytes(family, other)))
     own = resident_bytes(family, stage)
     while sizes and own + sum(sizes) > memory:
         sizes.pop()
-    return room_in_pool(memory, weights=own + sum(sizes), share=share, processes=1 + len(sizes) if share < 1 else 1)
+    return budget_in_pool(memory, weights=own + sum(sizes), fraction=share, processes=1 + len(sizes) if share < 1 else 1)
 
 
-def budget_in_group(process: Sequence[tuple[Family, str]], *, memory: float, ranks: int) -> Room:
+def budget_in_group(process: Sequence[tuple[Family, str]], *, memory: float, ranks: int) -> MemoryBudget:
     """Return the budget of a decoder that shares its ranks with the samplers, whose weights stay on all ranks but the first."""
     on_ranks = [(family, stage) for family, stage in process if stages_on_ranks(family, [stage])]
-    return room_in_shared_process(memory - exchange_bytes(ranks), weights=_weights_of(process), own=_weights_of(on_ranks))
+    return budget_in_shared_process(memory - exchange_bytes(ranks), weights=_weights_of(process), own=_weights_of(on_ranks))
 
 
 def _weights_of(process: Sequence[tuple[Family, str]]) -> float:
-    return sum(added * resident_bytes(*each) for each, added in zip(process, added_shares(process), strict=True))
+    return sum(added * resident_bytes(*each) for each, added in zip(process, added_fractions(process), strict=True))
 
 
 def budget_of_replica(
     family: Family, stage: str, *, process: Sequence[tuple[Family, str]], memory: float, share: float = 1.0, cards: float = 1.0
-) -> Room:
+) -> MemoryBudget:
     """Return the budget of one stage of a `process`, which has the fraction `share` of one of its machine's GPUs.
 
     Ray does not say who has the rest of a GPU. That is taken to be the family's other pools, of which those that sample
     have GPUs of their own where there are several.
     """
     if len(process) > 1 or share >= 1:
-        return room_in_shared_process(min(share, 1) * memory, weights=_weights_of(process), own=resident_bytes(family, stage))
+        return budget_in_shared_process(min(share, 1) * memory, weights=_weights_of(process), own=resident_bytes(family, stage))
     beside = [other for other in stages_of(family) if cards <= 1 or other not in SAMPLING]
     return budget_among_pools(family, stage, memory=memory, share=share, beside=beside)

@@ -7,7 +7,7 @@ from typing import Any
 
 import torch
 
-from aiprod_components.devices.vae_memory import Room
+from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.errors import CheckpointError, ConfigError, FileChangingError
 from aiprod_components.families.base import Family
 from aiprod_components.families.stage_weights import fetch_stage_weights, with_weights
@@ -24,7 +24,7 @@ class SwappableStage:
     `weights` is the folder with the stage's own weights, or None if it uses its family's.
     """
 
-    def __init__(self, family: Family, name: str, *, device: torch.device, ranks: Ranks | None, room: Room | None = None) -> None:
+    def __init__(self, family: Family, name: str, *, device: torch.device, ranks: Ranks | None, room: MemoryBudget | None = None) -> None:
         self.family, self.name, self.place = family, name, f"{family.name}.{name}"
         self._device, self._ranks = device, ranks
         self._room = room
@@ -103,7 +103,7 @@ class SwappableStage:
 
     def _make(self, family: Family) -> Any:
         check_gpu(family, self.name, self._device)
-        placed = family if self._room is None else replace(family, room=self._room)
+        placed = family if self._room is None else replace(family, vae_budget=self._room)
         try:
             stage = make_stage(self.name, placed, device=self._device, ranks=self._ranks)
         except (CheckpointError, ConfigError):

@@ -41,7 +41,7 @@ def write_table(folder: Path, model: Model) -> Path | None:
     Each step gets the nearest one of the table, as in its authors' code.
     """
     table = _published_table(model)
-    if model.video.steps >= table.fewest_steps:
+    if model.video.steps >= table.min_steps:
         return None
     places: list[int] = torch.linspace(0, table.steps - 1, max(model.video.steps, 2)).round().long().tolist()
     shortened = {name: tuple(getattr(table, name)[place] for place in places) for name in ("conditional", "unconditional")}

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import StageCost, Way
 from aiprod.capacity.layouts.layout import Place
-from aiprod_components.devices.vae_memory import room_in_pool, room_in_shared_process
+from aiprod_components.devices.vae_memory import budget_in_pool, budget_in_shared_process
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.stage_table import SAMPLING, WITH_VAE
 from deployments.scheduling.policy import TIMEOUT_SECONDS
@@ -154,7 +154,7 @@ class Process:
 
     def _room_of(self, cost: StageCost, gpu: GPUKind) -> float:
         memory = gpu.memory_gb * 1e9
-        return room_in_shared_process(memory, weights=self.weights, own=cost.weights).planned
+        return budget_in_shared_process(memory, weights=self.weights, own=cost.weights).planned
 
     def _working_of(self, cost: StageCost, gpu: GPUKind) -> float:
         return cost.way_in(self._room_of(cost, gpu)).working
@@ -197,7 +197,7 @@ def divide_room(processes: Sequence[Process], gpu: GPUKind) -> dict[Process, flo
     can use it, for larger videos and for batches.
     """
     minimum = _min_together(processes)
-    spare = room_in_pool(gpu.memory_gb * 1e9, weights=minimum, processes=len(processes)).most
+    spare = budget_in_pool(gpu.memory_gb * 1e9, weights=minimum, processes=len(processes)).limit
     rooms = {each: each.working for each in processes}
     for each in sorted(processes, key=lambda each: -each.work):
         if each.tiles:

@@ -14,9 +14,9 @@ from aiprod.capacity.pools import Pool, with_gpus
 from aiprod.capacity.rehearsal.runner import Rehearsal
 from aiprod.capacity.timing.exchanges import Sharing, sharing_of
 from aiprod_components.calls import DecodeTiny, DecodeVideo
-from aiprod_components.devices.vae_memory import MIN_ROOM, Room
+from aiprod_components.devices.vae_memory import MIN_BUDGET, MemoryBudget
 from aiprod_components.families.base import Family
-from aiprod_components.families.weight_sizes import stored_shares
+from aiprod_components.families.weight_sizes import stored_fractions
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.stage_table import WITH_VAE
@@ -85,14 +85,14 @@ def work_of(
     for stage in requests[0].rehearsal.stages:
         needs = [(each.rehearsal.stages[stage], each.share) for each in requests]
         stages[stage] = StageWork(
-            weights=max(each.weights for each, _ in needs) / stored_shares(family).get(stage, 1),
+            weights=max(each.weights for each, _ in needs) / stored_fractions(family).get(stage, 1),
             ways=_ways(family, stage, decoded if stage == DecodeVideo.stage else requests, gpus),
             host_seconds=sum(share * each.host_cpu_seconds for each, share in needs),
             passes=sum(each.share * each.rehearsal.passes_of(stage) for each in requests),
         )
     if (encoder := stages.get("vae_encoder")) and not encoder.ways[0].working:
         # Other requests may bring a picture.
-        working = min(stages["vae_decoder"].ways[-1].working, MIN_ROOM)
+        working = min(stages["vae_decoder"].ways[-1].working, MIN_BUDGET)
         way = Way(working=working, seconds=encoder.ways[0].seconds)
         stages["vae_encoder"] = replace(encoder, ways=(way,))
     largest = max((each.request.video for each in requests), key=lambda video: video.pixels)
@@ -129,7 +129,7 @@ def _ways(
     ways = [_way_in(family, budget_on_own_gpu(family, max(sizes)), stage, requests, gpus)]
     while stage in WITH_VAE and ways[-1].working > SMALL_TILES * min(sizes):
         room = WORKSPACE * ways[-1].working / 2
-        smaller = _way_in(family, Room(room, room), stage, requests, gpus)
+        smaller = _way_in(family, MemoryBudget(room, room), stage, requests, gpus)
         if smaller.working < ways[-1].working:
             ways.append(smaller)
         if smaller.working > room:  # these are its smallest tiles
@@ -137,7 +137,7 @@ def _ways(
     return tuple(ways)
 
 
-def _way_in(family: Family, room: Room, stage: str, requests: Sequence[Rehearsed], gpus: Sequence[GPUKind]) -> Way:
+def _way_in(family: Family, room: MemoryBudget, stage: str, requests: Sequence[Rehearsed], gpus: Sequence[GPUKind]) -> Way:
     needs = [(each.rehearsal.needs_in(room, stage), each.share) for each in requests if each.rehearsal.calls(stage)]
 
     def seconds_on(gpu: GPUKind) -> float:

@@ -12,7 +12,7 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import ModelCost, StageCost, Variant, Way
 from aiprod.capacity.layouts.layout import Place
 from aiprod.capacity.layouts.processes import Process, Time
-from aiprod_components.devices.vae_memory import exchange_bytes, room_in_shared_process
+from aiprod_components.devices.vae_memory import budget_in_shared_process, exchange_bytes
 from aiprod_components.stage_table import SAMPLING
 
 ON_RANKS = (*SAMPLING, "vae_decoder")
@@ -45,7 +45,7 @@ class SharedGroup(Process):
 
     def _room_of(self, cost: StageCost, gpu: GPUKind) -> float:
         memory = gpu.memory_gb * 1e9 - exchange_bytes(self.ranks)  # as a replica counts, which knows nothing of its link
-        return room_in_shared_process(memory, weights=self.weights, own=max(cost.weights, self.follower.weights)).planned
+        return budget_in_shared_process(memory, weights=self.weights, own=max(cost.weights, self.follower.weights)).planned
 
     def _mean(self, first: float, other: float) -> float:
         return (first + (self.ranks - 1) * other) / self.ranks

@@ -19,8 +19,8 @@ from aiprod_components.families.weight_sizes import (
     loras_on_gpu,
     loras_on_host,
     networks_in,
-    resident_shares,
-    stored_shares,
+    resident_fractions,
+    stored_fractions,
     weight_bytes,
 )
 from aiprod_components.stage_table import SAMPLING
@@ -179,7 +179,7 @@ def _variant(
     stages: dict[str, StageCost] = {}
     for stage in filter(works.__contains__, stages_of(family)):
         work = works[stage]
-        stored = work.weights * stored_shares(family).get(stage, 1)
+        stored = work.weights * stored_fractions(family).get(stage, 1)
         networks: dict[str, float] = {}
         for name, share in _network_shares(family, stage).items():
             key = keys.get((stage, name), f"{family.name}.{stage}.{name}")
@@ -190,7 +190,7 @@ def _variant(
             stage,
             networks,
             work.ways,
-            resident=resident_shares(family).get(stage, 1),
+            resident=resident_fractions(family).get(stage, 1),
             host_seconds=work.host_seconds,
             streamed=streamed_bytes(family, stage, weights=stored, passes=work.passes),
             buffers=waiting_bytes([stage]),

@@ -14,10 +14,10 @@ from aiprod.capacity.layouts.variants import ModelWork, StageWork, own_costs, st
 from aiprod.capacity.memory.placed_stages import divides_tokens
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
 from aiprod_components.calls import SampleRest
-from aiprod_components.devices.vae_memory import NO_ROOM, room_in_shared_process
+from aiprod_components.devices.vae_memory import NO_BUDGET, budget_in_shared_process
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import CONDITIONING, GROUP, Saving
-from aiprod_components.families.weight_sizes import added_by_stage, loras_on_gpu, resident_shares, stored_shares
+from aiprod_components.families.weight_sizes import added_by_stage, loras_on_gpu, resident_fractions, stored_fractions
 from aiprod_components.stage_table import OFFLOADED
 from aiprod_components.stages import stages_of
 
@@ -90,7 +90,7 @@ def fit(rehearsal: Rehearsal, family: Family, card: GPUKind) -> list[StageFit]:
     def fitted(stage: str, needs: StageNeeds) -> StageFit:
         peak, main_memory = memory_of(family, stage, needs)
         # On a smaller card a VAE takes smaller tiles.
-        minimum = peak if GPUS[0].fits(peak) else memory_of(family, stage, rehearsal.needs_in(NO_ROOM, stage))[0]
+        minimum = peak if GPUS[0].fits(peak) else memory_of(family, stage, rehearsal.needs_in(NO_BUDGET, stage))[0]
         gpus = tuple(each.name for each in GPUS if each.fits(minimum))
         ways_out = () if card.fits(peak) else tuple(_ways_out(stage, needs, rehearsal, family, card))
         streamed = streamed_bytes(family, stage, weights=needs.weights, passes=rehearsal.passes_of(stage))
@@ -130,7 +130,7 @@ def _shared_process(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Proce
         works: dict[str, StageWork] = {}
         for stage, needs in rehearsal.stages.items():
             way = Way(working=stages[stage].working, seconds={gpu.sheet: needs.seconds(gpu)})
-            weights = needs.weights / stored_shares(family).get(stage, 1)
+            weights = needs.weights / stored_fractions(family).get(stage, 1)
             works[stage] = StageWork(weights, (way,), passes=rehearsal.passes_of(stage))
         costs = own_costs(ModelWork({}, family, works))
         return shared_process({Place(family.name, stage): cost for stage, cost in costs.items()}, [family.name])
@@ -139,14 +139,14 @@ def _shared_process(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Proce
     decoder = rehearsal.stages.get("vae_decoder")
     if decoder is None or not gpu.fits(process.weights) or not process.moves_on(gpu):
         return process
-    room = room_in_shared_process(gpu.memory_gb * 1e9, weights=process.weights, own=decoder.weights)
+    room = budget_in_shared_process(gpu.memory_gb * 1e9, weights=process.weights, own=decoder.weights)
     return process_with({stage: rehearsal.needs_in(room, stage) for stage in rehearsal.stages})
 
 
 def memory_of(family: Family, stage: str, needs: StageNeeds) -> tuple[float, float]:
     """Return the most bytes that a stage has on its card, and in main memory."""
     way = Way(working=needs.working, seconds={})
-    cost = stage_cost(stage, {stage: needs.weights}, [way], resident=resident_shares(family).get(stage, 1))
+    cost = stage_cost(stage, {stage: needs.weights}, [way], resident=resident_fractions(family).get(stage, 1))
     return cost.least, cost.offloaded
 
 

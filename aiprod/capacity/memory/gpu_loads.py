@@ -12,7 +12,7 @@ from aiprod.capacity.memory.fit import OFFLOAD, find_enough, with_saving
 from aiprod.capacity.memory.placed_stages import Group, PlacedStage, describe_group
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds, cut_after
 from aiprod.capacity.sample_requests import default_request, smallest_request
-from aiprod_components.devices.vae_memory import Room, room_in_pool
+from aiprod_components.devices.vae_memory import MemoryBudget, budget_in_pool
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import Saving
 from aiprod_components.pipelines.request.video_request import VideoRequest
@@ -60,9 +60,9 @@ def _needs_of(
     processes = sum(each.replicas for each in group)
     for each in group:
         if each.family == family.name and rehearsal.calls(each.stage):
-            room = room_in_pool(gpu.memory_gb * 1e9, weights=weights, share=each.gpus, processes=processes)
+            room = budget_in_pool(gpu.memory_gb * 1e9, weights=weights, fraction=each.gpus, processes=processes)
             if each.room is not None:
-                room = Room(each.room, each.room)
+                room = MemoryBudget(each.room, each.room)
             needs[each] = rehearsal.needs_in(room, each.stage, (changed or {}).get(each.stage))
     return needs
 
@@ -95,7 +95,7 @@ def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, gpu: GP
 
     def fits(chosen: Sequence[Saving]) -> bool:
         changed = {stage: with_saving(family, saving) for saving in chosen if saving is not OFFLOAD for stage in saving.stages}
-        shares = family.offload_shares if OFFLOAD in chosen else {}
+        shares = family.offload_fractions if OFFLOAD in chosen else {}
         placed = [replace(each, resident=shares.get(each.stage, each.resident)) if each.family == family.name else each for each in group]
         return _fits(_needs_of(placed, family, rehearsal, gpu, changed), gpu)
 

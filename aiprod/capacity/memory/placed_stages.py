@@ -10,7 +10,7 @@ from aiprod.capacity.layouts.costs import Way, stage_cost
 from aiprod.capacity.layouts.layout import Place
 from aiprod.capacity.layouts.processes import Process
 from aiprod_components.families.base import Family
-from aiprod_components.families.weight_sizes import added_shares, resident_shares, stored_shares, weight_bytes
+from aiprod_components.families.weight_sizes import added_fractions, resident_fractions, stored_fractions, weight_bytes
 from aiprod_components.stages import stages_of, stages_on_ranks
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from deployments.config.view import Deployment, ServeConfig
@@ -83,7 +83,7 @@ def find_placed_stages(config: ServeConfig, families: Sequence[Family]) -> list[
         process: list[PlacedStage] = []
         for deployment, family in product(shared.deployments, (by_name[each.name] for each in shared.args.families)):
             process += _place(family, shared.args.stages_of(family), deployment, shared=shared.name)
-        shares = added_shares([(by_name[each.family], each.stage) for each in process])
+        shares = added_fractions([(by_name[each.family], each.stage) for each in process])
         placed += [replace(each, added=added) for each, added in zip(process, shares, strict=True)]
     return placed
 
@@ -91,8 +91,8 @@ def find_placed_stages(config: ServeConfig, families: Sequence[Family]) -> list[
 def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, shared: str | None = None) -> list[PlacedStage]:
     gpus = deployment.ray_actor_options.num_gpus
     ranks = deployment.ranks
-    shares = stored_shares(family)
-    offloaded = resident_shares(family)
+    shares = stored_fractions(family)
+    offloaded = resident_fractions(family)
     cards = deployment.variables.get(GPUS, "")
     room = read_vae_memory(deployment.variables.get(VAE_MEMORY))
     groups = (ranks,) if deployment.stage_config.min_ranks is None else subgroup_sizes(ranks)
@@ -123,7 +123,7 @@ def divides_tokens(family: Family, stage: str, *, ranks: int) -> bool:
     """Return whether so many ranks would each hold their share of a video. Those that divide tiles or guidance save time alone."""
     if family.sharing_error(stage) is not None or not family.architecture.stages[stage].batches:
         return False
-    return family.division.can_share_tokens(ranks) and not family.division.divides_passes(ranks)
+    return family.division.can_split_tokens(ranks) and not family.division.divides_passes(ranks)
 
 
 def certain_groups(placed: Sequence[PlacedStage], *, cards: int) -> list[list[PlacedStage]]:

@@ -19,7 +19,7 @@ from aiprod.capacity.rehearsal.operations import Operation
 from aiprod.capacity.timing.speeds import DEFAULT
 from aiprod_components.calls import DecodeVideo, Denoise, DenoiseAudio, LoraUse, Pause, Refine, Sample
 from aiprod_components.calls.skips import Skips
-from aiprod_components.devices.vae_memory import Room
+from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.local import NoProgress
@@ -97,7 +97,7 @@ class Rehearsal:
         if other := next((step.place for step in plan.steps if step.other is not None), None):
             raise ConfigError(f"{other} is another model's stage, and only one model is rehearsed; leave first_frame_model out")
         if gpu is not None:
-            family = replace(family, room=budget_on_own_gpu(family, gpu.memory_gb * 1e9))
+            family = replace(family, vae_budget=budget_on_own_gpu(family, gpu.memory_gb * 1e9))
         self._family, self._plan = outlined(family), plan
         self._backend = _backend_of(family)
         self._calls: dict[str, Call[Any]] = {}
@@ -126,10 +126,10 @@ class Rehearsal:
         steps = [step for step in self._plan.steps if step.call.stage == stage]
         return sum(self._plan.work_of(step).network_calls for step in steps)
 
-    def needs_in(self, room: Room, stage: str, family: Family | None = None) -> StageNeeds:
+    def needs_in(self, room: MemoryBudget, stage: str, family: Family | None = None) -> StageNeeds:
         """Return what a stage needs when its VAE, if it runs one, has this room."""
         if stage in WITH_VAE and self.calls(stage) and room != memory_budget_of(self._family, META):
-            return self.needs_of(stage, replace(family or self._family, room=room))
+            return self.needs_of(stage, replace(family or self._family, vae_budget=room))
         return self.needs_of(stage, family)
 
     def calls(self, stage: str) -> bool:
@@ -143,7 +143,7 @@ class Rehearsal:
             return _prepare(self._family if family is None else outlined(family), stage)[1]
         if family is None:
             return reduce(StageNeeds.beside, (self.steps[name] for name in own))
-        family = replace(family, room=family.room or self._family.room)
+        family = replace(family, vae_budget=family.vae_budget or self._family.vae_budget)
         needs = next((needs for *tried, needs in self._tried if tried == [stage, family]), None)
         if needs is None:
             if family.options.dtype_name == self._family.options.dtype_name:

@@ -167,7 +167,7 @@ def _run(step: Step, results: Mapping[str, Any], stages: DeviceStages) -> Any:
 def _with_room(family: Family, device: torch.device) -> Family:
     """Return the family with the VAE's memory budget in a shared process, so that it uses the same tiles as there."""
     process = [(family, stage) for stage in stages_of(family)]
-    return replace(family, room=budget_of_replica(family, "vae_decoder", process=process, memory=total_memory(device)))
+    return replace(family, vae_budget=budget_of_replica(family, "vae_decoder", process=process, memory=total_memory(device)))
 
 
 def _rehearse(family: Family, plan: Plan, device: torch.device) -> Mapping[str, StageNeeds]:

@@ -31,7 +31,7 @@ from aiprod_components.architectures import ON_THE_HUB
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_yaml
 from aiprod_components.files.written_values import read_model
-from aiprod_components.start_cache import FREE_SHARE
+from aiprod_components.start_cache import FREE_FRACTION
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY_BUILDER, INGRESS, with_defaults
 
 API_POOL = Pool(name="cpu", min=2, max=4, cpus=4, memory="16Gi", api=True)
@@ -139,7 +139,7 @@ def _pools(layout: Layout, site: Site, given: Pools, *, claimed: int) -> Pools:
     if sources := {source for args in layout.families for source in hub_names(args).values()}:
         fetched = sum(map(download_gigabytes, sources))
         # Converted weights are no larger than their files, and are kept only while a share is free.
-        needed = math.ceil((2 * fetched + SPARE_GB) / (1 - FREE_SHARE))
+        needed = math.ceil((2 * fetched + SPARE_GB) / (1 - FREE_FRACTION))
         cache = cache or Cache(gigabytes=max(needed, claimed))
         converted = converted or StartCache(claim=CACHE_CLAIM, gigabytes=fetched)
     if cache is not None:

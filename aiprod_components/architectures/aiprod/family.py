@@ -49,7 +49,7 @@ class AiprodFamily(Family):
         return {"modality_direction": f"in {self.name} only one of sound and pictures follows the other; leave it out"}
 
     @property
-    def float8_shares(self) -> Mapping[str, float]:
+    def float8_fractions(self) -> Mapping[str, float]:
         return dict.fromkeys(("denoiser", "refiner"), BACKBONE_IN_FLOAT8)
 
     @property

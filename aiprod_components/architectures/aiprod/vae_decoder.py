@@ -10,7 +10,7 @@ from torch import Tensor
 from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.calls import DecodeClip, DecodeVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
-from aiprod_components.devices.vae_memory import NO_ROOM
+from aiprod_components.devices.vae_memory import NO_BUDGET
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.tiling import count_chunks, decode_stream, tiling_in, working_bytes
@@ -29,7 +29,7 @@ class VAEDecoder(VideoDecoder):
         super().__init__(family, device=device)
         self._grid = family.grid
         self._vae: Any = load_shared(family, "vae_decoder", "vae", device=device)
-        self._room = NO_ROOM if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
+        self._room = NO_BUDGET if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
 
     @overload
     def run(self, call: DecodeVideo, progress: Progress) -> Video: ...

@@ -18,7 +18,7 @@ from aiprod_components.calls import (
     EncodeImage,
     EncodeTail,
 )
-from aiprod_components.devices.vae_memory import NO_ROOM
+from aiprod_components.devices.vae_memory import NO_BUDGET
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_unit
 from aiprod_components.media.image_cache import ImageCache
@@ -46,7 +46,7 @@ _Call = EncodeImage | FramesCall | _Prepared
 class VAEEncoder:
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._vae = cast(VideoVAE, load_shared(family, "vae_encoder", "vae", device=device))
-        self._room = NO_ROOM if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
+        self._room = NO_BUDGET if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
         self._family, self._grid, self._device = family, family.grid, device
         self._images = ImageCache()
 

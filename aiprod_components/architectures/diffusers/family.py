@@ -115,18 +115,18 @@ class DiffusersFamily(FolderFamily):
     sparse: Sparse | None = None  # the attention of those transformers whose weights have its layers
 
     @property
-    def float8_shares(self) -> Mapping[str, float]:
+    def float8_fractions(self) -> Mapping[str, float]:
         wide = [stage for stage, name in POOLS.items() if not self.is_quantized(name) and (self.options.split or name == TRANSFORMER)]
         encoder = {} if self.is_quantized("text_encoder") else {"text_encoder": self.kind.in_float8[0]}
         return encoder | dict.fromkeys(wide, self.kind.in_float8[1])
 
     @property
-    def offload_shares(self) -> Mapping[str, float]:
+    def offload_fractions(self) -> Mapping[str, float]:
         """Return the fraction of each stage's weights that is on the GPU with offloading.
 
         That is two blocks of a Wan; one of a stage's two transformers, since only one computes at a time; and UMT5's large embeddings.
         """
-        shares = dict(super().offload_shares)
+        shares = dict(super().offload_fractions)
         if self.blocks and self.build.shares_tokens:
             shares |= {stage: min(BLOCKS_ON_GPU / self.blocks + AROUND_BLOCKS, shares[stage]) for stage in POOLS}
         shares["denoiser"] /= max(len(self.networks_of("denoiser")), 1)

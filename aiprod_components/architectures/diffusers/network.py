@@ -151,7 +151,7 @@ class Transformers:
                 return [_as_rows(*compute(own)) for own in halves]
             if len(passes) == 2 and passes[0].number != passes[1].number:
                 return list(compute(replace(passes[half], remembers=any(asked.remembers for asked in passes))))
-        if self.division.can_share_tokens(group.size()):
+        if self.division.can_split_tokens(group.size()):
             return self._compute_in_turn(passes)
         return in_half(lambda: list(map(self._compute, passes)))
 

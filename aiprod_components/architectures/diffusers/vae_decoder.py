@@ -33,7 +33,7 @@ from aiprod_components.architectures.hf.preview import normalize
 from aiprod_components.architectures.hf.vae_ranks import SharedDecoder, gather_tiles
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.devices.detection import CPU
-from aiprod_components.devices.vae_memory import NO_ROOM, Room
+from aiprod_components.devices.vae_memory import NO_BUDGET, MemoryBudget
 from aiprod_components.errors import ConfigError, UnavailableError
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.stages.base import Progress
@@ -44,7 +44,10 @@ from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape
 
-ROOMS = {"always": NO_ROOM, "never": Room(math.inf, math.inf)}  # the memory budgets that force these values of the option `tiling`
+ROOMS = {
+    "always": NO_BUDGET,
+    "never": MemoryBudget(math.inf, math.inf),
+}  # the memory budgets that force these values of the option `tiling`
 # The VAEs that ranks can decode together: their tiles are independent, and their decoders are called as `_OwnTiles` expects.
 SHARED = {name for name, _ in VAES}
 

@@ -9,7 +9,7 @@ from typing import Any
 from torch import Tensor
 
 from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
-from aiprod_components.devices.vae_memory import Room
+from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Cut, Footprint, Size, choose_size, find_cuts
 from aiprod_components.models.tiling import blend_weights, tiles_along
 from aiprod_components.values import VideoShape
@@ -88,7 +88,7 @@ class Mosaic:
         return frames
 
 
-def working_bytes(vae: Any, latents: Tensor, video: VideoShape, *, room: Room, ranks: int) -> float:
+def working_bytes(vae: Any, latents: Tensor, video: VideoShape, *, room: MemoryBudget, ranks: int) -> float:
     """Estimate the memory that a VAE whose kind is known takes, in the tiles that it gets."""
     rows, columns = choose_mosaic(vae, latents, video, room=room, ranks=ranks).windows[0]
     return WORKSPACE * _count_bytes(vae, video, (_count_frames(latents), rows.stop, columns.stop))
@@ -113,7 +113,7 @@ def _count_frames(latents: Tensor) -> int:
     return latents.shape[2] if latents.ndim == 5 else 1
 
 
-def choose_mosaic(vae: Any, latents: Tensor, video: VideoShape, *, room: Room, ranks: int) -> Mosaic:
+def choose_mosaic(vae: Any, latents: Tensor, video: VideoShape, *, room: MemoryBudget, ranks: int) -> Mosaic:
     """Choose the tiles for a VAE whose kind is known."""
     space = space_of(vae)
     kind = VAES[type(vae).__name__, space]

@@ -194,11 +194,11 @@ class LTX2Family(FolderFamily):
         return super().single_file(name)
 
     @property
-    def float8_shares(self) -> Mapping[str, float]:
-        return {stage: share for stage, share in super().float8_shares.items() if not self.is_quantized(self.networks_of(stage)[0])}
+    def float8_fractions(self) -> Mapping[str, float]:
+        return {stage: share for stage, share in super().float8_fractions.items() if not self.is_quantized(self.networks_of(stage)[0])}
 
     @property
-    def offload_shares(self) -> Mapping[str, float]:
+    def offload_fractions(self) -> Mapping[str, float]:
         """Count the text encoder's connectors whole, since they stay on the GPU."""
         connectors = CONNECTORS_20 if self.version.name == "2.0" else CONNECTORS
         return {"text_encoder": connectors, "denoiser": BLOCKS_ON_GPU, "refiner": BLOCKS_ON_GPU}

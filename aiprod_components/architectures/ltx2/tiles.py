@@ -16,7 +16,7 @@ from einops import rearrange
 from jaxtyping import Float, Shaped
 from torch import Tensor
 
-from aiprod_components.devices.vae_memory import Room
+from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.media.frames import SENT_PIXELS, split_frames, widen
 from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Footprint, Size, choose_size, find_cuts
 
@@ -53,7 +53,7 @@ FOOTPRINT = Footprint(100, 345)  # memory needed by the encoder, and by the deco
 
 
 def decode_tiled(
-    decode: RunAll, latents: Float[Tensor, "B C T H W"], *, tiling: str, room: Room | None = None, ranks: int = 1
+    decode: RunAll, latents: Float[Tensor, "B C T H W"], *, tiling: str, room: MemoryBudget | None = None, ranks: int = 1
 ) -> Iterator[Float[Tensor, "B 3 t h w"]]:
     """Decode latents. Large videos come a few frames at a time."""
     size = fit_tile(latents, LATENTS, tiling=tiling, room=room, ranks=ranks)
@@ -66,7 +66,12 @@ def decode_each(vae: Any, tiles: Sequence[Tensor]) -> Iterator[Tensor]:
 
 
 def encode_tiled(
-    vae: Any, frames: Shaped[Tensor, "1 3 T H W"], *, tiling: str, room: Room | None = None, watch: Callable[[], None] = lambda: None
+    vae: Any,
+    frames: Shaped[Tensor, "1 3 T H W"],
+    *,
+    tiling: str,
+    room: MemoryBudget | None = None,
+    watch: Callable[[], None] = lambda: None,
 ) -> Float[Tensor, "1 C t h w"]:
     """Encode values from -1 to 1 on the VAE's device, or bytes in RAM.
 
@@ -92,7 +97,7 @@ def encode_tiled(
     return torch.cat(list(latents), dim=2)
 
 
-def fit_tile(x: Tensor, unit: Unit, *, tiling: str, room: Room | None, ranks: int = 1) -> TileSize:
+def fit_tile(x: Tensor, unit: Unit, *, tiling: str, room: MemoryBudget | None, ranks: int = 1) -> TileSize:
     """Choose the tiles for a video: with `auto` the largest that fit the memory budget, and without a budget fixed ones."""
     frames, *sides = whole = count_latents(x, unit)
     if room is None or tiling != "auto":
@@ -107,7 +112,7 @@ def fit_tile(x: Tensor, unit: Unit, *, tiling: str, room: Room | None, ranks: in
     return replace(TILE, frames=frames, side=height, width=width)
 
 
-def working_bytes(latents: Size, unit: Unit, *, dtype: torch.dtype, tiling: str, room: Room | None, ranks: int = 1) -> float:
+def working_bytes(latents: Size, unit: Unit, *, dtype: torch.dtype, tiling: str, room: MemoryBudget | None, ranks: int = 1) -> float:
     """Estimate the memory for a video with so many latents, in the tiles that it gets. `unit` is that of the VAE's input."""
     frames, height, width = latents
     shape = (1, CHANNELS[unit], (frames - 1) * unit.frames + 1, height * unit.side, width * unit.side)

@@ -171,16 +171,16 @@ class ModularFamily(FolderFamily):
         return super().sharing_error(stage)
 
     @property
-    def float8_shares(self) -> Mapping[str, float]:
-        shares = self.kind.float8_shares.items()
+    def float8_fractions(self) -> Mapping[str, float]:
+        shares = self.kind.float8_fractions.items()
         return {stage: share for stage, share in shares if not any(map(self.is_quantized, self.networks_of(stage)))}
 
     @property
-    def offload_shares(self) -> Mapping[str, float]:
-        return {**super().offload_shares, **self.kind.offload_shares}
+    def offload_fractions(self) -> Mapping[str, float]:
+        return {**super().offload_fractions, **self.kind.offload_fractions}
 
     @cached_property
-    def precomputed_share(self) -> float:
+    def precomputed_fraction(self) -> float:
         (name,) = self.networks_of("denoiser")
         if self.kind.precomputed is None or not self.has(name):
             return 0.0

@@ -93,8 +93,8 @@ class Kind:
     prompt_form: str | None = None
     original_names: OriginalNames = NO_OTHER_NAMES
     memory_factor: float
-    float8_shares: Mapping[str, float]
-    offload_shares: Mapping[str, float] = field(default_factory=dict[str, float])
+    float8_fractions: Mapping[str, float]
+    offload_fractions: Mapping[str, float] = field(default_factory=dict[str, float])
     precomputed: str | None = None  # a part of the names of the weights that `offload: conditioning` leaves in RAM
     tuning: "Lazy[Tuning] | None" = None
     tiny_latents: TinyLatents | None = None
@@ -205,7 +205,7 @@ H3 = Kind(
     prompt_form="h3",
     original_names=H3_NAMES,
     memory_factor=1.7,  # with `reference`; fused blocks take a quarter less
-    float8_shares={"text_encoder": 0.52, "denoiser": 0.51},
+    float8_fractions={"text_encoder": 0.52, "denoiser": 0.51},
     precomputed=".adaln_proj.",
     tuning=Lazy(f"{__package__}.h3_blocks:TUNING"),
     tiny_latents=TinyLatents(LatentGrid(time=4, space=16, channels=24), "taeh3", clip_latents=5),
@@ -272,7 +272,7 @@ ECHO = Kind(
     absent={"flow_shift": "has its own schedule; leave it out", "last_frame": "takes only a first frame; leave it out"},
     text_tokens=1024,
     memory_factor=2.4,
-    float8_shares={"text_encoder": 0.64, "denoiser": 0.51},
-    offload_shares={"text_encoder": 0.22},  # the connectors stay on the GPU
+    float8_fractions={"text_encoder": 0.64, "denoiser": 0.51},
+    offload_fractions={"text_encoder": 0.22},  # the connectors stay on the GPU
 )
 KINDS = {kind.pipeline: kind for kind in (H3, ECHO)}

@@ -29,7 +29,7 @@ from aiprod_components.calls import (
     Sampling,
     Upsample,
 )
-from aiprod_components.calls.preserved import KeptAudio, KeptFrames
+from aiprod_components.calls.preserved import PreservedAudio, PreservedFrames
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.lora.description import DISTILLED
@@ -151,8 +151,8 @@ class ChunkRecorder:
         steps: PlanBuilder,
         family: Family,
         *,
-        kept_frames: KeptFrames | None = None,
-        kept_audio: KeptAudio | None = None,
+        kept_frames: PreservedFrames | None = None,
+        kept_audio: PreservedAudio | None = None,
     ) -> None:
         self._request, self._steps, self._family = request, steps, family
         self._kept_frames, self._kept_audio = kept_frames, kept_audio

@@ -19,7 +19,7 @@ from aiprod_components.calls import DenoiseAgain, RequestVideo
 from aiprod_components.errors import MissingArtifactError, WeightsChangedError
 from aiprod_components.plan import Call, call_cost, fill
 from aiprod_components.stages.base import FinishingStage, NotedStage
-from aiprod_components.values import KeptPrompt, Video
+from aiprod_components.values import UnenhancedPrompt, Video
 from deployments.head.peer import Peer
 from deployments.jobs.records import StepReceipt
 from deployments.messages.envelope import LARGE_BYTES, Sealed, is_small, merge_receipts
@@ -285,7 +285,7 @@ class CallRun:
             receipt["ranks"] = list(self._progress.ranks)
         if isinstance(value, str):
             receipt["text"] = str(value)
-        if isinstance(value, KeptPrompt):
+        if isinstance(value, UnenhancedPrompt):
             receipt["warning"] = value.warning
         return receipt
 

@@ -20,7 +20,7 @@ import ray
 from filelock import BaseFileLock, FileLock, Timeout
 from ray import serve
 
-from aiprod_components.devices.vae_memory import Room
+from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.errors import ConfigError
 from aiprod_components.stage_table import STAGES
 
@@ -79,11 +79,11 @@ def lock_gpu(gpus: Sequence[str], folder: Path, *, timeout: float) -> tuple[str,
         time.sleep(1)
 
 
-def read_vae_memory(text: str | None) -> Room | None:
+def read_vae_memory(text: str | None) -> MemoryBudget | None:
     """Return the memory budget for a VAE's tiles, if the deployment states one. Raises ConfigError."""
     if not text:
         return None
     with suppress(ValueError):
         if 0 <= (size := float(text) * 1e9) < math.inf:
-            return Room(size, size)
+            return MemoryBudget(size, size)
     raise ConfigError(f"{VAE_MEMORY} is {text!r}; write gigabytes, such as 7.5")

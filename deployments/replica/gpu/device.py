@@ -9,7 +9,7 @@ import ray
 import torch
 
 from aiprod_components.devices.detection import CHOICE, CPU, expand_segments, usable_gpu
-from aiprod_components.devices.vae_memory import Room
+from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.local import best_device
@@ -69,7 +69,7 @@ def check_given_gpu() -> None:
 
 def granted_vae_memory(
     family: Family, stage: str, *, process: Sequence[tuple[Family, str]], device: torch.device, ranks: int = 1
-) -> Room | None:
+) -> MemoryBudget | None:
     """Return the GPU memory budget for the VAE tiles of one of this process's stages, or None without a VAE or a GPU."""
     if device.type == "cpu" or stage not in WITH_VAE:
         return None

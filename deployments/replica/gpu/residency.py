@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import torch
 
 from aiprod_components.devices.out_of_memory import is_out_of_memory
-from aiprod_components.devices.vae_memory import MIN_ROOM, total_bytes
+from aiprod_components.devices.vae_memory import MIN_BUDGET, total_bytes
 from aiprod_components.kernels.graphs import drop_graphs, pause_graphs, pooled_bytes
 from aiprod_components.lora.placement import drop_loras, spare_lora_bytes
 from aiprod_components.stages.activity import count_allocations
@@ -28,7 +28,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-SPARE = 0.1  # fraction of GPU memory, up to MIN_ROOM, to free for work whose need is unknown
+SPARE = 0.1  # fraction of GPU memory, up to MIN_BUDGET, to free for work whose need is unknown
 FOR_COPIES = 0.8  # fraction of the process's RAM for offloaded weights; LoRAs, uploads and frames need the rest
 
 T = TypeVar("T")
@@ -212,7 +212,7 @@ class GPU:
         return any(place not in users for users in self._present)
 
     def _spare_bytes(self) -> float:
-        return min(SPARE * self.memory.mem_get_info()[1], MIN_ROOM)
+        return min(SPARE * self.memory.mem_get_info()[1], MIN_BUDGET)
 
     def _free(self, nbytes: float, *, place: str) -> None:
         """Take what a stage does not use off the device, until this many bytes are free."""

@@ -45,7 +45,7 @@ from aiprod_components.calls import (
 )
 from aiprod_components.calls.images import EncodeImages, EncodePromptWithImages, Images
 from aiprod_components.calls.partial_guidance import PartialGuidance
-from aiprod_components.calls.preserved import KeptAudio, KeptFrames
+from aiprod_components.calls.preserved import PreservedAudio, PreservedFrames
 from aiprod_components.calls.skips import Skips
 from aiprod_components.plan import Call, Plan, PlanBuilder, Ref, Step, Work, fill, identify, uses_uploads
 from aiprod_components.values import Footage, FootageShape, InputAudio, InputImage, LatentGrid, Upload, VideoShape
@@ -63,7 +63,7 @@ GIVEN: dict[str, Any] = {
 }
 # One of every kind, with something in every field; between them they refer to every step of `SOURCES`.
 SCHEDULE = calls.Schedule(5.0, "euler", (1.0, 0.0), 0.9, 3.0, PartialGuidance((0.2, 0.8), 0.5, (2, 1)), SKIPS)
-KEPT = (KeptFrames(Footage(b"clip"), ((0, 5),), InputImage(b"mask")), KeptAudio(Footage(b"clip"), ((0.0, 0.5),)))
+KEPT = (PreservedFrames(Footage(b"clip"), ((0, 5),), InputImage(b"mask")), PreservedAudio(Footage(b"clip"), ((0.0, 0.5),)))
 DECODED = ((Ref("tail"), Ref("picture")), VIDEO, 9, "mp4", Ref("tail"), Ref("picture"), (Ref("tail"),), 0.5, (Ref("prompt"),), 9)
 IMAGES = Images(
     VIDEO, InputImage(b"picture"), InputImage(b"last"), (InputImage(b"thing"),), (Footage(b"footage"),), (InputAudio(b"sound"),)

@@ -12,7 +12,7 @@ from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
 from aiprod_components.architectures import make_family
 from aiprod_components.devices.detection import CPU
 from aiprod_components.families import content
-from aiprod_components.families.weight_sizes import StageNetwork, added_by_stage, added_shares
+from aiprod_components.families.weight_sizes import StageNetwork, added_by_stage, added_fractions
 from aiprod_components.local import LocalStages, run_plan
 from aiprod_components.pipelines import parse_request
 from aiprod_components.stages import make_stage, stages_of
@@ -72,7 +72,7 @@ def test_two_models_share_equal_networks_but_not_their_loras(wan):
 def test_another_precision_is_another_network(wan):
     families = wan("one"), wan("other", precision="float8")
     process = [(family, stage) for family in families for stage in ("text_encoder", "vae_decoder")]
-    assert added_shares(process) == [1, 1, 1, 0]
+    assert added_fractions(process) == [1, 1, 1, 0]
 
 
 def test_weights_that_differ_where_no_sample_looks_are_not_shared(wan, monkeypatch):

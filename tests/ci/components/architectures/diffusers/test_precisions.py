@@ -94,4 +94,4 @@ def test_the_share_that_float8_leaves_of_a_true_model_is_that_of_its_row(name: s
     for stage, prepared in PREPARE.items():
         networks = [prepared(each, family.options, device=torch.device("meta")) for each in true_networks(name, family, stage)]
         shares[stage] = bytes_of(networks) / bytes_in_bfloat16(networks)
-    assert family.float8_shares == pytest.approx(shares, abs=0.01)
+    assert family.float8_fractions == pytest.approx(shares, abs=0.01)

@@ -12,7 +12,7 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.memory.fit import Saving, with_saving
 from aiprod.capacity.rehearsal.runner import Rehearsal
 from aiprod_components.architectures import family_without_weights, make_family
-from aiprod_components.devices.vae_memory import room_in_pool
+from aiprod_components.devices.vae_memory import budget_in_pool
 from aiprod_components.pipelines import default_pipeline, parse_request
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
@@ -98,7 +98,7 @@ def test_one_gpu_holds_the_default_video_at_true_size_in_the_batches_of_its_exam
     rehearsal = Rehearsal(family, request.plan(family))
     shares = {each["name"]: each["ray_actor_options"].get("num_gpus") for each in stages_in(config)}
     weights = float(sum(each.weights for each in rehearsal.stages.values()))
-    room = room_in_pool(gpu.memory_gb * 1e9, weights=weights, share=shares["vae_decoder"], processes=len(shares))
+    room = budget_in_pool(gpu.memory_gb * 1e9, weights=weights, fraction=shares["vae_decoder"], processes=len(shares))
     needs = {stage: rehearsal.needs_in(room, stage) for stage in rehearsal.stages}
     batches = {each["name"]: each["user_config"].get("batch", MAX_TOGETHER) for each in stages_in(config)}
     others = sum((batches[stage] - 1) * (needs[stage].peak - needs[stage].weights) for stage in ("denoiser", "refiner"))

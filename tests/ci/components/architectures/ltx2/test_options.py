@@ -22,7 +22,7 @@ from aiprod_components.architectures.ltx2.text_encoder import LTX2PromptEncoder
 from aiprod_components.architectures.ltx2.tiles import LATENTS, PIXELS, TileSize, run_tiled
 from aiprod_components.architectures.ltx2.vae_decoder import LTX2VAEDecoder
 from aiprod_components.calls import DecodeVideo, EncodePrompt, LoraUse
-from aiprod_components.devices.vae_memory import NO_ROOM
+from aiprod_components.devices.vae_memory import NO_BUDGET
 from aiprod_components.errors import ConfigError
 from aiprod_components.local import NoProgress
 from aiprod_components.tensors import Latents
@@ -309,7 +309,7 @@ def test_large_videos_are_tiled_unless_told_otherwise(tiling: str, latents: int,
 def test_tiles_that_fit_the_room_need_not_be_square(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(tiles, "TILE", TIGHT)
     x = torch.randn(1, 3, 10, 6, 8, generator=torch.Generator().manual_seed(0))
-    size = tiles.fit_tile(x, LATENTS, tiling="auto", room=NO_ROOM)
+    size = tiles.fit_tile(x, LATENTS, tiling="auto", room=NO_BUDGET)
     assert (size.frames, size.side, size.width) == (7, 4, 5)
     torch.testing.assert_close(torch.cat([*run_tiled(partial(map, spread), x, size=size, given=LATENTS, made=PIXELS)], dim=2), spread(x))
 

@@ -28,7 +28,7 @@ def folder(folder_of, tmp_path):
 def cache(tmp_path, monkeypatch):
     monkeypatch.setenv("AIPROD_START_CACHE", str(tmp_path / "cache"))
     monkeypatch.setenv("AIPROD_START_CACHE_GB", "1")
-    monkeypatch.setattr("aiprod_components.start_cache.FREE_SHARE", 0)
+    monkeypatch.setattr("aiprod_components.start_cache.FREE_FRACTION", 0)
     monkeypatch.setattr(conversion, "MIN_CACHED", 1)
     return tmp_path / "cache"
 

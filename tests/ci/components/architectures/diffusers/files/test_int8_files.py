@@ -74,7 +74,7 @@ def test_blocks_stay_int8_in_every_precision_and_are_counted_so(precision, wan, 
         layers = [each for path, each in network.named_modules() if "block" in path and isinstance(each, torch.nn.Linear)]
         assert {each.weight.dtype for each in layers} == {torch.int8}
         assert resident_bytes(family, stage) == pytest.approx(bytes_of(network), rel=0.02)  # T5's table of positions is widened
-    assert not family.float8_shares
+    assert not family.float8_fractions
 
 
 def test_a_second_start_finds_int8_in_the_start_cache(wan, files, tmp_path, monkeypatch):
@@ -82,7 +82,7 @@ def test_a_second_start_finds_int8_in_the_start_cache(wan, files, tmp_path, monk
     expected = load_part(family, "transformer").state_dict()
     monkeypatch.setenv("AIPROD_START_CACHE", str(tmp_path))
     monkeypatch.setenv("AIPROD_START_CACHE_GB", "1")
-    monkeypatch.setattr("aiprod_components.start_cache.FREE_SHARE", 0)
+    monkeypatch.setattr("aiprod_components.start_cache.FREE_FRACTION", 0)
     monkeypatch.setattr(conversion, "MIN_CACHED", 1)
     monkeypatch.setattr(conversion, "MAX_READ", 0)
     for _ in range(2):

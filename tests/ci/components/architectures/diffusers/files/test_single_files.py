@@ -63,7 +63,8 @@ def test_gguf_stays_narrow_in_every_precision_and_is_counted_so(folders, weights
     served = Served(folders[1], transformer=file, precision="float8")
     assert distance(served.latents(**WITH_LORA), Served(folders[0]).latents(**WITH_LORA)) < 0.1
     assert (
-        weight_bytes(served.family, "denoiser") == (tmp_path / "q8.gguf").stat().st_size and "denoiser" not in served.family.float8_shares
+        weight_bytes(served.family, "denoiser") == (tmp_path / "q8.gguf").stat().st_size
+        and "denoiser" not in served.family.float8_fractions
     )
 
 

@@ -18,7 +18,7 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.diffusers.parts import load_part
 from aiprod_components.architectures.ltx2 import tiles
 from aiprod_components.calls import DecodeVideo
-from aiprod_components.devices.vae_memory import NO_ROOM
+from aiprod_components.devices.vae_memory import NO_BUDGET
 from aiprod_components.errors import CancelledError, ConfigError
 from aiprod_components.local import LocalStages
 from aiprod_components.plan import fill
@@ -71,7 +71,7 @@ def test_ranks_decode_as_diffusers_does_with_tiles(name: str, folder_of: FolderO
 def test_ranks_decode_chosen_tiles_as_one_process_does_also_after_a_cancelled_video(name: str, count: int, folder_of: FolderOf) -> None:
     family = make_family("it", weights=str(folder_of(name)), precision="float32")
     call = call_for(family, name)
-    expected = frames_of(make_stage("vae_decoder", replace(family, room=NO_ROOM), device=CPU), call)  # two tiles
+    expected = frames_of(make_stage("vae_decoder", replace(family, vae_budget=NO_BUDGET), device=CPU), call)  # two tiles
     with closing(make_stage("vae_decoder", family, device=CPU, ranks=Ranks(count, RankProcess, 120.0))) as shared:
         with pytest.raises(CancelledError), torch.inference_mode():
             list(shared.frames(call, Cancelling(at=1)))

@@ -17,7 +17,7 @@ from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.architectures.hf.outline import build_network
 from aiprod_components.architectures.ltx2.tiles import LATENTS, fit_tile
 from aiprod_components.calls import DecodeVideo
-from aiprod_components.devices.vae_memory import NO_ROOM, Room
+from aiprod_components.devices.vae_memory import NO_BUDGET, MemoryBudget
 from aiprod_components.errors import CancelledError
 from aiprod_components.models.tile_choice import WORKSPACE, Cut, choose_size, find_cuts
 from aiprod_components.models.tiling import tiles_along
@@ -46,7 +46,7 @@ from tests.support.small_videos import CPU
 )
 def test_only_memory_and_ranks_ask_for_tiles(planned: int, most: int, is_modest: bool, ranks: int, expected: tuple[int, int]):
     cuts = [[Cut(1, 1)], *(find_cuts(side, small=16, overlap=4) for side in (44, 80))]
-    room = Room(WORKSPACE * planned, WORKSPACE * most)
+    room = MemoryBudget(WORKSPACE * planned, WORKSPACE * most)
     assert choose_size(cuts, lambda size: size[1] * size[2], room, is_modest=is_modest, ranks=ranks) == (1, *expected)
 
 
@@ -75,7 +75,7 @@ def test_the_room_is_a_share_of_what_weights_leave(
 @pytest.mark.parametrize(("frames", "is_whole"), [(16, True), (17, False)])
 def test_ltx2_tiles_what_cuda_cannot_pad_on_any_gpu(frames: int, is_whole: bool):
     """At 1920x1088, diffusers' decoder pads 2**31 numbers from 129 frames on."""
-    size = fit_tile(torch.empty(1, 128, frames, 34, 60, device="meta"), LATENTS, tiling="auto", room=Room(1e12, 1e12))
+    size = fit_tile(torch.empty(1, 128, frames, 34, 60, device="meta"), LATENTS, tiling="auto", room=MemoryBudget(1e12, 1e12))
     assert ((size.frames, size.side, size.width) == (frames, 34, 60)) == is_whole
 
 
@@ -98,10 +98,10 @@ def test_a_video_is_whole_with_room_and_in_tiles_without(name: str, folder_of: F
     vae = load_part(family, "vae")
     overlap = {"wan-2.2-5b": 4, "hunyuan-video-1.5": 4, "flux-2-klein": 32}.get(name, 8)
     left = latents[..., : (latents.shape[-1] + overlap + 1) // 2]
-    for room, seen in ((Room(1e12, 1e12), latents), (NO_ROOM, left)):
+    for room, seen in ((MemoryBudget(1e12, 1e12), latents), (NO_BUDGET, left)):
         decoded = vae.decode(seen).sample
         expected = torch.cat([*in_bytes(decoded if decoded.ndim == 5 else decoded.unsqueeze(2))], dim=1)
-        made = frames_of(make_stage("vae_decoder", replace(family, room=room), device=CPU), call)
+        made = frames_of(make_stage("vae_decoder", replace(family, vae_budget=room), device=CPU), call)
         unblended = slice(expected.shape[3] // 2)
         assert (made[:, :, :, unblended].int() - expected[:, :, :, unblended]).abs().max() <= 1
 
@@ -137,6 +137,6 @@ def test_a_footprint_is_what_the_published_vae_takes(name: str, space: int):
 def test_other_families_use_their_room_and_stay_within_it(name: str, shape: tuple[int, ...], tight: float):
     family = outlined(family_without_weights(name) or make_family(name, weights="random"))
     call = DecodeVideo((Latents(torch.zeros(1, *shape)),), VideoShape(num_frames=121, height=1088, width=1920, frame_rate=24.0))
-    small, fitted, whole = (rehearse(replace(family, room=Room(size, size)), call)[0] for size in (0.0, tight, 70e9))
+    small, fitted, whole = (rehearse(replace(family, vae_budget=MemoryBudget(size, size)), call)[0] for size in (0.0, tight, 70e9))
     assert whole.flops < fitted.flops < small.flops
     assert tight / 2 < fitted.working < tight
