@@ -1,5 +1,4 @@
-"""List every private API of Ray that the product and its benchmarks use, each with the reason. Nothing of Ray is
-patched.
+"""List every private API of Ray that the product and its benchmarks use, each with the reason. Nothing of Ray is patched.
 
 A name is imported at its first use, since Serve takes seconds to import. `test_ray_internals.py` checks that each
 exists, and that no other module uses one.

@@ -57,7 +57,7 @@ class LineEraser:
         found = FoundLines()
         files = self._traces.read_files()
         erased = {file.id: self._find_requests(file.id, users, found) for file in files if file.purpose == INPUT}
-        numbers_of: LineNumbers = {}  # by the files of results
+        numbers_of: LineNumbers = {}  # line numbers, by result file
         for batch in self._traces.read_batches():
             numbers = erased.get(batch.input_file, set())
             numbers_of |= dict.fromkeys(filter(None, (batch.output_file, batch.error_file)), numbers)
@@ -105,7 +105,7 @@ class LineEraser:
         }
 
     def _find_results(self, file_id: str, numbers: Collection[int], job_ids: Collection[str]) -> set[int]:
-        """Return places in a file of results. `numbers` are those of the requests in their own file."""
+        """Return line numbers in a file of results. `numbers` are those of the requests in their own file."""
         with self._opened(file_id) as content:
             return {
                 place

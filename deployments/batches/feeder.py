@@ -1,5 +1,4 @@
-"""Feed unfinished batches: create jobs for their next lines, collect the jobs' results, and finally write the result
-files.
+"""Feed unfinished batches: create jobs for their next lines, collect the jobs' results, and finally write the result files.
 
 A batch has only a few jobs in the queue, so its length costs neither memory nor time. Every dispatcher feeds every
 batch, which is safe because repeating another's work changes nothing. While no batch is live (unfinished), the feeder

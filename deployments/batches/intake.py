@@ -52,7 +52,7 @@ class _Wait:
     """Caches what is known about a batch's next line. It is valid while the batch's row has this `version`."""
 
     version: int
-    until: float = 0.0  # by the monotonic clock
+    until: float = 0.0  # on the monotonic clock
     failures: int = 0
     cost: float | None = None  # known once the line has been planned
 
@@ -167,7 +167,7 @@ class LineTaker:
                 return await in_database_thread(self._refuse, batch, line, row, error)
 
     def _failing_hosts(self, batch: Batch, body: Body) -> list[str]:
-        """Return those hosts of a body's media whose last answer to this batch was a failure."""
+        """Return those hosts of a body's media whose last response to this batch was a failure."""
         urls = web_urls(self._reader.as_json(body).fields)
         hosts = {host_of(url, field=field) for field, url in urls}
         return sorted(hosts & batch.failing_hosts.keys())

@@ -287,7 +287,7 @@ def _exposure_errors(config: ServeConfig, *, host: str) -> Iterator[str]:
 
 
 def _folder_errors(family: Family, *, at: str) -> Iterator[str]:
-    """Check the folders of a family; `at` is the place of its args."""
+    """Check the folders of a family; `at` is the path of its args."""
     for argument, folder, files, content in (
         ("prompt_enhancer", family.prompt_enhancer, PRETRAINED_FILES, "a language model, as `hf download` fetches it"),
         ("pose_estimator", family.pose_estimator, PRETRAINED_FILES, "a ViTPose model, as `hf download` fetches it"),

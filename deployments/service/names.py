@@ -1,5 +1,4 @@
-"""Resolve the names in a filter (tenant, key, user, model, error) to their full forms, and report those that are
-unknown.
+"""Resolve the names in a filter (tenant, key, user, model, error) to their full forms, and report those that are unknown.
 
 Lists, cancellations and reports treat an unknown name as an empty selection. So a client that takes names from a person
 checks them here first.

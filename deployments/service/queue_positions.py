@@ -77,7 +77,7 @@ class QueuePositions:
 
 
 class _Count:
-    """The queue as it was at one time: its front, and samples of the rest."""
+    """Holds a snapshot of the queue: its front, and samples of the rest."""
 
     def __init__(self, order: Sequence[Waiting]) -> None:
         self.positions, self.length = {job.id: job.position for job in order}, order[-1].position if order else 0

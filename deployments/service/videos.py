@@ -286,7 +286,7 @@ class VideoService:
             self._streams[holder] -= 1
 
     async def events(self, video_id: str, *, caller: Caller, previews: bool = True) -> AsyncGenerator[Event, None]:
-        """The events of `watch`, for callers that have reserved a stream."""
+        """Yield the events of `watch`, for callers that have reserved a stream."""
         job: Job | None = await self._find_job(video_id, caller)
         if previews:
             await self._want_previews(job)

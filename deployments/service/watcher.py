@@ -127,7 +127,7 @@ class Watcher:
     def _start(self) -> None:
         if self._polling is None or self._polling.done():
             self._failing_since = None
-            self._asked = asyncio.Event()  # of this event loop
+            self._asked = asyncio.Event()  # an event belongs to one event loop
             self._polling = asyncio.create_task(self._poll(), context=Context())  # it outlives the request that starts it
             self._listener.start()
 

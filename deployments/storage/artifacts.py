@@ -129,7 +129,7 @@ def state_key(scope: str, identity: str) -> str:
 
 @dataclass(frozen=True)
 class Stat:
-    """The size of a file in bytes, and a tag that changes with its content."""
+    """Holds the size of a file in bytes, and a tag that changes with its content."""
 
     size: int
     etag: str
@@ -294,7 +294,7 @@ class ArtifactStore:
 
     def folders_after(self, prefix: str, name: str, *, limit: int) -> list[str]:
         """Return the first folders under a prefix whose names come after `name`. A bucket lists no others."""
-        if self._folder is not None:  # whose listing has no order
+        if self._folder is not None:  # a folder's listing has no order
             with suppress(FileNotFoundError), os.scandir(self._folder / prefix) as entries:
                 return heapq.nsmallest(limit, (entry.name for entry in entries if entry.name > name and entry.is_dir()))
             return []

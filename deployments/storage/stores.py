@@ -88,7 +88,7 @@ def open_storage(args: ApiArgs) -> Storage:
         command = f"AIPROD_DATA={shlex.quote(str(args.folder))} aiprod storage adopt"
         Pairing(database, storage.artifacts).start(adopt_command=command)
     except BaseException:
-        database.close()  # which removes SQLite's log, or that would damage a backup that is restored next
+        database.close()  # closing removes SQLite's log, which would damage a backup that is restored next
         raise
     storage.artifacts.make_private()
     return storage

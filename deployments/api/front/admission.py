@@ -1,5 +1,4 @@
-"""Limit how many requests a proxy passes to the ingresses at once, share these slots fairly among tenants, and shed
-floods.
+"""Limit how many requests a proxy passes to the ingresses at once, share these slots fairly among tenants, and shed floods.
 
 A burst waits for slots. So do clients that send a request only after their last response: their backlog stops growing.
 A long backlog that keeps growing is a flood, and is cut to what can be answered soon.

@@ -359,7 +359,7 @@ def is_local(peer: str) -> bool:
 
 
 def _is_owners(context: RayServegRPCContext) -> bool:
-    """Return whether the server's user calls. The front's answer holds, if it has given one."""
+    """Return whether the server's user calls. The front's verdict counts, if it has given one."""
     told = context.auth_context().get(OWNER)
     return is_owners_call(context.peer()) if told is None else told
 

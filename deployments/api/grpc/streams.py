@@ -64,7 +64,7 @@ async def create_each(
 async def follow_each(
     requests: AsyncIterator[pb.FollowVideosRequest], followed: Followed, *, count_request: Count
 ) -> AsyncGenerator[pb.FollowVideosResponse, None]:
-    """Yield the videos as they end, until the client has sent its last id and none is left. The first answer may be empty."""
+    """Yield the videos as they end, until the client has sent its last id and none is left. The first response may be empty."""
 
     async def read() -> pb.FollowVideosRequest | None:
         request = await anext(requests, None)

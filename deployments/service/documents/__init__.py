@@ -1,1 +1,1 @@
-"""The objects that the API answers with, and the code that fills them."""
+"""Define the API's request and response objects, and build them from jobs and batches. Start with `videos.py`."""

@@ -86,7 +86,7 @@ def at_clip_length(request: VideoRequest, clip: Footage, *, family: Family) -> t
     """Give a request the shortest length that has all frames of its reference video, and say what differs."""
     rate, lengths = request.frame_rate, request.lengths(family)
     own = probe_footage(clip).frames_at(rate) - 1
-    _, covered = request.given_frames(family)  # by the clip, or by a shorter mask
+    _, covered = request.given_frames(family)  # frames covered by the clip, or by a shorter mask
     possible = [length for length in lengths if 1 < length <= covered]
     if not possible:
         return request, []  # planning refuses the clip

@@ -1,5 +1,4 @@
-"""Translate a request body that was written for SGLang, vLLM-Omni, LiteLLM, OpenRouter or OpenAI into this API's
-fields.
+"""Translate a request body that was written for SGLang, vLLM-Omni, LiteLLM, OpenRouter or OpenAI into this API's fields.
 
 `FIELDS` has a rule for each of their fields that is not ours. Other fields pass unchanged, so a misspelt one is refused
 later, by its name. docs/moving.md shows the table to users.

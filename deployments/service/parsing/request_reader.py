@@ -325,7 +325,7 @@ class RequestReader:
                 if overruled_seconds is not None:
                     warnings += _check_seconds(overruled_seconds, request, strict=fields.strict)
                 fitted, changes = _fit(request, fields, family=family)
-                has_size = "width" in given or shape is not None  # which asks for any crop
+                has_size = "width" in given or shape is not None  # an explicit size or shape accepts any crop
                 fitted, of_media = _fit_to_media(fitted, given, body, fields, family=family, has_size=has_size)
                 if body.ends_with_keyframe:
                     fitted = with_keyframe_last(fitted)

@@ -26,7 +26,7 @@ URL_KEYS = {
     **dict.fromkeys(("reference_video", "mask_video"), "video_url"),
     "sound": "audio_url",
 }
-# The same for the fields that are lists of media.
+# For each field that is a list of media: the key that holds its items' URLs.
 LISTS = {"keyframes": "image_url", "reference_images": "image_url", "reference_videos": "video_url", "reference_sounds": "audio_url"}
 # video and audio fields, which may be too large for a data URL
 LARGE_MEDIA = tuple(name for name, key in (URL_KEYS | LISTS).items() if key != "image_url")

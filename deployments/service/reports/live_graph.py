@@ -175,7 +175,7 @@ def _observe_stage(family: str, name: str, observed: Observed) -> Stage:
 
 
 class Pool:
-    """The stages of one deployment."""
+    """Groups the stages of one deployment."""
 
     def __init__(self, name: str, stages: Sequence[Stage], survey: Survey) -> None:
         self._name = name
