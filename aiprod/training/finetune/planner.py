@@ -23,7 +23,6 @@ from aiprod.training.engine.starts import check_own_folder, check_same_dataset, 
 from aiprod.training.finetune.dataset import Watcher, as_begun, check_dataset, rows_of
 from aiprod.training.finetune.estimate import Estimate, estimate, free_memory
 from aiprod.training.finetune.from_lora import with_lora_layout
-from aiprod.training.finetune.ordinary_prompts import ORDINARY
 from aiprod.training.finetune.recipe import (
     FULL_RATE,
     ONE_STAGE,
@@ -60,6 +59,33 @@ PRESERVED, FIRST_FRAMES = 0.2, 0.1
 SAMPLED_CLIPS, THUMBNAIL = 3, VideoShape(1, 64, 64, 16.0)  # clips whose first frames are checked for suiting the model, and at what size
 SPLIT_SECONDS = 5.5  # max length of a clip from `aiprod data split`, unless --longest is raised
 AUDIO_LAYERS = {"sound", "both"}  # layer groups with layers that learn only from audio
+# Everyday prompts for prior preservation: a LoRA that learns a trigger word is trained to leave their videos unchanged.
+ORDINARY_PROMPTS = (
+    "a woman walks along a beach at sunset",
+    "a man in a suit reads a newspaper at a café table",
+    "close-up of an old man's face, he smiles",
+    "two children run across a meadow",
+    "a crowd crosses a street in the rain, neon signs behind it",
+    "a chef cuts vegetables in a bright kitchen",
+    "a dog jumps into a lake",
+    "a cat sleeps on a windowsill while snow falls outside",
+    "a flock of birds rises from a field at dawn",
+    "a horse gallops through shallow water, slow motion",
+    "a red car drives along a mountain road, seen from above",
+    "a train leaves a station at night",
+    "a sailing boat on a rough sea under dark clouds",
+    "waves break on black rocks",
+    "a forest in fog, the camera moves slowly forward",
+    "a desert with dunes at noon, wind blows sand",
+    "a city skyline at night, time lapse",
+    "an empty living room with a fireplace",
+    "coffee is poured into a white cup, macro shot",
+    "a candle burns on a wooden table in a dark room",
+    "a robot walks through a factory hall",
+    "an astronaut floats above the earth",
+    "a cartoon fox dances under the moon, flat colours",
+    "an oil painting of a village, the clouds move",
+)
 
 
 @dataclass(frozen=True)
@@ -254,7 +280,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
     parts: dict[str, dict[str, Any]] = {"size": asdict(trained_shape(family)), "samples": samples}
     if teaches_word:
         parts |= {
-            "preservation": {"share": PRESERVED, "prompts": suited.ordinary_prompts or ORDINARY, "word_factors": True},
+            "preservation": {"share": PRESERVED, "prompts": suited.ordinary_prompts or ORDINARY_PROMPTS, "word_factors": True},
             "given": {"first_frame": FIRST_FRAMES},
             "stress": {"composition": suited.composition},
         }

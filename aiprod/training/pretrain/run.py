@@ -22,7 +22,7 @@ from aiprod.training.model_upload import MODEL_CARD_FILE
 from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.flow import FlowObjective
 from aiprod.training.pretrain.first_weights import copy_model
-from aiprod.training.pretrain.magnitudes import write_magnitudes
+from aiprod.training.pretrain.footage import spread
 from aiprod.training.pretrain.model_card import make_model_card
 from aiprod.training.pretrain.model_folder import ModelFolder, files_in, link_all
 from aiprod.training.pretrain.part_objectives import PartObjectives
@@ -34,9 +34,16 @@ from aiprod.training.pretrain.report import write_report
 from aiprod.training.pretrain.samples import PhaseSampler, measure_vae
 from aiprod.training.pretrain.text import write_untrained
 from aiprod.training.runs import PartToTrain, ProgressBar, Training
+from aiprod_components.architectures import make_family
+from aiprod_components.calibration import calibrate
+from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import NumericalError
-from aiprod_components.families.model_file import FAMILY, MODEL_FILE
+from aiprod_components.families.magnitudes import format_tables
+from aiprod_components.families.model_file import FAMILY, MAGNITUDES_FILE, MODEL_FILE
 from aiprod_components.files.user_files import is_foreign, write_editable, write_file
+from aiprod_components.pipelines import parse_request
+
+CALIBRATION_PROMPTS = 2  # prompts on which step skipping is calibrated; the result hardly depends on them
 
 
 def train_model(run: ModelRun, *, watcher: Watcher) -> bool:
@@ -86,11 +93,26 @@ def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
                 train = partial(_train_round, run, left, objectives, watcher)
                 yield PartToTrain(left.part, PARTS[left.part].title, left.folder, objectives.count_steps(left), earlier, train)
         if is_first() and not progress.rounds_left(recipe):
-            write_magnitudes(run, watcher)
+            _write_magnitudes(run, watcher)
             ModelFolder(run.output, progress).install()
             quality = measure_quality(run, objectives.reader, watcher)
             write_report(run, quality)
             _write_model_card(run, quality, watcher)
+
+
+def _write_magnitudes(run: ModelRun, watcher: Watcher) -> None:
+    """Calibrate step skipping (`acceleration: regular`) on held-out captions, and write its table beside the latest weights."""
+    family = make_family(FAMILY, weights=str(run.progress.model))
+    records = [{"prompt": span.captions[0], "seed": seed} for seed, span in enumerate(spread(run.footage.held_out, CALIBRATION_PROMPTS))]
+    plans = [parse_request(record, family=family).plan(family) for record in records]
+    try:
+        tables = [calibrate(plans, family, device=torch.device(run.recipe.device))]
+    except (NumericalError, RuntimeError) as error:  # the model is whole without it
+        if not isinstance(error, NumericalError) and not is_out_of_memory(error):
+            raise
+        watcher.say(f"warning: acceleration regular will skip no pass: {error}")
+        tables = []
+    write_file(run.progress.model / MAGNITUDES_FILE, format_tables(tables))
 
 
 def _write_model_card(run: ModelRun, quality: Quality, watcher: Watcher) -> None:
