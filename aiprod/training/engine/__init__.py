@@ -1,1 +1,1 @@
-"""The training loop (`loop.py`) that all trainers share, with its checkpoints, optimizers and ranks."""
+"""Provide the training loop that all trainers use, with its checkpoints, optimizers and distributed ranks. Start with `loop`."""

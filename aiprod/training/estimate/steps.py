@@ -219,7 +219,7 @@ def _backbone(
     levels = 1 if width % config.patch else frames / tokens  # a row that does not fill its patches ends the sharing
     layers = backbone_layers(config, tokens=tokens, guides=appended)
     unit = rows * both * config.width
-    is_frozen = lora == 0  # then keys and values need no gradients, and nothing before them is kept
+    is_frozen = lora == 0  # then keys and values need no gradients, and nothing before them is saved
     of_caption = rows * CAPTION_TOKENS * config.width * (2 * _number(recipe) if is_frozen else CAPTION_ACTIVATION_BYTES[recipe.precision])
     of_weights = _narrowed(recipe, layers.weights + (lora or 0))
     held = unit * activation_bytes(config, recipe.precision, is_trained=lora is None, checkpointing=recipe.checkpointing, levels=levels)

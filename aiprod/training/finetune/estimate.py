@@ -93,7 +93,7 @@ def duration(seconds: float) -> str:
 
 
 def _tokens_of(clip: Clip, recipe: TuningRecipe, family: Family) -> int:
-    """Count the tokens of a clip's video, reference and sound."""
+    """Count the tokens of a clip's video, reference and audio."""
     assert clip.bucket is not None
     video = ceil(family.grid.tokens_of(clip.bucket) / hooks_of(family).patch(family))
     reference = 0 if recipe.reference is None else video // recipe.reference.downscale**2

@@ -260,7 +260,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "learning_rate": suited.learning_rate * (FULL_RATE if wishes.get("kind") == "full" else 1),
         "rank": suited.rank,
         "layers": list(hooks.layers)[:3],
-        "sound": trains_audio(family),  # until the clips are heard
+        "sound": trains_audio(family),  # until the clips' audio is checked
         "checkpointing": suited.checkpointing,
         "optimizer": "muon" if suited.uses_muon and kind != "full" else "adamw8bit" if has_small_optimizer else "adamw",
         "directory": str(Path.cwd()),

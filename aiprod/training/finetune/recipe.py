@@ -125,7 +125,7 @@ class TuningRecipe(Strict):
     weight_decay: float = Field(default=0.01, ge=0)
     rank: PositiveInt
     layers: tuple[str, ...]
-    sound: bool = False  # the sound of clips is trained together with their video
+    sound: bool = False  # whether the audio of clips is trained together with their video
     caption_dropout: float = Field(default=0.1, ge=0, le=1)
     given: Given = Given()
     preservation: Preservation = Preservation()

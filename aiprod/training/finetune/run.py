@@ -212,7 +212,7 @@ def make_loop(
         folder,
         torch.device(recipe.device),
         getattr(torch, recipe.precision),
-        fills_gradients=recipe.sound,  # silent clips do not use the sound's layers
+        fills_gradients=recipe.sound,  # silent clips do not use the audio layers
         extra_state={SEEN: seen},
         accumulation=recipe.accumulation,
         masters=masters,

@@ -15,7 +15,7 @@ from aiprod.training.pretrain.text import count_terms
 from aiprod_components.hub.repositories import is_named
 from aiprod_components.models.text.video_vocabulary import NUM_TERMS
 
-# the card's front matter, which the hub reads
+# the model card's front matter, which the hub reads
 METADATA = {"license": "other", "pipeline_tag": "text-to-video", "tags": ["text-to-video", "image-to-video", "aiprod"]}
 
 
