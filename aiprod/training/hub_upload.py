@@ -1,5 +1,4 @@
-"""Upload files to a repository on the Hugging Face Hub, without making them public by accident, and without replacing what
-others wrote there."""
+"""Upload files to the Hugging Face Hub, without making them public by accident or replacing what others wrote there."""
 
 import hashlib
 import json

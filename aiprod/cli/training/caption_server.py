@@ -25,9 +25,9 @@ class ServerCaptioner:
         self._url, self._model = f"{url.rstrip('/')}/chat/completions", model
         self._client = httpx2.Client(timeout=SECONDS, headers={"Authorization": f"Bearer {key}"} if key else {})
 
-    def describe(self, pictures: Sequence[Image.Image], instruction: str) -> str:
+    def describe(self, images: Sequence[Image.Image], instruction: str) -> str:
         """Return the caption for a clip's frames. Raises UnavailableError with the server's message if the request fails."""
-        shown = [{"type": "image_url", "image_url": {"url": _as_url(image)}} for image in pictures]
+        shown = [{"type": "image_url", "image_url": {"url": _as_url(image)}} for image in images]
         content: list[Any] = [*shown, {"type": "text", "text": instruction}]
         try:
             answer = self._client.post(self._url, json={"model": self._model, "messages": [{"role": "user", "content": content}]})

@@ -1,5 +1,4 @@
-"""Define the recipe of a fine-tuning run: all its settings, which are saved as recipe.yaml in its folder and read when it
-resumes."""
+"""Define the recipe of a fine-tuning run: its settings, which are saved as recipe.yaml and read when it resumes."""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping

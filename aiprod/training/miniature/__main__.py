@@ -1,4 +1,7 @@
-"""Run a training recipe: python -m aiprod.training.miniature RECIPE.yaml [--folder runs/NAME] [--output FOLDER] [key=value ...]"""
+"""Train one of the miniature's networks by a recipe file.
+
+Usage: python -m aiprod.training.miniature RECIPE.yaml [--folder runs/NAME] [--output FOLDER] [key=value ...]
+"""
 
 import argparse
 from pathlib import Path

@@ -1,5 +1,4 @@
-"""Define the recipe of a pretraining run: all its settings, which are saved as recipe.yaml in its folder and read when it
-resumes."""
+"""Define the recipe of a pretraining run: its settings, which are saved as recipe.yaml and read when it resumes."""
 
 from collections.abc import Collection, Mapping
 from dataclasses import replace

@@ -9,10 +9,10 @@ from tokenizers import Tokenizer
 from tokenizers.models import WordLevel
 from tokenizers.pre_tokenizers import Whitespace
 
-from aiprod.training.pretrain.text import config_of, write_untrained
+from aiprod.training.pretrain.text import write_untrained
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.components import Component
-from aiprod_components.models.aiprod_v2.text_encoder import make_tokenizer
+from aiprod_components.models.aiprod_v2.text_encoder import frozen_config, make_tokenizer
 from aiprod_components.models.configs import TextEncoderConfig
 from tests.support.parameters import slow_but
 
@@ -91,4 +91,4 @@ def test_a_tokenizer_that_cannot_read_captions_is_refused_before_training(tokeni
 def test_a_model_that_reads_no_text_is_refused(kind, tmp_path):
     hf.AutoConfig.for_model(kind).save_pretrained(tmp_path)
     with pytest.raises(CheckpointError, match=f"is a {kind}, which is no text encoder.*name one such as"):
-        config_of(str(tmp_path))
+        frozen_config(str(tmp_path))
