@@ -14,7 +14,7 @@ from aiprod_client.batches import BatchCalls
 from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import AiprodClientError, NoAnswerError, VideoTimeoutError, error_of_job
 from aiprod_client.events import follow
-from aiprod_client.many import IN_FLIGHT, TIMEOUT, Items, Result, Wanted
+from aiprod_client.many import DEFAULT_PATIENCE, IN_FLIGHT, Items, Result, Wanted
 from aiprod_client.operator_api import OperatorCalls
 from aiprod_client.responses import not_aiprod, read_links, read_page, read_record, read_video
 from aiprod_client.retries import DEFAULT_RETRIES, NO_RETRIES, Deadline, Retries
@@ -70,7 +70,7 @@ class Calls(OperatorCalls, BatchCalls):
         return await self._video(routes.new_video(body, key=idempotency_key))
 
     def create_many(
-        self, requests: Items[Wanted], *, idempotency_key: str | None = None, patience: float = TIMEOUT
+        self, requests: Items[Wanted], *, idempotency_key: str | None = None, patience: float = DEFAULT_PATIENCE
     ) -> AsyncGenerator[Result[VideoJob], None]:
         """Create a video job for each request, and iterate over a Result for each. A full queue or the rate limit makes it wait.
 
@@ -87,7 +87,7 @@ class Calls(OperatorCalls, BatchCalls):
             many.check_size(len(request.content or b""), is_form=request.headers["content-type"] != routes.JSON)
             return key, request
 
-        exchange, sleep = http_exchanges.Creating(self._connection), self._connection.backend.sleep
+        exchange, sleep = http_exchanges.CreateExchange(self._connection), self._connection.backend.sleep
         return many.each_result(requests, prepare, exchange, in_flight=1, patience=patience, sleep=sleep)
 
     async def remix(
@@ -258,7 +258,7 @@ class Calls(OperatorCalls, BatchCalls):
         return job
 
     def follow(
-        self, videos: Items[str | VideoJob | Result[VideoJob]], *, in_flight: int = IN_FLIGHT, patience: float = TIMEOUT
+        self, videos: Items[str | VideoJob | Result[VideoJob]], *, in_flight: int = IN_FLIGHT, patience: float = DEFAULT_PATIENCE
     ) -> AsyncGenerator[Result[VideoJob], None]:
         """Iterate over a Result for each of many videos, in the order in which they end. Leaving early cancels nothing.
 
@@ -268,7 +268,11 @@ class Calls(OperatorCalls, BatchCalls):
           patience: As in `wait`.
         """
         return many.followed(
-            videos, http_exchanges.Following(self._connection), in_flight=in_flight, patience=patience, sleep=self._connection.backend.sleep
+            videos,
+            http_exchanges.FollowExchange(self._connection),
+            in_flight=in_flight,
+            patience=patience,
+            sleep=self._connection.backend.sleep,
         )
 
     async def download(self, video: str | VideoJob, target: downloads.Target | None = None, *, variant: str = "video") -> Content:

@@ -33,7 +33,7 @@ class AsyncBackend:
         """Return the answer as soon as its headers are there; its body is read with `aread` or `aiter_bytes`."""
         return await self._http.send(self._http.build_request(**request), stream=True, follow_redirects=follow_redirects)
 
-    def time_limit(self, answer: httpx2.Response, seconds: float) -> AbstractContextManager[Any]:
+    def time_limit(self, response: httpx2.Response, seconds: float) -> AbstractContextManager[Any]:
         """Break off reading the answer's body inside the block after `seconds`."""
         return anyio.fail_after(seconds)
 
@@ -65,19 +65,19 @@ class BlockingBackend:
         self._http = httpx2.Client(**options, transport=BlockingTransport())
 
     async def send(self, request: dict[str, Any], *, follow_redirects: bool) -> httpx2.Response:
-        answer = self._http.send(self._http.build_request(**request), stream=True, follow_redirects=follow_redirects)
-        body = _BlockingBody(answer)
+        response = self._http.send(self._http.build_request(**request), stream=True, follow_redirects=follow_redirects)
+        body = _BlockingBody(response)
         return httpx2.Response(
-            answer.status_code, headers=answer.headers, stream=body, request=answer.request, extensions=answer.extensions
+            response.status_code, headers=response.headers, stream=body, request=response.request, extensions=response.extensions
         )
 
     @contextmanager
-    def time_limit(self, answer: httpx2.Response, seconds: float) -> Iterator[None]:
+    def time_limit(self, response: httpx2.Response, seconds: float) -> Iterator[None]:
         if math.isinf(seconds):
             yield
             return
         # httpx2's own limit starts anew with every byte, so a timer ends the connection.
-        connection: socket.socket = answer.extensions["network_stream"].get_extra_info("socket")
+        connection: socket.socket = response.extensions["network_stream"].get_extra_info("socket")
         timer = threading.Timer(seconds, _shut_down, (connection,))
         timer.daemon = True
         timer.start()
@@ -108,15 +108,15 @@ Backend = AsyncBackend | BlockingBackend
 class _BlockingBody(httpx2.AsyncByteStream):
     """The body of an answer of httpx2's blocking client, read by coroutines."""
 
-    def __init__(self, answer: httpx2.Response) -> None:
-        self._answer = answer
+    def __init__(self, response: httpx2.Response) -> None:
+        self._response = response
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
-        for chunk in self._answer.iter_raw():
+        for chunk in self._response.iter_raw():
             yield chunk
 
     async def aclose(self) -> None:
-        self._answer.close()
+        self._response.close()
 
 
 def _shut_down(connection: socket.socket) -> None:

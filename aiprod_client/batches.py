@@ -16,7 +16,7 @@ from aiprod_client.routes import VIDEOS, id_of
 from aiprod_client.settings import Media, read_media
 from aiprod_client.video import JobError, VideoJob
 
-MAX_LINES, MOST_BYTES = 50_000, 200_000_000  # the server's limits on the requests and bytes of one batch
+MAX_LINES, MAX_BATCH_BYTES = 50_000, 200_000_000  # the server's limits on the requests and bytes of one batch
 ENDS = ("completed", "expired", "failed", "cancelled")  # the final statuses of a batch
 POLL_SECONDS = 1.0
 
@@ -62,8 +62,8 @@ class BatchCalls:
         content = bytearray()
         for count, (custom_id, body) in enumerate(requests, 1):
             content += json.dumps({"custom_id": custom_id, "method": "POST", "url": VIDEOS, "body": dict(body)}).encode() + b"\n"
-            if count > MAX_LINES or len(content) > MOST_BYTES:
-                message = f"a batch has at most {MAX_LINES} requests and {MOST_BYTES} bytes; split it before request {count}"
+            if count > MAX_LINES or len(content) > MAX_BATCH_BYTES:
+                message = f"a batch has at most {MAX_LINES} requests and {MAX_BATCH_BYTES} bytes; split it before request {count}"
                 raise AiprodClientError(message, code="invalid_request", param="requests")
         return await self._upload(bytes(content), name="requests.jsonl", purpose="batch", expires_after=expires_after)
 

@@ -47,15 +47,15 @@ class Connection:
     async def send(self, request: Request, *, deadline: Deadline = NO_DEADLINE, retries: Retries | None = None) -> httpx2.Response:
         """Return the complete response, retrying if that may help. Raises AiprodClientError with the last failure's message."""
         for failures in count(1):
-            answer = None
+            response = None
             try:
-                answer = await self.try_once(request, deadline=deadline)
-                if answer.is_success:
-                    return answer
-                error = error_of(answer)
+                response = await self.try_once(request, deadline=deadline)
+                if response.is_success:
+                    return response
+                error = error_of(response)
             except NoAnswerError as lost:
                 error = lost
-            delay = (retries or self.retries).delay(failures, answer)
+            delay = (retries or self.retries).delay(failures, response)
             if delay is None:
                 raise error
             await self.backend.sleep(deadline.cap(delay))
@@ -63,10 +63,10 @@ class Connection:
 
     async def try_once(self, request: Request, *, deadline: Deadline = NO_DEADLINE) -> httpx2.Response:
         """Send the request once, and return the complete response, whatever its status."""
-        async with self.open(request, deadline=deadline, follow_redirects=False) as answer:
+        async with self.open(request, deadline=deadline, follow_redirects=False) as response:
             with self._no_answer_errors():
-                await answer.aread()
-            return answer
+                await response.aread()
+            return response
 
     @asynccontextmanager
     async def open(
@@ -82,26 +82,26 @@ class Connection:
             "timeout": _http_timeout(deadline.cap(request.timeout or self._timeout)),
         }
         with self._no_answer_errors():
-            answer = await self.backend.send(arguments, follow_redirects=follow_redirects)
+            response = await self.backend.send(arguments, follow_redirects=follow_redirects)
         try:
-            if answer.is_error:
+            if response.is_error:
                 with self._no_answer_errors():
-                    await answer.aread()
-            yield answer
+                    await response.aread()
+            yield response
         finally:
-            await answer.aclose()
+            await response.aclose()
 
-    def chunks(self, answer: httpx2.Response) -> AsyncIterator[bytes]:
+    def chunks(self, response: httpx2.Response) -> AsyncIterator[bytes]:
         """Yield the body as it arrives."""
-        return self._read(answer, answer.aiter_bytes(), NO_DEADLINE)
+        return self._read(response, response.aiter_bytes(), NO_DEADLINE)
 
-    def events(self, answer: httpx2.Response, *, deadline: Deadline) -> AsyncIterator[httpx2.ServerSentEvent]:
+    def events(self, response: httpx2.Response, *, deadline: Deadline) -> AsyncIterator[httpx2.ServerSentEvent]:
         """Yield the body's server-sent events as they arrive."""
-        return self._read(answer, aiter(httpx2.EventSource(answer, max_event_size=None)), deadline)
+        return self._read(response, aiter(httpx2.EventSource(response, max_event_size=None)), deadline)
 
-    async def _read(self, answer: httpx2.Response, parts: AsyncIterator[T], deadline: Deadline) -> AsyncIterator[T]:
+    async def _read(self, response: httpx2.Response, parts: AsyncIterator[T], deadline: Deadline) -> AsyncIterator[T]:
         while True:
-            with self._no_answer_errors(), self.backend.time_limit(answer, deadline.cap()):
+            with self._no_answer_errors(), self.backend.time_limit(response, deadline.cap()):
                 part = await anext(parts, None)
             if part is None:
                 return
@@ -112,11 +112,11 @@ class Connection:
         try:
             yield
         except (httpx2.TimeoutException, TimeoutError) as error:
-            raise NoAnswerError(f"{self._asked(error)} did not answer in time", code="timeout") from error
+            raise NoAnswerError(f"{self._failed_host(error)} did not answer in time", code="timeout") from error
         except httpx2.HTTPError as error:
-            raise NoAnswerError(f"{self._asked(error)} cannot be reached ({error})", code="unreachable") from error
+            raise NoAnswerError(f"{self._failed_host(error)} cannot be reached ({error})", code="unreachable") from error
 
-    def _asked(self, error: Exception) -> str:
+    def _failed_host(self, error: Exception) -> str:
         """Name the host that failed: the server, or the bucket that it redirected to."""
         mine = url = httpx2.URL(self.server)
         if isinstance(error, httpx2.RequestError):

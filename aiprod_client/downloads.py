@@ -27,21 +27,21 @@ async def download(connection: Connection, request: Request, target: Target | No
     with _opened(target) as file:
         part, failures = _Part(file), 0
         while True:
-            size, answer = part.size, None
+            size, response = part.size, None
             try:
-                async with connection.open(part.rest_of(request)) as answer:
-                    if not answer.is_error:
-                        part.begin(answer)
-                        async for chunk in connection.chunks(answer):
+                async with connection.open(part.rest_of(request)) as response:
+                    if not response.is_error:
+                        part.begin(response)
+                        async for chunk in connection.chunks(response):
                             await connection.backend.run_blocking(file.write, chunk)
                             part.size += len(chunk)
                         data = file.getvalue() if isinstance(file, io.BytesIO) and target is None else b""
                         return Content(part.media_type, part.size, data)
-                    error = error_of(answer)
+                    error = error_of(response)
             except NoAnswerError as lost:
-                answer, error = None, lost
+                response, error = None, lost
             failures = 0 if part.size > size else failures + 1
-            delay = connection.retries.delay(failures, answer)
+            delay = connection.retries.delay(failures, response)
             if delay is None:
                 raise error
             await connection.backend.sleep(delay)
@@ -75,13 +75,13 @@ class _Part:
             return request
         return replace(request, headers={**request.headers, "range": f"bytes={self.size}-", "if-range": self._etag})
 
-    def begin(self, answer: httpx2.Response) -> None:
+    def begin(self, response: httpx2.Response) -> None:
         """Start over unless the answer continues this part."""
-        continues = answer.status_code == 206 and answer.headers.get("content-range", "").startswith(f"bytes {self.size}-")
+        continues = response.status_code == 206 and response.headers.get("content-range", "").startswith(f"bytes {self.size}-")
         if self.size and not continues:
             self._file.seek(self._start)
             self._file.truncate()
             self.size = 0
-        etag = answer.headers.get("etag", "W/")
+        etag = response.headers.get("etag", "W/")
         self._etag = None if etag.startswith("W/") else etag  # a weak one does not promise the same bytes
-        self.media_type = answer.headers.get("content-type", "application/octet-stream")
+        self.media_type = response.headers.get("content-type", "application/octet-stream")

@@ -2,9 +2,9 @@
 
 from aiprod_client.video import CANCELLED, FAILED, JobError, VideoJob
 
-_NOT_THE_REQUEST = {401, 403, 408, 409, 429}  # 4xx statuses that do not mean bad input: any other request would get them too
+_NOT_BAD_INPUT_STATUSES = {401, 403, 408, 409, 429}  # 4xx statuses that do not mean bad input: any other request would get them too
 # Error codes that mean bad input, whatever the status.
-_THE_REQUEST = {"invalid_request", "invalid_media", "model_not_found", "not_finite", "out_of_memory", "moderation_blocked"}
+_BAD_INPUT_CODES = {"invalid_request", "invalid_media", "model_not_found", "not_finite", "out_of_memory", "moderation_blocked"}
 
 
 class AiprodClientError(Exception):
@@ -46,8 +46,8 @@ class AiprodClientError(Exception):
     @property
     def is_bad_input(self) -> bool:
         """Whether the request itself is wrong, so that repeating it cannot help."""
-        refused = self.status is not None and 400 <= self.status < 499 and self.status not in _NOT_THE_REQUEST
-        return refused or self.code in _THE_REQUEST
+        refused = self.status is not None and 400 <= self.status < 499 and self.status not in _NOT_BAD_INPUT_STATUSES
+        return refused or self.code in _BAD_INPUT_CODES
 
 
 class NoAnswerError(AiprodClientError):

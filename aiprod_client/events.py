@@ -73,11 +73,11 @@ async def _follow_while_there(
     while delay is not None:
         before, refusal = last, None
         try:
-            async with connection.open(routes.events(video, previews=wanted == "previews"), deadline=deadline) as answer:
-                if answer.is_error or not answer.headers.get("content-type", "").startswith("text/event-stream"):
-                    refusal = answer
+            async with connection.open(routes.events(video, previews=wanted == "previews"), deadline=deadline) as response:
+                if response.is_error or not response.headers.get("content-type", "").startswith("text/event-stream"):
+                    refusal = response
                 else:
-                    async for sent in connection.events(answer, deadline=deadline):
+                    async for sent in connection.events(response, deadline=deadline):
                         if event := event_of(sent.event, sent.data):
                             last = event.job if isinstance(event, VideoEvent) else last
                             yield event
@@ -96,26 +96,26 @@ async def _follow_while_there(
 
 async def _poll(connection: Connection, video: str | VideoJob, *, can_wait: bool, deadline: Deadline) -> AsyncGenerator[VideoJob, None]:
     """Yield the job's state until it is final. With `can_wait`, the server holds each request after the first until the job ends."""
-    answer, asked_at = await connection.send(routes.retrieve(video), deadline=deadline), time.monotonic()
+    response, sent_at = await connection.send(routes.retrieve(video), deadline=deadline), time.monotonic()
     while True:
-        yield (job := read_video(answer))
+        yield (job := read_video(response))
         if job.is_final:
             return
-        await connection.backend.sleep(deadline.cap(max(asked_at + _poll_seconds(answer) - time.monotonic(), 0.0)))
-        asked_at = time.monotonic()
+        await connection.backend.sleep(deadline.cap(max(sent_at + _poll_seconds(response) - time.monotonic(), 0.0)))
+        sent_at = time.monotonic()
         if can_wait:
             try:
-                answer = await connection.send(routes.retrieve_ended(video), deadline=deadline, retries=NO_RETRIES)
+                response = await connection.send(routes.retrieve_ended(video), deadline=deadline, retries=NO_RETRIES)
                 continue
             except AiprodClientError:  # the limit of streams, or a proxy that cuts silent requests
                 can_wait = False
-        answer, asked_at = await connection.send(routes.retrieve(video), deadline=deadline), time.monotonic()
+        response, sent_at = await connection.send(routes.retrieve(video), deadline=deadline), time.monotonic()
 
 
-def _poll_seconds(answer: httpx2.Response) -> float:
+def _poll_seconds(response: httpx2.Response) -> float:
     """Return the polling interval that the server asks for."""
     try:
-        seconds = int(answer.headers["openai-poll-after-ms"]) / 1000
+        seconds = int(response.headers["openai-poll-after-ms"]) / 1000
     except (KeyError, ValueError):
         return POLL_SECONDS
     return min(max(seconds, SHORTEST_POLL), LONGEST_POLL)

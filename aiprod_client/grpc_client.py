@@ -24,7 +24,7 @@ import anyio.to_thread
 from aiprod_client import many
 from aiprod_client.backends import run_each
 from aiprod_client.errors import AiprodClientError, NoAnswerError
-from aiprod_client.many import IN_FLIGHT, TIMEOUT, Items, Result, Sleep, Wanted
+from aiprod_client.many import DEFAULT_PATIENCE, IN_FLIGHT, Items, Result, Sleep, Wanted
 from aiprod_client.playback import Failures
 from aiprod_client.retries import DEFAULT_RETRIES, LONGEST_RETRY_AFTER, is_outage
 from aiprod_client.settings import FILE_LISTS, FILES, Media, VideoSettings, as_list, read_media
@@ -35,7 +35,7 @@ try:
     from google.protobuf.message_factory import GetMessageClass
 
     from aiprod_client import video_pb2 as pb
-    from aiprod_client.grpc_exchanges import Creating, Following, Take, take_async, take_blocking
+    from aiprod_client.grpc_exchanges import CreateExchange, FollowExchange, Take, take_async, take_blocking
 except ImportError as error:
     raise ImportError(f"the gRPC client needs more packages ({error}); install them with: pip install 'aiprod-client[grpc]'") from error
 
@@ -117,13 +117,13 @@ class GrpcClient:
         return self._call("CreateVideo", request, idempotency_key).video
 
     def create_many(
-        self, requests: Iterable[Wanted | pb.CreateVideoRequest], *, idempotency_key: str | None = None, patience: float = TIMEOUT
+        self, requests: Iterable[Wanted | pb.CreateVideoRequest], *, idempotency_key: str | None = None, patience: float = DEFAULT_PATIENCE
     ) -> Iterator[Result[pb.Video]]:
         """`Client.create_many`, over one stream. It takes messages too."""
         return run_each(self._streams.create_many(requests, idempotency_key=idempotency_key, patience=patience))
 
     def follow(
-        self, videos: Iterable[str | pb.Video | Result[pb.Video]], *, in_flight: int = IN_FLIGHT, patience: float = TIMEOUT
+        self, videos: Iterable[str | pb.Video | Result[pb.Video]], *, in_flight: int = IN_FLIGHT, patience: float = DEFAULT_PATIENCE
     ) -> Iterator[Result[pb.Video]]:
         """`Client.follow`, over one stream."""
         return run_each(self._streams.follow(videos, in_flight=in_flight, patience=patience))
@@ -138,11 +138,11 @@ class GrpcClient:
     def generate_images(self, request: pb.GenerateImagesRequest, *, idempotency_key: str | None = None) -> list[tuple[pb.Image, bytes]]:
         """Make images, and return each with its file. That is empty for an image with a `url`."""
         images: list[tuple[pb.Image, list[bytes]]] = []
-        for answer in self._stream("GenerateImages", request, idempotency_key):
-            if answer.HasField("image"):
-                images.append((answer.image, []))
-            elif answer.HasField("chunk"):
-                images[-1][1].append(answer.chunk.data)
+        for response in self._stream("GenerateImages", request, idempotency_key):
+            if response.HasField("image"):
+                images.append((response.image, []))
+            elif response.HasField("chunk"):
+                images[-1][1].append(response.chunk.data)
         return [(image, b"".join(chunks)) for image, chunks in images]
 
     def remix(
@@ -265,8 +265,8 @@ class GrpcClient:
 
     def batch_results(self, batch_id: str, *, after: int = 0) -> list[dict[str, Any]]:
         """Get up to 100 results of a running batch. `after` is how many you have already."""
-        answer = self._call("ListBatchResults", pb.ListBatchResultsRequest(id=batch_id, after=after))
-        return [json.loads(line) for line in answer.data]
+        response = self._call("ListBatchResults", pb.ListBatchResultsRequest(id=batch_id, after=after))
+        return [json.loads(line) for line in response.data]
 
     def cancel_batch(self, batch_id: str) -> pb.Batch:
         """Cancel a batch. Its finished videos stay."""
@@ -319,11 +319,11 @@ class GrpcClient:
 
     def _list(self, rpc: str, request: Any) -> Iterator[Any]:
         while True:
-            answer = self._call(rpc, request)
-            yield from answer.data
-            if not answer.has_more:
+            response = self._call(rpc, request)
+            yield from response.data
+            if not response.has_more:
                 return
-            request.after = answer.last_id
+            request.after = response.last_id
 
     def _stream(self, rpc: str, request: Any, idempotency_key: str | None = None) -> Iterator[Any]:
         with _errors(self.target):
@@ -363,13 +363,13 @@ class AsyncGrpcClient:
         self.blocking.close()
 
     def create_many(
-        self, requests: Items[Wanted | pb.CreateVideoRequest], *, idempotency_key: str | None = None, patience: float = TIMEOUT
+        self, requests: Items[Wanted | pb.CreateVideoRequest], *, idempotency_key: str | None = None, patience: float = DEFAULT_PATIENCE
     ) -> AsyncGenerator[Result[pb.Video], None]:
         """`AsyncClient.create_many`, over one stream. It takes messages too."""
         return self._streams.create_many(requests, idempotency_key=idempotency_key, patience=patience)
 
     def follow(
-        self, videos: Items[str | pb.Video | Result[pb.Video]], *, in_flight: int = IN_FLIGHT, patience: float = TIMEOUT
+        self, videos: Items[str | pb.Video | Result[pb.Video]], *, in_flight: int = IN_FLIGHT, patience: float = DEFAULT_PATIENCE
     ) -> AsyncGenerator[Result[pb.Video], None]:
         """`AsyncClient.follow`, over one stream."""
         return self._streams.follow(videos, in_flight=in_flight, patience=patience)
@@ -400,14 +400,14 @@ class _Streams:
             many.check_size(request.ByteSize())
             return f"{prefix}{index}", request
 
-        with closing(Creating(self._start("CreateVideos"), explain=self._explain, take=self.take)) as exchange:
+        with closing(CreateExchange(self._start("CreateVideos"), explain=self._explain, take=self.take)) as exchange:
             results = many.each_result(requests, prepare, exchange, in_flight=SENT_AHEAD, patience=patience, sleep=self.sleep)
             async with aclosing(results):
                 async for result in results:
                     yield result
 
     async def follow(self, videos: Items[Any], *, in_flight: int, patience: float) -> AsyncGenerator[Result[pb.Video], None]:
-        with closing(Following(self._start("FollowVideos"), explain=self._explain, take=self.take)) as exchange:
+        with closing(FollowExchange(self._start("FollowVideos"), explain=self._explain, take=self.take)) as exchange:
             async with aclosing(many.followed(videos, exchange, in_flight=in_flight, patience=patience, sleep=self.sleep)) as results:
                 async for result in results:
                     yield result

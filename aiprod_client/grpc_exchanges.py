@@ -21,28 +21,28 @@ from aiprod_client.retries import is_outage
 
 Q = TypeVar("Q")  # the type of a request
 Results = list[tuple[str, pb.Video | None, AiprodClientError | None]]  # each request's key, video and error
-Answers = SimpleQueue[Any]  # the server's messages, followed by an AiprodClientError when the stream ends
-Take = Callable[[Answers], Awaitable[Any]]  # waits for the next of them, blocking or asynchronously
+Responses = SimpleQueue[Any]  # the server's messages, followed by an AiprodClientError when the stream ends
+Take = Callable[[Responses], Awaitable[Any]]  # waits for the next of them, blocking or asynchronously
 
 
-async def take_blocking(answers: Answers) -> Any:
-    return answers.get()
+async def take_blocking(responses: Responses) -> Any:
+    return responses.get()
 
 
-async def take_async(answers: Answers) -> Any:
+async def take_async(responses: Responses) -> Any:
     # Use a separate thread limiter: this wait may take hours, and anyio's default one is shared by the whole program.
-    return await anyio.to_thread.run_sync(answers.get, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1))
+    return await anyio.to_thread.run_sync(responses.get, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1))
 
 
 class _Stream:
-    """Wraps one streaming call. A thread of gRPC sends `requests`, and one of ours fills `answers`.
+    """Wraps one streaming call. A thread of gRPC sends `requests`, and one of ours fills `responses`.
 
     The caller's limit on requests in flight bounds both queues.
     """
 
     def __init__(self, start: Callable[[Iterator[Any]], Any], explain: Callable[[Any], AiprodClientError]) -> None:
         self.requests: SimpleQueue[Any] = SimpleQueue()
-        self.answers: Answers = SimpleQueue()
+        self.responses: Responses = SimpleQueue()
         self.sent: dict[str, None] = {}  # the keys of the sent requests that have no result yet, in order
         self.results_read = 0
         self._call = start(iter(self.requests.get, None))
@@ -50,11 +50,11 @@ class _Stream:
 
     def _read(self, explain: Callable[[Any], AiprodClientError]) -> None:
         try:
-            for answer in self._call:
-                self.answers.put(answer)
-            self.answers.put(NoAnswerError("the server ended the stream early", code="unreachable"))
+            for response in self._call:
+                self.responses.put(response)
+            self.responses.put(NoAnswerError("the server ended the stream early", code="unreachable"))
         except grpc.RpcError as error:
-            self.answers.put(explain(error))
+            self.responses.put(explain(error))
 
     def close(self) -> None:
         self._call.cancel()
@@ -70,7 +70,7 @@ class StreamExchange(ABC, Generic[Q]):
     def __init__(self, start: Callable[[Iterator[Any]], Any], *, explain: Callable[[Any], AiprodClientError], take: Take) -> None:
         self._start, self._explain, self._take = start, explain, take
         self._stream: _Stream | None = None
-        self.answered_at: float | None = None
+        self.responded_at: float | None = None
 
     async def __call__(self, pending: Mapping[str, Q], *, wait: bool) -> Results:
         stream = self._stream = self._stream or _Stream(self._start, self._explain)
@@ -78,16 +78,16 @@ class StreamExchange(ABC, Generic[Q]):
             stream.sent |= dict.fromkeys(new)
             self._send(stream, new)
         results: Results = []
-        while not stream.answers.empty() or (wait and not results):
-            answer = await self._take(stream.answers)
-            if isinstance(answer, AiprodClientError):
+        while not stream.responses.empty() or (wait and not results):
+            response = await self._take(stream.responses)
+            if isinstance(response, AiprodClientError):
                 if results:
-                    stream.answers.put(answer)  # for the next call
+                    stream.responses.put(response)  # for the next call
                     break
                 self.close()
-                raise answer
-            self.answered_at = time.monotonic()
-            for result in self._results(stream, answer):
+                raise response
+            self.responded_at = time.monotonic()
+            for result in self._results(stream, response):
                 del stream.sent[result[0]]
                 stream.results_read += 1
                 results.append(result)
@@ -106,21 +106,21 @@ class StreamExchange(ABC, Generic[Q]):
     def _send(self, stream: _Stream, new: Mapping[str, Q]) -> None: ...
 
     @abstractmethod
-    def _results(self, stream: _Stream, answer: Any) -> Results: ...
+    def _results(self, stream: _Stream, response: Any) -> Results: ...
 
 
-class Creating(StreamExchange[pb.CreateVideoRequest]):
+class CreateExchange(StreamExchange[pb.CreateVideoRequest]):
     """Creates videos through CreateVideos. The keys are idempotency keys, and results come in the order of the requests."""
 
     def _send(self, stream: _Stream, new: Mapping[str, pb.CreateVideoRequest]) -> None:
         for key, request in new.items():
             stream.requests.put(pb.CreateVideosRequest(request=request, idempotency_key=key, results_read=stream.results_read))
 
-    def _results(self, stream: _Stream, answer: pb.CreateVideosResponse) -> Results:
-        key, refused = next(iter(stream.sent)), answer.refused
-        match answer.WhichOneof("outcome"):
+    def _results(self, stream: _Stream, response: pb.CreateVideosResponse) -> Results:
+        key, refused = next(iter(stream.sent)), response.refused
+        match response.WhichOneof("outcome"):
             case "created":
-                return [(key, answer.created.video, None)]
+                return [(key, response.created.video, None)]
             case "refused":
                 error = AiprodClientError(
                     refused.message,
@@ -131,20 +131,20 @@ class Creating(StreamExchange[pb.CreateVideoRequest]):
                 )
                 return [(key, None, error)]
             case _:
-                log.debug("request %s waits: %s", key, answer.waiting.message)
+                log.debug("request %s waits: %s", key, response.waiting.message)
                 return []
 
 
-class Following(StreamExchange[None]):
+class FollowExchange(StreamExchange[None]):
     """Waits for videos to end through FollowVideos. The keys are their ids."""
 
     def _send(self, stream: _Stream, new: Mapping[str, None]) -> None:
         stream.requests.put(pb.FollowVideosRequest(ids=list(new), results_read=stream.results_read))
 
-    def _results(self, stream: _Stream, answer: pb.FollowVideosResponse) -> Results:
+    def _results(self, stream: _Stream, response: pb.FollowVideosResponse) -> Results:
         return [
-            *((video.id, video, _error_of(video)) for video in answer.ended),
-            *((each, None, not_found(each)) for each in answer.missing),
+            *((video.id, video, _error_of(video)) for video in response.ended),
+            *((each, None, not_found(each)) for each in response.missing),
         ]
 
 

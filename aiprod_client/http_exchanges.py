@@ -19,7 +19,7 @@ from aiprod_client.video import VideoJob
 
 BUSY_SECONDS = 1.0  # the pause after a 429 that outlasted the client's retries, unless `retry-after` asks for more
 # Statuses that fail only their own request. 500 is included, or the same request would stop every later run at the same point.
-OF_THE_REQUEST = (400, 404, 409, 413, 415, 422, 429, 500)
+REQUEST_ERROR_STATUSES = (400, 404, 409, 413, 415, 422, 429, 500)
 
 Results = list[tuple[str, VideoJob | None, AiprodClientError | None]]  # each request's key, video and error
 
@@ -29,7 +29,7 @@ class _Exchange:
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
-        self.answered_at: float | None = None
+        self.responded_at: float | None = None
 
     def is_away(self, error: AiprodClientError) -> bool:
         return is_away(error)
@@ -38,19 +38,19 @@ class _Exchange:
         """Return the response, retrying for as long as the queue is full or the rate limit applies."""
         while True:
             try:
-                answer = await self._connection.send(request)
+                response = await self._connection.send(request)
             except AiprodClientError as error:
                 if not is_away(error):
-                    self.answered_at = time.monotonic()
+                    self.responded_at = time.monotonic()
                 if error.status != 429 or error.code == "quota_exceeded":
                     raise
                 await self._connection.backend.sleep(pause_for(error, BUSY_SECONDS, left=LONGEST_RETRY_AFTER))
             else:
-                self.answered_at = time.monotonic()
-                return answer
+                self.responded_at = time.monotonic()
+                return response
 
 
-class Creating(_Exchange):
+class CreateExchange(_Exchange):
     """Creates one video per call, from the first pending request."""
 
     async def __call__(self, pending: Mapping[str, Request], *, wait: bool) -> Results:
@@ -58,17 +58,17 @@ class Creating(_Exchange):
         try:
             return [(key, read_video(await self._send(request)), None)]
         except AiprodClientError as error:
-            if error.status == 413 or (error.status in OF_THE_REQUEST and error.code != "http_error"):  # 413 may be a proxy's
+            if error.status == 413 or (error.status in REQUEST_ERROR_STATUSES and error.code != "http_error"):  # 413 may be a proxy's
                 return [(key, None, error)]
             raise
 
 
-class Following(_Exchange):
+class FollowExchange(_Exchange):
     """Asks in one request which of the pending videos have ended."""
 
     async def __call__(self, pending: Mapping[str, None], *, wait: bool) -> Results:
         # The first request does not wait: only a server that has answered is given time to return.
-        request = routes.ended(pending, wait=wait and self.answered_at is not None)
+        request = routes.ended(pending, wait=wait and self.responded_at is not None)
         record = read_record(await self._send(request), required="ended")
         jobs = [video_of(each) for each in record["ended"]]
         return [*((job.id, job, error_of_job(job)) for job in jobs), *((each, None, not_found(each)) for each in record["missing"])]

@@ -18,7 +18,7 @@ from aiprod_client.settings import VideoSettings
 
 IN_FLIGHT, MAX_IN_FLIGHT = 100, 1000  # videos that are followed at once: by default, and by the server's limit
 LONGEST_KEY = 200  # characters of an idempotency key; the server allows 255, and the item's index is appended
-TIMEOUT = 300.0  # the default `patience`: seconds to wait for a stopped server to come back
+DEFAULT_PATIENCE = 300.0  # the default `patience`: seconds to wait for a stopped server to come back
 GATHER_SECONDS = 1.0  # how long `follow` collects ids from the iterable before it asks about them
 AWAY_SECONDS = 1.0  # between two tries to reach a server that has stopped
 
@@ -46,9 +46,9 @@ class Result(Generic[V]):
 
 
 class Exchange(Protocol[Q_contra, V]):
-    """Carries requests over HTTP or gRPC. `answered_at` is the `time.monotonic()` of the last response, or None."""
+    """Carries requests over HTTP or gRPC. `responded_at` is the `time.monotonic()` of the last response, or None."""
 
-    answered_at: float | None
+    responded_at: float | None
 
     async def __call__(self, pending: Mapping[str, Q_contra], /, *, wait: bool) -> list[tuple[str, V | None, AiprodClientError | None]]:
         """Send what the server does not have yet. Return the results that have come, by their keys; with `wait` it may wait for one."""
@@ -97,7 +97,7 @@ async def each_result(
                 break
         if pending:
             wait = flying >= in_flight or source.has_ended
-            for key, video, failure in await _patiently(exchange, pending, wait=wait, patience=patience, sleep=sleep):
+            for key, video, failure in await _call_with_patience(exchange, pending, wait=wait, patience=patience, sleep=sleep):
                 del pending[key]
                 for index in indexes.pop(key):
                     flying -= 1
@@ -137,7 +137,7 @@ class _Source:
         return self._index, item
 
 
-async def _patiently(
+async def _call_with_patience(
     exchange: Exchange[Q, V], pending: Mapping[str, Q], *, wait: bool, patience: float, sleep: Sleep
 ) -> list[tuple[str, V | None, AiprodClientError | None]]:
     """Call the exchange. A server that has answered before gets `patience` seconds to return."""
@@ -146,9 +146,9 @@ async def _patiently(
         try:
             return await exchange(pending, wait=wait)
         except AiprodClientError as error:
-            if exchange.answered_at is None or not exchange.is_away(error):
+            if exchange.responded_at is None or not exchange.is_away(error):
                 raise
-            if exchange.answered_at > gone_at and patience:
+            if exchange.responded_at > gone_at and patience:
                 gone_at = time.monotonic()
                 log.warning("%s; waiting %g s for the server to return", error, patience)
             left = gone_at + patience - time.monotonic()
@@ -182,7 +182,7 @@ def split(wanted: Wanted) -> tuple[str, VideoSettings]:
 
 
 def check_size(size: int, *, is_form: bool = False) -> None:
-    maximum = routes.MAX_FORM_BYTES if is_form else routes.MOST_BYTES
+    maximum = routes.MAX_FORM_BYTES if is_form else routes.MAX_JSON_BYTES
     if size > maximum:
         raise ValueError(f"the request must be at most {maximum} bytes, got {size}; send smaller files")
 

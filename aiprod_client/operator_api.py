@@ -60,11 +60,11 @@ class OperatorCalls:
         The other calls take an unknown name for an empty selection. This one raises AiprodClientError
         for it.
         """
-        asked = _given({name: getattr(where, name) for name in NAMES})
-        if not asked:
+        names = _given({name: getattr(where, name) for name in NAMES})
+        if not names:
             return where
-        answer = await self._connection.send(Request("GET", "/v1/names", asked, timeout=SLOW_SECONDS))
-        return replace(where, key=read_record(answer, required="key")["key"])
+        response = await self._connection.send(Request("GET", "/v1/names", names, timeout=SLOW_SECONDS))
+        return replace(where, key=read_record(response, required="key")["key"])
 
     async def operator_status(self) -> Record:
         """Get whether the server is paused or drained, and count live and failed jobs."""
@@ -148,8 +148,8 @@ class OperatorCalls:
           where: Which jobs, without `status`, `error` and `id`. The default period is the last 30 days.
           group_by: Some of tenant, key, user, model and day. The default is the first three.
         """
-        answer = await self._connection.send(_ask_usage(where, group_by, "json"))
-        return read_record(answer, required="data")
+        response = await self._connection.send(_ask_usage(where, group_by, "json"))
+        return read_record(response, required="data")
 
     async def usage_csv(
         self,
@@ -161,8 +161,8 @@ class OperatorCalls:
         return (await self._connection.send(_ask_usage(where, group_by, "csv"))).text
 
     async def _operate(self, method: str, path: str, *, required: str, **query: Any) -> Record:
-        answer = await self._connection.send(Request(method, f"{ROOT}/{path}", _given(query)))
-        return read_record(answer, required=required)
+        response = await self._connection.send(Request(method, f"{ROOT}/{path}", _given(query)))
+        return read_record(response, required=required)
 
     async def _change_all(self, action: str, confirmed: Sequence[str] | None, **body: Any) -> Record:
         """Send a request for each page of jobs, and add up the answers."""

@@ -23,24 +23,24 @@ class Failures:
     """
 
     def __init__(self, retries: Retries, *, patience: float) -> None:
-        self._retries, self._timeout = retries, patience
+        self._retries, self._patience = retries, patience
         self._count = 0
         self._gone_at: float | None = None
 
     def clear(self) -> None:
         self._count, self._gone_at = 0, None
 
-    def pause_after(self, error: AiprodClientError, answer: httpx2.Response | None = None, *, is_away: bool) -> float:
+    def pause_after(self, error: AiprodClientError, response: httpx2.Response | None = None, *, is_away: bool) -> float:
         """Return the seconds until the next request, or raise the error."""
         self._count += 1
-        if (delay := self._retries.delay(self._count, answer)) is not None:
-            return pause_for(error, delay)  # gRPC has no `answer`
-        if is_away and self._timeout and self._gone_at is None:
+        if (delay := self._retries.delay(self._count, response)) is not None:
+            return pause_for(error, delay)  # gRPC has no `response`
+        if is_away and self._patience and self._gone_at is None:
             self._gone_at = time.monotonic()
-            log.warning("%s; waiting %g s for the server to return", error, self._timeout)
-        if not is_away or self._gone_at is None or time.monotonic() - self._gone_at >= self._timeout:
+            log.warning("%s; waiting %g s for the server to return", error, self._patience)
+        if not is_away or self._gone_at is None or time.monotonic() - self._gone_at >= self._patience:
             raise error
-        return pause_for(error, AWAY_SECONDS, left=self._gone_at + self._timeout - time.monotonic())
+        return pause_for(error, AWAY_SECONDS, left=self._gone_at + self._patience - time.monotonic())
 
 
 async def play(connection: Connection, video: str | VideoJob, *, offset: int, patience: float) -> AsyncGenerator[bytes, None]:
@@ -49,20 +49,20 @@ async def play(connection: Connection, video: str | VideoJob, *, offset: int, pa
         await connection.send(routes.retrieve(video))
     failures = Failures(connection.retries, patience=patience)
     while True:
-        before, answer = offset, None
+        before, response = offset, None
         try:
-            async with connection.open(routes.stream(video, offset=offset)) as answer:
-                if not answer.is_error:
-                    async for chunk in connection.chunks(answer):
+            async with connection.open(routes.stream(video, offset=offset)) as response:
+                if not response.is_error:
+                    async for chunk in connection.chunks(response):
                         offset += len(chunk)
                         failures.clear()
                         yield chunk
                     if offset == before:
                         return
                     continue
-                error = error_of(answer)
+                error = error_of(response)
         except NoAnswerError as lost:
-            answer, error = None, lost
+            response, error = None, lost
         job = None
         if error.code in ("timeout", "unreachable", "http_error", "conflict"):
             with suppress(AiprodClientError):
@@ -70,9 +70,9 @@ async def play(connection: Connection, video: str | VideoJob, *, offset: int, pa
         if job is not None and (ended := error_of_job(job)) is not None:
             raise ended
         has_more = job is not None and not job.is_final and not job.stream_broken
-        if has_more and (answer is None or answer.is_server_error):
+        if has_more and (response is None or response.is_server_error):
             # A stream is silent until its next chunk is made, and proxies end silent requests.
             failures.clear()
             await connection.backend.sleep(pause_for(error, connection.retries.first_delay, left=LONGEST_RETRY_AFTER))
         else:
-            await connection.backend.sleep(failures.pause_after(error, answer, is_away=is_away(error)))
+            await connection.backend.sleep(failures.pause_after(error, response, is_away=is_away(error)))

@@ -16,55 +16,55 @@ _LINKS = TypeAdapter(VideoLinks)
 _PAGE = TypeAdapter(VideoPage)
 
 
-def error_of(answer: httpx2.Response) -> AiprodClientError:
+def error_of(response: httpx2.Response) -> AiprodClientError:
     """Convert an error response into an AiprodClientError, with the server's message if it has one."""
-    request_id = answer.headers.get("x-request-id")
+    request_id = response.headers.get("x-request-id")
     try:
-        document = answer.json()
+        document = response.json()
         error = document["error"]
         message, code, param = error["message"], error["code"], error.get("param")
     except (ValueError, KeyError, TypeError):
-        message = f"the server answered {answer.status_code} {answer.reason_phrase} and gave no reason"
+        message = f"the server answered {response.status_code} {response.reason_phrase} and gave no reason"
         document, code, param = {}, "http_error", None
     return AiprodClientError(
         message,
         code=code,
         param=param,
-        status=answer.status_code,
+        status=response.status_code,
         request_id=request_id,
-        retry_after=read_retry_after(answer),
+        retry_after=read_retry_after(response),
         subcode=document.get("subcode"),
         hint=document.get("hint"),
     )
 
 
-def read_record(answer: httpx2.Response, *, required: str) -> dict[str, Any]:
+def read_record(response: httpx2.Response, *, required: str) -> dict[str, Any]:
     """Return a JSON object that has the required field. Raises AiprodClientError for anything else."""
     try:
-        record = answer.json()
+        record = response.json()
     except ValueError:
         record = None
     if not isinstance(record, dict) or required not in record:
-        server = str(answer.url.copy_with(raw_path=b"/")).rstrip("/")
+        server = str(response.url.copy_with(raw_path=b"/")).rstrip("/")
         raise not_aiprod(f"{server} is not an AIPROD server: its answer has no field {required!r}")
     return record
 
 
-def read_video(answer: httpx2.Response) -> VideoJob:
-    return video_of(read_record(answer, required="id"))
+def read_video(response: httpx2.Response) -> VideoJob:
+    return video_of(read_record(response, required="id"))
 
 
-def read_page(answer: httpx2.Response) -> VideoPage:
-    record = read_record(answer, required="data")
+def read_page(response: httpx2.Response) -> VideoPage:
+    record = read_record(response, required="data")
     try:
         return _PAGE.validate_python({**record, "data": [video_of(item) for item in record["data"]]})
     except (ValidationError, TypeError) as error:
         raise not_aiprod(f"the server sent an invalid list of videos: {error}") from error
 
 
-def read_links(answer: httpx2.Response) -> VideoLinks:
+def read_links(response: httpx2.Response) -> VideoLinks:
     try:
-        return _LINKS.validate_python(read_record(answer, required="video"))
+        return _LINKS.validate_python(read_record(response, required="video"))
     except ValidationError as error:
         raise not_aiprod(f"the server sent invalid links: {error}") from error
 

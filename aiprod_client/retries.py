@@ -38,9 +38,9 @@ class Retries:
         """
         if failures > self.most or (answer is not None and not is_temporary(answer)):
             return None
-        asked = None if answer is None else read_retry_after(answer)
-        if asked is not None:
-            return asked if asked <= LONGEST_RETRY_AFTER else None
+        retry_after = None if answer is None else read_retry_after(answer)
+        if retry_after is not None:
+            return retry_after if retry_after <= LONGEST_RETRY_AFTER else None
         # Random, so that clients that failed together do not come back together.
         return min(self.first_delay * 2.0 ** min(failures - 1, 1000), self.longest_delay) * random.uniform(0.75, 1)
 

@@ -18,7 +18,7 @@ VIDEOS = "/v1/videos"
 JSON = "application/json"
 DATA_URL = re.compile(r"data:[^,]*;base64,")
 MODELS = Request("GET", "/v1/models")
-MOST_BYTES = 35_000_000  # the largest JSON body; a larger one could break the connection before the server refuses it
+MAX_JSON_BYTES = 35_000_000  # the largest JSON body; a larger one could break the connection before the server refuses it
 MAX_FORM_BYTES = 535_000_000  # the largest multipart form, which carries videos and audio as files
 SILENCE_SECONDS = 45.0  # an event stream that is silent this long counts as broken; the server sends something every 15 s
 STREAM_BYTES = 4 * 2**20  # bytes of a video stream per response, which bounds what the server buffers for a slow reader
@@ -47,7 +47,7 @@ def _encode(body: Mapping[str, Any]) -> tuple[bytes, str]:
     """Return a body and its type: JSON, or a form where videos and audio make that too large."""
     # Not httpx2's encoding, which raises on NaN: the server refuses it and names the field.
     content = dumps(body).encode()
-    if len(content) <= MOST_BYTES or not (files := dict(_large_files(body))):
+    if len(content) <= MAX_JSON_BYTES or not (files := dict(_large_files(body))):
         return content, JSON
     del content
     fields = {name: value for name, value in body.items() if name not in files}

@@ -73,8 +73,8 @@ class AllCommands(Commands):
 app = group("aiprod", help=HELP, add_completion=True, cls=AllCommands)
 
 
-def _print_version(is_asked: bool) -> None:
-    if is_asked:
+def _print_version(is_given: bool) -> None:
+    if is_given:
         from deployments.version import find_version
 
         typer.echo(f"aiprod {find_version()}")

@@ -85,17 +85,17 @@ def print_rows(header: Sequence[str], rows: Iterable[Sequence[str]], *, spare: S
     """
     console = Terminal()
     lines = [[one_line(value) for value in row] for row in (header, *rows)]
-    columns = {name: [line[place] for line in lines] for place, name in enumerate(header)}
+    columns = {name: [line[index] for line in lines] for index, name in enumerate(header)}
     last = columns.pop(header[-1])
     widths = {name: max(map(cell_len, column)) + 1 for name, column in columns.items()}
     for name in spare:
         if sum(widths.values()) + SHORTEST_CUT <= console.width:
             break
         del widths[name]
-    room = max(console.width - sum(widths.values()), SHORTEST_CUT)
+    max_width = max(console.width - sum(widths.values()), SHORTEST_CUT)
     for number, value in enumerate(last):
         cut = Text(value)
-        cut.truncate(room, overflow="ellipsis")
+        cut.truncate(max_width, overflow="ellipsis")
         console.say("".join([*(set_cell_size(columns[name][number], width) for name, width in widths.items()), cut.plain]).rstrip())
 
 
@@ -103,20 +103,20 @@ def print_facts(facts: Iterable[tuple[str, str]]) -> None:
     """Print a name and its value on each line. A value's further lines are indented and marked."""
     shown, console = list(facts), Terminal()
     width = max(len(name) for name, _ in shown)
-    room = max(console.width - width - 1 - len(CONTINUED), SHORTEST_CUT)
+    max_width = max(console.width - width - 1 - len(CONTINUED), SHORTEST_CUT)
     for name, value in shown:
-        first, *others = [part for line in _lines_of(value) or [""] for part in _wrap(line, room, console)]
+        first, *others = [part for line in _lines_of(value) or [""] for part in _wrap(line, max_width, console)]
         console.say(f"{name:{width}} {first}")
         for line in others:
             console.say(f"{'':{width}} {CONTINUED}{line}")
 
 
-def _wrap(line: str, room: int, console: Terminal) -> list[str]:
+def _wrap(line: str, max_width: int, console: Terminal) -> list[str]:
     """Break a line that a terminal would continue at its left edge. A single word stays whole, since people paste ids."""
     is_word = re.fullmatch(r"[!-~]*", line) is not None
     if is_word or not console.is_terminal:
         return [line]
-    return [part.plain.rstrip() for part in Text(line).wrap(console, room, overflow="fold")]
+    return [part.plain.rstrip() for part in Text(line).wrap(console, max_width, overflow="fold")]
 
 
 class Show(Protocol):
@@ -265,13 +265,13 @@ def job_facts(job: VideoJob) -> list[tuple[str, str]]:
     if job.current is not None:
         facts["current"] = f"{job.current.step} at {job.current.stage}, {job.current.done} of {job.current.total}"
     applied = (
-        f"{lora.name}={lora.scale:g} in {_place_of_lora([receipt.stage], lora.transformer)}"
+        f"{lora.name}={lora.scale:g} in {_lora_target([receipt.stage], lora.transformer)}"
         for receipt in job.stages
         for lora in receipt.loras
     )
     if loras := "; ".join(dict.fromkeys(applied)):
         facts["loras"] = loras
-    if left_out := word_left_out(job.stages):
+    if left_out := describe_left_out(job.stages):
         facts["left out"] = left_out
     if job.metadata:
         facts["metadata"] = ", ".join(f"{key}={text}" for key, text in job.metadata.items())
@@ -315,14 +315,14 @@ def models_table(models: Iterable[dict[str, Any]]) -> Table:
 def loras_table(models: Iterable[dict[str, Any]]) -> Table:
     """Show where each LoRA acts, or why it cannot be used."""
 
-    def place(lora: dict[str, Any]) -> str:
-        return f"nowhere: {lora['fault']}" if lora["fault"] else _place_of_lora(lora["stages"], lora.get("transformer"))
+    def target(lora: dict[str, Any]) -> str:
+        return f"nowhere: {lora['fault']}" if lora["fault"] else _lora_target(lora["stages"], lora.get("transformer"))
 
-    rows = ((model["id"], lora["name"], place(lora)) for model in models for lora in model.get("loras", ()))
+    rows = ((model["id"], lora["name"], target(lora)) for model in models for lora in model.get("loras", ()))
     return make_table(("model", "LoRA", "acts in"), rows)
 
 
-def _place_of_lora(stages: Sequence[str], transformer: str | None) -> str:
+def _lora_target(stages: Sequence[str], transformer: str | None) -> str:
     noise = "high and low" if transformer == "both" else transformer
     return ", ".join(stages) + ("" if noise is None else f" ({noise} noise)")
 
@@ -338,7 +338,7 @@ def catalogue_table(models: Iterable[dict[str, Any]]) -> Table:
     return make_table(heads, map(row, models), numbers=("GB to fetch", "GB loaded", "GB here"))
 
 
-def word_left_out(steps: Iterable[StageReceipt | StageTime]) -> str:
+def describe_left_out(steps: Iterable[StageReceipt | StageTime]) -> str:
     """Say what `acceleration` has left out of a video; empty: nothing."""
     return "; ".join(dict.fromkeys(f"{each.left_out} in {each.step}" for each in steps if each.left_out))
 

@@ -70,8 +70,8 @@ class DeviceStages:
     def run(self, name: str, call: Any, progress: Progress) -> Any:
         """Have a stage answer a call. Raises DeviceMemoryError."""
         self.load([name])
-        answer = partial(self._answer, name, call, progress)
-        made = self._compute(name, partial(self._gpu.run, name, answer, call=call), call_error)
+        work = partial(self._call_stage, name, call, progress)
+        made = self._compute(name, partial(self._gpu.run, name, work, call=call), call_error)
         return made.result() if isinstance(made, Future) else made
 
     def unload(self) -> None:
@@ -82,7 +82,7 @@ class DeviceStages:
         self._gpu = GPU(self.device)  # the old one holds the weights that are offloaded to RAM
         self._gpu.recover()
 
-    def _answer(self, name: str, call: Any, progress: Progress) -> Any:
+    def _call_stage(self, name: str, call: Any, progress: Progress) -> Any:
         """Return a stage's answer or its future: while a GPU decodes, another thread encodes."""
         stage = self._loaded[name]
         if self._gpu.is_cpu or not isinstance(stage, FinishingStage):

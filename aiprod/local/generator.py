@@ -121,15 +121,15 @@ class VideoGenerator:
             progress.advance(0, 0)
             return progress
 
-        asked = self._read(prompt, settings)
+        planned = self._read(prompt, settings)
         with self._lock:
             try:
-                self._stages.load(step.call.stage for step in asked.plan.steps)
-                video = generate(asked.request, plan=asked.plan, stages=self._stages, watch=watch)
+                self._stages.load(step.call.stage for step in planned.plan.steps)
+                video = generate(planned.request, plan=planned.plan, stages=self._stages, watch=watch)
             except KeyboardInterrupt:
                 self.close()  # Ctrl-C may come while weights are half moved, or hold half a LoRA
                 raise
-        return replace(video, warnings=(*asked.warnings, *video.warnings))
+        return replace(video, warnings=(*planned.warnings, *video.warnings))
 
     def plan(self, prompt: str, settings: VideoSettings = VideoSettings()) -> dict[str, Any]:
         """Check a request and return its steps, as `Client.plan` does. Loads no weights."""

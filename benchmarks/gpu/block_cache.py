@@ -17,7 +17,7 @@ from typing import Any, cast
 
 import torch
 
-from aiprod.cli.videos.inprocess import understand
+from aiprod.cli.videos.inprocess import plan_request
 from aiprod_client.settings import VideoSettings
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.ltx2.family import LTX2Family
@@ -43,7 +43,7 @@ def main() -> None:
 
 def compare(family: LTX2Family, prompt: str, settings: VideoSettings, thresholds: Sequence[float]) -> Iterator[dict[str, Any]]:
     """Yield a row for the draft without the cache, then one for each threshold."""
-    plan = understand(prompt, replace(settings, model="ltx2/ti2vid_one_stage", seed=0), family=family).plan
+    plan = plan_request(prompt, replace(settings, model="ltx2/ti2vid_one_stage", seed=0), family=family).plan
     calls = {step.name: step.call for step in plan.steps}
     call = fill(calls["draft"], {"prompt": _load("text_encoder", family).run(calls["prompt"], NoProgress())})
     exact = None

@@ -32,7 +32,7 @@ from torch import nn
 
 from aiprod.capacity.gpus import GPUKind, find_gpu
 from aiprod.capacity.rehearsal.runner import Rehearsal
-from aiprod.cli.videos.inprocess import family_named, understand
+from aiprod.cli.videos.inprocess import family_named, plan_request
 from aiprod_client.settings import VideoSettings
 from aiprod_components.architectures.aiprod.options import BackboneOptions
 from aiprod_components.architectures.ltx2.family import LTX2Family, ltx2_without_weights
@@ -169,7 +169,7 @@ def family_for(model: str) -> Family:
 
 
 def plan_for(family: Family, settings: VideoSettings) -> Plan:
-    return understand(PROMPT, settings, family=family).plan
+    return plan_request(PROMPT, settings, family=family).plan
 
 
 def stages(family: Family, plan: Plan, device: torch.device, *, forms: Mapping[str, Family], repeats: int) -> Iterator[dict[str, Any]]:

@@ -62,7 +62,7 @@ def config_of(form: str) -> dict[str, Any]:
 def _serving(form: str, *, patience: float) -> Iterator[Server]:
     with tempfile.TemporaryDirectory() as folder:
         (path := Path(folder) / "serve_config.yaml").write_text(yaml.safe_dump(config_of(form)), encoding="utf-8")
-        with running_server(path, port=free_port(), patience=patience, data=Path(folder) / "data") as server:
+        with running_server(path, port=free_port(), start_timeout=patience, data=Path(folder) / "data") as server:
             yield server
 
 

@@ -205,7 +205,7 @@ def test_a_server_makes_the_videos_that_the_killed_one_had_begun(folder: Path, a
     key = make_api(folder).key("local")  # its database has keys
     with (
         (tmp_path / "log").open("wb") as log,
-        running_server(CONFIG, port=free_port(), patience=TIMEOUT, log=log, data=folder) as server,
+        running_server(CONFIG, port=free_port(), start_timeout=TIMEOUT, log=log, data=folder) as server,
         Client(server.url, api_key=key) as client,
     ):
         for video_id in unfinished(answers):

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from aiprod.capacity.timing.measured_gpu import MeasuredGPU
 from aiprod.cli.gpu_check.processes import Child, ChildError
-from aiprod.cli.gpu_check.results import FAILED, OF_MODEL, PASSED, SKIPPED, SPEEDS, Machine, Result
+from aiprod.cli.gpu_check.results import FAILED, MODEL_PREFIX, PASSED, SKIPPED, SPEEDS, Machine, Result
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import numbered, write_file
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 CHECKER = f"{__name__}.checks:Checker"  # the class that the child process instantiates
 TIMEOUT = 600.0  # seconds for one check; compiling takes minutes
-FOR_A_MODEL = 6  # factor on TIMEOUT for a check of --model, which loads real weights and makes a whole video
+MODEL_TIMEOUT_FACTOR = 6  # factor on TIMEOUT for a check of --model, which loads real weights and makes a whole video
 # Matches the names of environment variables whose values the report must not show.
 SECRET = re.compile("KEY|TOKEN|SECRET|PASSWORD|PEPPER|CREDENTIAL", re.IGNORECASE)
 SHORTEST_SECRET = 6  # characters; a shorter value, such as `false`, is a setting and is not redacted
@@ -88,7 +88,7 @@ def check_gpus(
     show: Callable[[str], None],
     model: "NamedModel | None" = None,
     checker: str = CHECKER,
-    patience: float = TIMEOUT,
+    timeout: float = TIMEOUT,
 ) -> Report:
     """Run the checks whose names contain `only` on each kind of GPU. After each check, write the file and `show` a line.
 
@@ -101,7 +101,10 @@ def check_gpus(
         report.seconds = round(time.monotonic() - began, 1)
         write_file(file, json.dumps(report.record(), indent=2, ensure_ascii=False) + "\n")
 
-    with tempfile.TemporaryDirectory(prefix="aiprod-") as folder, closing(_Restarted(checker, Path(folder), patience, model)) as process:
+    with (
+        tempfile.TemporaryDirectory(prefix="aiprod-") as folder,
+        closing(_CheckerProcess(checker, Path(folder), timeout, model)) as process,
+    ):
         try:
             report.machine = machine = process.ask(0, "machine")
             report.fault = machine.fault
@@ -119,13 +122,13 @@ def check_gpus(
     return report
 
 
-def _run(process: "_Restarted", names: list[str], machine: Machine, *, show: Callable[[str], None]) -> Iterator[Result]:
+def _run(process: "_CheckerProcess", names: list[str], machine: Machine, *, show: Callable[[str], None]) -> Iterator[Result]:
     kinds = [gpu.name for gpu in machine.cards]
     for gpu in sorted({kinds.index(kind) for kind in kinds}):
         show(f"card {gpu}: {kinds[gpu]}")
         for name in names:
             try:
-                result: Result = process.ask(gpu, "run", name, longer=FOR_A_MODEL if name.startswith(OF_MODEL) else 1)
+                result: Result = process.ask(gpu, "run", name, longer=MODEL_TIMEOUT_FACTOR if name.startswith(MODEL_PREFIX) else 1)
             except ChildError as error:
                 result = Result(name, FAILED, reason=str(error), details=error.output)
             if result.details:
@@ -133,7 +136,7 @@ def _run(process: "_Restarted", names: list[str], machine: Machine, *, show: Cal
             yield replace(result, card=gpu)
 
 
-class _Restarted:
+class _CheckerProcess:
     """Runs the checker in a child process. The child starts on first use, and again after `close` or for another GPU."""
 
     def __init__(self, checker: str, folder: Path, timeout: float, model: "NamedModel | None") -> None:

@@ -23,7 +23,7 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 
 from aiprod.cli.diagnosis.doctor import PACKAGES, version_of
-from aiprod.cli.gpu_check.context import CannotRunError, Place
+from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
 from aiprod.cli.gpu_check.full_gpu import FULL_GPU
 from aiprod.cli.gpu_check.gpu_speeds import check_speeds
 from aiprod.cli.gpu_check.large_kernels import NO_FLOAT8, large_kernel_checks, need_triton
@@ -33,7 +33,7 @@ from aiprod.cli.gpu_check.named_model import NamedModel
 from aiprod.cli.gpu_check.processes import Child
 from aiprod.cli.gpu_check.results import FAILED, GPU, PASSED, SKIPPED, SPEEDS, Machine, Result
 from aiprod.cli.gpu_check.small_models import small_model
-from aiprod.cli.gpu_check.vae_checks import VAE_SAVINGS, VAESaving
+from aiprod.cli.gpu_check.vae_checks import VAE_OPTIMIZATIONS, VAEOptimization
 from aiprod_components.architectures import ARCHITECTURES, make_family
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.devices.detection import ALLOCATOR, CHOICE, CPU, nvidia_driver, usable_gpu
@@ -83,7 +83,7 @@ class Check(Protocol):
     @property
     def reference(self) -> str: ...
 
-    def prepare(self, place: Place) -> tuple[Work, Work]:
+    def prepare(self, context: CheckContext) -> tuple[Work, Work]:
         """Return the optimized computation and the plain one. Raises CannotRunError."""
         ...
 
@@ -92,52 +92,52 @@ class Check(Protocol):
 class Kernel:
     """Checks a single operation. `forms` returns its optimized and its plain implementation."""
 
-    forms: Callable[[Place], tuple[Callable[[], Tensor], Callable[[], Tensor]]]
+    forms: Callable[[CheckContext], tuple[Callable[[], Tensor], Callable[[], Tensor]]]
     tolerance: float = FLOAT32  # one rounding to bfloat16 stays below that too
     reference: str = "plain PyTorch"
 
-    def prepare(self, place: Place) -> tuple[Work, Work]:
-        own, plain = self.forms(place)
+    def prepare(self, context: CheckContext) -> tuple[Work, Work]:
+        own, plain = self.forms(context)
         return lambda: iter([("result", own())]), lambda: iter([("result", plain())])
 
 
-def _fused(kernel: fused.Kernel[..., Any], place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
-    need_triton(kernel, place)
-    if error := kernel.fault(place.device, torch.bfloat16):  # of all its variants and results
+def _fused(kernel: fused.Kernel[..., Any], context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    need_triton(kernel, context)
+    if error := kernel.fault(context.device, torch.bfloat16):  # of all its variants and results
         raise ConfigError(f"replicas fall back to plain PyTorch: {error}")
 
     def last_result(form: Callable[..., Any], given: tuple[Any, ...]) -> Tensor:
         made = form(*given)
         return made if isinstance(made, Tensor) else made[-1]
 
-    trial = partial(kernel.trial, place.device, torch.bfloat16, tokens=4096)  # for each form, since it may overwrite its arguments
+    trial = partial(kernel.trial, context.device, torch.bfloat16, tokens=4096)  # for each form, since it may overwrite its arguments
     return partial(last_result, kernel.triton, trial()), partial(last_result, kernel.plain, trial())
 
 
-def _product(place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
-    if not multiplies(place.device):
+def _product(context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    if not multiplies(context.device):
         raise CannotRunError(NO_FLOAT8)
-    layer, tokens = nn.Linear(4096, 4 * 4096).to(place.device, torch.bfloat16), place.random(4096, 4096)
+    layer, tokens = nn.Linear(4096, 4 * 4096).to(context.device, torch.bfloat16), context.random(4096, 4096)
     return partial(Float8Linear(layer), tokens), partial(layer, tokens)
 
 
-def _lora(place: Place, *, is_merged: bool) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
-    width = 4096 if place.is_large else 64
-    tokens = place.random(4 * width if is_merged else width // 2, width)
-    change = LowRank(place.random(64, width) / math.sqrt(width), place.random(width, 64) / 8, 1.0)
+def _lora(context: CheckContext, *, is_merged: bool) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    width = 4096 if context.is_large else 64
+    tokens = context.random(4 * width if is_merged else width // 2, width)
+    change = LowRank(context.random(64, width) / math.sqrt(width), context.random(width, 64) / 8, 1.0)
 
     def with_lora(*, lean: bool) -> Callable[[], Tensor]:
         torch.manual_seed(0)
-        layer = nn.Linear(width, width).to(place.device, torch.bfloat16)
+        layer = nn.Linear(width, width).to(context.device, torch.bfloat16)
         LayerHooks(layer, lean=lean).active.append((change, (0.8,)))
         return partial(layer, tokens)
 
     return with_lora(lean=True), with_lora(lean=False)
 
 
-def _vae(saving: VAESaving, place: Place) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+def _vae(optimization: VAEOptimization, context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
     _need_diffusers()
-    return saving.forms(place.device, place.folder, is_large=place.is_large)
+    return optimization.forms(context.device, context.folder, is_large=context.is_large)
 
 
 def _need_diffusers() -> None:
@@ -145,14 +145,14 @@ def _need_diffusers() -> None:
         raise CannotRunError(f"this needs diffusers; install it with: {install_command('diffusers')}")
 
 
-def _attention(place: Place, *, is_masked: bool) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
-    tokens = 4096 if place.is_large else 64
-    q, k, v = place.random(3, 1, tokens, 8, 128)
-    kept = tokens - tokens // 3 * is_masked
-    mask = (torch.arange(tokens) < kept)[None].to(place.device) if is_masked else None
+def _attention(context: CheckContext, *, is_masked: bool) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    tokens = 4096 if context.is_large else 64
+    q, k, v = context.random(3, 1, tokens, 8, 128)
+    visible = tokens - tokens // 3 * is_masked
+    mask = (torch.arange(tokens) < visible)[None].to(context.device) if is_masked else None
 
     def plain() -> Tensor:
-        queries, keys, values = (part.float().transpose(1, 2) for part in (q, k[:, :kept], v[:, :kept]))
+        queries, keys, values = (part.float().transpose(1, 2) for part in (q, k[:, :visible], v[:, :visible]))
         return (F.softmax(queries @ keys.mT / math.sqrt(q.shape[-1]), dim=-1) @ values).transpose(1, 2)
 
     return partial(attention, q, k, v, mask=mask), plain
@@ -185,7 +185,7 @@ MODELS = {
 
 
 @dataclass(frozen=True)
-class Served:
+class RequestCheck:
     """Compares a request to a model with the options `own` against one without them. Both sides get the options `both`.
 
     With `on_cpu` the reference runs on the CPU. `shared` names the stage that is split across ranks, at most `max_ranks`.
@@ -207,35 +207,35 @@ class Served:
         plain = "reference: true in" if self.both.get("reference") else "plain"
         return "the CPU" if self.on_cpu else "one card" if self.shared else f"{plain} {precision}"
 
-    def prepare(self, place: Place) -> tuple[Work, Work]:
-        model, heads = MODELS[self.model], 8 if place.is_large else 2
-        if self.shared and place.cards < 2:
+    def prepare(self, context: CheckContext) -> tuple[Work, Work]:
+        model, heads = MODELS[self.model], 8 if context.is_large else 2
+        if self.shared and context.num_gpus < 2:
             raise CannotRunError("this needs two cards")
-        if self.own.get("compile") and place.device.type not in COMPILING:
-            raise CannotRunError(f"PyTorch does not compile for {place.device.type}; with {CHOICE}=cpu this is checked on the CPU")
+        if self.own.get("compile") and context.device.type not in COMPILING:
+            raise CannotRunError(f"PyTorch does not compile for {context.device.type}; with {CHOICE}=cpu this is checked on the CPU")
         if self.model != "miniature":
             _need_diffusers()
-        weights = {} if self.model == "miniature" else {"weights": str(small_model(self.folder or self.model, place.folder, heads=heads))}
+        weights = {} if self.model == "miniature" else {"weights": str(small_model(self.folder or self.model, context.folder, heads=heads))}
         plain, own = (make_family(self.model, **weights, **{**model.plain, **self.both, **more}) for more in ({}, self.own))
-        video = model.tiled if "tiling" in self.both else model.large if place.is_large and not self.on_cpu else model.small
+        video = model.tiled if "tiling" in self.both else model.large if context.is_large and not self.on_cpu else model.small
         fields = {"prompt": PROMPT, "seed": 0, **model.fields, **self.fields}
         plan = parse_request(fields | dict(zip(("num_frames", "height", "width"), video, strict=True)), family=own).plan(own)
-        count = 2 ** int(math.log2(min(place.cards, heads, self.max_ranks)))
+        count = 2 ** int(math.log2(min(context.num_gpus, heads, self.max_ranks)))
         try:
-            work = _load(own, plan, place, ranks={} if self.shared is None else {self.shared: Ranks(count, _start_rank)})
+            work = _load(own, plan, context, ranks={} if self.shared is None else {self.shared: Ranks(count, _start_rank)})
         except UnsupportedOptionError as error:  # any other error at the start fails the check
             raise CannotRunError(error.message) from error
         if self.own.get("cuda_graphs"):
             work = partial(_replaying, work)
-        return work, _load(plain, plan, replace(place, device=CPU) if self.on_cpu else place, ranks={})
+        return work, _load(plain, plan, replace(context, device=CPU) if self.on_cpu else context, ranks={})
 
 
-def _load(family: Family, plan: Plan, place: Place, *, ranks: Mapping[str, Ranks]) -> Work:
+def _load(family: Family, plan: Plan, context: CheckContext, *, ranks: Mapping[str, Ranks]) -> Work:
     stages: dict[str, Any] = {}
     for name in dict.fromkeys(step.call.stage for step in plan.steps):
-        stages[name] = stage = make_stage(name, family, device=place.device, ranks=ranks.get(name))
+        stages[name] = stage = make_stage(name, family, device=context.device, ranks=ranks.get(name))
         if isinstance(stage, SharedStage):
-            place.held.callback(stage.close)
+            context.held.callback(stage.close)
 
     def work() -> Results:
         results: dict[str, Any] = {}
@@ -293,7 +293,7 @@ def follow(factory: Factory, setup: RankSetup) -> RankWorker:
 
 
 # The optimizations of each model, each with the request or the small model that triggers it in addition to the fused blocks.
-SAVINGS: Mapping[str, Mapping[str, Options]] = {
+OPTIMIZATIONS: Mapping[str, Mapping[str, Options]] = {
     "miniature": {"fused blocks": {}},
     "wan": {
         "fused blocks": {"fields": {"guidance_scale": 1.0, "negative_prompt": ""}},
@@ -309,15 +309,15 @@ SAVINGS: Mapping[str, Mapping[str, Options]] = {
 
 def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
     """Yield a check for each value of each option that changes how a model is computed."""
-    architecture, served = ARCHITECTURES[MODELS[name].architecture], partial(Served, name)
+    architecture, served = ARCHITECTURES[MODELS[name].architecture], partial(RequestCheck, name)
     choices: Mapping[str, tuple[str, ...]] = getattr(architecture.options, "choices", {})
     half = {"precision": "bfloat16"}
     yield "precision float32", served(FLOAT32, on_cpu=True)
     for precision in choices.get("precision", half.values()):
         if precision != "float32":
             yield f"precision {precision}", served(NARROW if precision in (FLOAT8, PRODUCTS) else BFLOAT16, {"precision": precision})
-    for saving, asked in SAVINGS[name].items():
-        yield f"reference beside {saving}", served(BFLOAT16, {"reference": False}, half | {"reference": True}, **asked)
+    for optimization, extra in OPTIMIZATIONS[name].items():
+        yield f"reference beside {optimization}", served(BFLOAT16, {"reference": False}, half | {"reference": True}, **extra)
     for backend in (AUTO, *ATTENTIONS):
         if backend != PLAIN["attention"]:
             yield f"attention {backend}", served(NARROW if backend == "sage" else BFLOAT16, {"attention": backend}, half)
@@ -351,7 +351,7 @@ CHECKS: Mapping[str, Check | Measurement] = {
     "kernel attention": Kernel(partial(_attention, is_masked=False)),
     "kernel attention with a mask": Kernel(partial(_attention, is_masked=True)),
     **{f"{model} {name}": check for model in MODELS for name, check in _checks_of(model)},
-    **{name: Kernel(partial(_vae, each), each.tolerance, each.reference) for name, each in VAE_SAVINGS.items()},
+    **{name: Kernel(partial(_vae, each), each.tolerance, each.reference) for name, each in VAE_OPTIMIZATIONS.items()},
 }
 
 
@@ -387,9 +387,9 @@ class Checker:
                 if self._gpu:
                     torch.accelerator.set_device_index(self._gpu)
                 # Ranks take the GPUs in order, so only the first can lead them.
-                place = Place(device, 1 if self._gpu else _count(device), self._folder, held)
+                context = CheckContext(device, 1 if self._gpu else _count(device), self._folder, held)
                 check = self.checks[name]
-                return _judge(name, check.measure(place)) if isinstance(check, Measurement) else _compare(name, check, place)
+                return _judge(name, check.measure(context)) if isinstance(check, Measurement) else _compare(name, check, context)
         except CannotRunError as error:
             return Result(name, SKIPPED, reason=str(error))
         except Exception as error:  # noqa: BLE001 - the other checks go on
@@ -413,26 +413,26 @@ def _describe(device: torch.device, gpu: int) -> GPU:
 
 
 def _judge(name: str, measured: Measured) -> Result:
-    verdict = PASSED if measured.fault is None else FAILED
-    return Result(name, verdict, reason=measured.fault, summary=measured.summary, figures=measured.figures)
+    verdict = PASSED if measured.error is None else FAILED
+    return Result(name, verdict, reason=measured.error, summary=measured.summary, figures=measured.figures)
 
 
-def _compare(name: str, check: Check, place: Place) -> Result:
-    works = check.prepare(place)
-    (made, first), (expected, plain_first) = (_time(work, place) for work in works)
+def _compare(name: str, check: Check, context: CheckContext) -> Result:
+    works = check.prepare(context)
+    (made, first), (expected, plain_first) = (_time(work, context) for work in works)
     errors = {step: _distance(made[step], expected[step]) for step in expected}
     best, plain_best = (
-        min((_time(work, place)[1] for _ in range(3 * place.is_large)), key=lambda seconds: sum(seconds.values()), default=only)
+        min((_time(work, context)[1] for _ in range(3 * context.is_large)), key=lambda seconds: sum(seconds.values()), default=only)
         for work, only in zip(works, (first, plain_first), strict=True)
     )
-    faults = [
+    failures = [
         f"{step} is not finite, or has another size" if error is None else f"{step} is off by {error:.2g}, more than {check.tolerance:g}"
         for step, error in errors.items()
         if error is None or error > check.tolerance
     ]
     return Result(
         name,
-        FAILED if faults else PASSED,
+        FAILED if failures else PASSED,
         reference=check.reference,
         tolerance=check.tolerance,
         errors=errors,
@@ -440,16 +440,16 @@ def _compare(name: str, check: Check, place: Place) -> Result:
         seconds_by_result=best,
         first_seconds=sum(first.values()),
         reference_seconds=sum(plain_best.values()),
-        reason=f"compared with {check.reference}, {faults[0]}" if faults else None,
+        reason=f"compared with {check.reference}, {failures[0]}" if failures else None,
     )
 
 
-def _time(work: Work, place: Place) -> tuple[dict[str, Tensor], dict[str, float]]:
+def _time(work: Work, context: CheckContext) -> tuple[dict[str, Tensor], dict[str, float]]:
     """Return the results, and the seconds that each took."""
     results, seconds, began = dict[str, Tensor](), dict[str, float](), perf_counter()
     with torch.no_grad():
         for name, results[name] in work():
-            torch.get_device_module(place.device).synchronize()
+            torch.get_device_module(context.device).synchronize()
             seconds[name], began = round(perf_counter() - began, 6), perf_counter()
     return results, seconds
 

@@ -13,14 +13,14 @@ class CannotRunError(Exception):
 
 
 @dataclass(frozen=True)
-class Place:
+class CheckContext:
     """Gives a check its device, the number of GPUs that it may use, and a temporary folder.
 
     `held` is closed when the check ends. A device without CUDA gets small tensors, and a single timed run.
     """
 
     device: torch.device
-    cards: int
+    num_gpus: int
     folder: Path
     held: ExitStack
 

@@ -13,30 +13,39 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from aiprod.cli.gpu_check.context import CannotRunError, Place
-from aiprod.cli.gpu_check.measurements import Measured, Measurement, free_bytes, need_cuda, need_room, rounded, seconds_of, sixteen_bits
+from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
+from aiprod.cli.gpu_check.measurements import (
+    Measured,
+    Measurement,
+    free_bytes,
+    need_cuda,
+    need_free_memory,
+    rounded,
+    seconds_of,
+    sixteen_bits,
+)
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 
 # The shape of the test convolution: the last block of LTX-2's decoder at 1536x1024, with fewer frames.
 CHANNELS = 128
 FRAMES = 34
 SIDES = (256, 384)
-NEEDED = 5e9  # free bytes that the check needs: the input, the output, and a workspace with a copy of each
-TIGHT = 1.3  # free bytes left per byte of input: enough for the output, but not for a workspace
-LEFT = 1e9  # bytes left free before the check tries to allocate twice as many
-SLOWER = 1.5  # a slowdown above this factor is not measurement noise
-LASTING = 0.3  # seconds for which each convolution is timed
+NEEDED_BYTES = 5e9  # free bytes that the check needs: the input, the output, and a workspace with a copy of each
+FREE_PER_INPUT_BYTE = 1.3  # free bytes left per byte of input: enough for the output, but not for a workspace
+FREE_BYTES = 1e9  # bytes left free before the check tries to allocate twice as many
+MAX_SLOWDOWN = 1.5  # a slowdown above this factor is not measurement noise
+TIMING_SECONDS = 0.3  # seconds for which each convolution is timed
 
 
 @dataclass(frozen=True)
-class Refusal:
+class AllocationFailure:
     """Holds the first line of an error on a full GPU, and whether stages recognize it as out of memory."""
 
     words: str
     is_recognised: bool
 
     @property
-    def fault(self) -> str | None:
+    def error(self) -> str | None:
         return None if self.is_recognised else f"a full card says {self.words!r}, which stages do not take for a lack of memory"
 
     def __str__(self) -> str:
@@ -44,48 +53,48 @@ class Refusal:
 
 
 @dataclass(frozen=True)
-class Convolved:
+class ConvolutionCost:
     """Holds a convolution's time and workspace size. The workspace tells cuDNN's engines apart."""
 
     seconds_per_frame: float
     workspace_gb: float
 
 
-def _check_allocation(place: Place) -> Measured:
-    _need_own_memory(place)
-    with _filled(leaving=LEFT):
-        refusal = _refusal_of(partial(torch.empty, int(2 * LEFT), dtype=torch.uint8, device="cuda"))
+def _check_allocation(context: CheckContext) -> Measured:
+    _need_own_memory(context)
+    with _filled(leaving=FREE_BYTES):
+        refusal = _refusal_of(partial(torch.empty, int(2 * FREE_BYTES), dtype=torch.uint8, device="cuda"))
     if refusal is None:
         return Measured("succeeds, so the driver moves tensors to main memory, where they are slow", {"refusal": None})
-    return Measured(str(refusal), {"refusal": asdict(refusal)}, fault=refusal.fault)
+    return Measured(str(refusal), {"refusal": asdict(refusal)}, error=refusal.error)
 
 
-def _check_convolution(layout: torch.memory_format, place: Place) -> Measured:
-    _need_own_memory(place)
-    need_room(NEEDED)
+def _check_convolution(layout: torch.memory_format, context: CheckContext) -> Measured:
+    _need_own_memory(context)
+    need_free_memory(NEEDED_BYTES)
     weight = _noise(CHANNELS, CHANNELS, 3, 3, 3, layout=layout)
-    with_room = _time(_noise(1, CHANNELS, FRAMES, *SIDES, layout=layout), weight)
+    before = _time(_noise(1, CHANNELS, FRAMES, *SIDES, layout=layout), weight)
     x = _noise(1, CHANNELS, FRAMES + 1, *SIDES, layout=layout)  # a shape for which torch has no engine yet
-    with _filled(leaving=TIGHT * x.nbytes):
+    with _filled(leaving=FREE_PER_INPUT_BYTE * x.nbytes):
         refusal = _refusal_of(partial(_convolve, x, weight))
     afterwards = _time(x, weight)
-    slowdown = afterwards.seconds_per_frame / with_room.seconds_per_frame
-    keeps_slow_engine = slowdown > SLOWER
+    slowdown = afterwards.seconds_per_frame / before.seconds_per_frame
+    keeps_slow_engine = slowdown > MAX_SLOWDOWN
     figures = {
         "refusal": None if refusal is None else asdict(refusal),
-        "with_room": asdict(with_room),
+        "with_room": asdict(before),
         "afterwards": asdict(afterwards),
         "keeps_slow_engine": keeps_slow_engine,
     }
-    workspaces = f"a workspace of {afterwards.workspace_gb:.1f} GB (before: {with_room.workspace_gb:.1f})"
+    workspaces = f"a workspace of {afterwards.workspace_gb:.1f} GB (before: {before.workspace_gb:.1f})"
     verdict = "torch keeps a slow engine" if keeps_slow_engine else "it is not slowed"
     summary = f"{refusal or 'succeeds'}; afterwards {verdict}: {slowdown:.1f} times the seconds, with {workspaces}"
-    return Measured(summary, figures, fault=None if refusal is None else refusal.fault)
+    return Measured(summary, figures, error=None if refusal is None else refusal.error)
 
 
-def _need_own_memory(place: Place) -> None:
-    need_cuda(place)
-    if torch.cuda.get_device_properties(place.device).is_integrated:
+def _need_own_memory(context: CheckContext) -> None:
+    need_cuda(context)
+    if torch.cuda.get_device_properties(context.device).is_integrated:
         raise CannotRunError("this card has no memory of its own, and filling it would fill the main memory")
 
 
@@ -99,13 +108,13 @@ def _filled(*, leaving: float) -> Iterator[None]:
         torch.cuda.empty_cache()
 
 
-def _refusal_of(work: Callable[[], object]) -> Refusal | None:
+def _refusal_of(work: Callable[[], object]) -> AllocationFailure | None:
     try:
         work()
         torch.cuda.synchronize()
     except RuntimeError as error:
         said = str(error).strip().partition("\n")[0]
-        return Refusal(f"{type(error).__name__}: {said}", is_out_of_memory(error))
+        return AllocationFailure(f"{type(error).__name__}: {said}", is_out_of_memory(error))
     return None
 
 
@@ -117,14 +126,14 @@ def _convolve(x: Tensor, weight: Tensor) -> Tensor:
     return F.conv3d(x, weight, padding=(0, 1, 1))
 
 
-def _time(x: Tensor, weight: Tensor) -> Convolved:
+def _time(x: Tensor, weight: Tensor) -> ConvolutionCost:
     torch.cuda.reset_peak_memory_stats()
     made = _convolve(x, weight)
     workspace = torch.cuda.max_memory_allocated() - torch.cuda.memory_allocated()
     frames = made.shape[2]
     del made
-    seconds = seconds_of(partial(_convolve, x, weight), lasting=LASTING)
-    return Convolved(rounded(seconds / frames), round(workspace / 1e9, 2))
+    seconds = seconds_of(partial(_convolve, x, weight), duration=TIMING_SECONDS)
+    return ConvolutionCost(rounded(seconds / frames), round(workspace / 1e9, 2))
 
 
 FULL_GPU: Mapping[str, Measurement] = {

@@ -16,8 +16,8 @@ from torch import Tensor
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
 from aiprod.capacity.timing.measured_gpu import MeasuredGPU, Numbers
-from aiprod.cli.gpu_check.context import Place
-from aiprod.cli.gpu_check.measurements import Measured, need_cuda, need_room, rounded, seconds_of, sixteen_bits
+from aiprod.cli.gpu_check.context import CheckContext
+from aiprod.cli.gpu_check.measurements import Measured, need_cuda, need_free_memory, rounded, seconds_of, sixteen_bits
 from aiprod_components.devices.matmul_precision import FULL, TF32, matmul_precision
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.kernels.float8 import multiplies, narrow, scaled_product
@@ -30,8 +30,8 @@ WIDTH = HEADS * HEAD
 FEED_FORWARD = 14_336
 FRAMES = (6, 352, 640, 256)  # frames, height, width and channels in the VAE decoder's last block, including two earlier frames
 COPIED = 500_000_000  # bytes per copy, far more than a GPU's caches hold
-NEEDED = 3e9  # free bytes that the check needs; the float32 matmul takes the most
-LASTING = 1.0  # seconds for which each speed is timed, so that the clock settles at the power limit
+NEEDED_BYTES = 3e9  # free bytes that the check needs; the float32 matmul takes the most
+TIMING_SECONDS = 1.0  # seconds for which each speed is timed, so that the clock settles at the power limit
 LAUNCHES = 500  # kernel launches per round; with more than the driver's queue holds, the host would wait for the GPU
 ROUNDS = 11  # rounds of launches; their median counts
 FIRST_WITH_TF32 = 8  # the first compute capability that supports TF32
@@ -43,36 +43,36 @@ FUSED: Mapping[str, SDPBackend] = {
 }
 
 
-def check_speeds(place: Place) -> Measured:
+def check_speeds(context: CheckContext) -> Measured:
     """Measure the GPU, and store the result for `recall_speeds`."""
-    need_cuda(place)
-    need_room(NEEDED)
-    known = torch.cuda.get_device_properties(place.device)
+    need_cuda(context)
+    need_free_memory(NEEDED_BYTES)
+    known = torch.cuda.get_device_properties(context.device)
     dtype = sixteen_bits()
     gpu = MeasuredGPU(
         name=known.name,
         memory_gb=round(known.total_memory / 1e9, 1),
         has_bfloat16=dtype == torch.bfloat16,
-        products=_time_products(place.device, dtype),
+        products=_time_products(context.device, dtype),
         attention=_time_attention(dtype),
         convolution=_time_convolution(dtype),
         bandwidth=_time_memory(dtype),
         copy_speed=_time_copy(),
         launch_seconds=_time_launch(),
     )
-    _file_of(place).write_text(gpu.model_dump_json(), encoding="utf-8")
+    _file_of(context).write_text(gpu.model_dump_json(), encoding="utf-8")
     return Measured(_describe(gpu), gpu.model_dump())
 
 
-def recall_speeds(place: Place) -> MeasuredGPU | None:
+def recall_speeds(context: CheckContext) -> MeasuredGPU | None:
     """Return what this run has measured on the GPU, also in an earlier process, or None."""
-    if place.device.type != "cuda" or not (file := _file_of(place)).exists():
+    if context.device.type != "cuda" or not (file := _file_of(context)).exists():
         return None
     return MeasuredGPU.model_validate_json(file.read_text(encoding="utf-8"))
 
 
-def _file_of(place: Place) -> Path:
-    return place.folder / f"card-{torch.cuda.current_device()}.json"
+def _file_of(context: CheckContext) -> Path:
+    return context.folder / f"card-{torch.cuda.current_device()}.json"
 
 
 def _noise(*sizes: int, dtype: torch.dtype) -> Tensor:
@@ -82,16 +82,16 @@ def _noise(*sizes: int, dtype: torch.dtype) -> Tensor:
 def _time_products(device: torch.device, dtype: torch.dtype) -> dict[Numbers, float]:
     x = _noise(TOKENS, WIDTH, dtype=dtype)
     weight = _noise(FEED_FORWARD, WIDTH, dtype=dtype)
-    seconds: dict[Numbers, float] = {"16 bits": seconds_of(partial(F.linear, x, weight), lasting=LASTING)}
+    seconds: dict[Numbers, float] = {"16 bits": seconds_of(partial(F.linear, x, weight), duration=TIMING_SECONDS)}
     if multiplies(device):
         in_float8 = partial(scaled_product, *narrow.plain(x), *narrow.plain(weight), dtype=torch.bfloat16)
-        seconds["float8"] = seconds_of(in_float8, lasting=LASTING)
+        seconds["float8"] = seconds_of(in_float8, duration=TIMING_SECONDS)
     in_float32 = partial(F.linear, x.float(), weight.float())
     if torch.cuda.get_device_capability()[0] >= FIRST_WITH_TF32:
         with matmul_precision(TF32):
-            seconds["tf32"] = seconds_of(in_float32, lasting=LASTING)
+            seconds["tf32"] = seconds_of(in_float32, duration=TIMING_SECONDS)
     with matmul_precision(FULL):
-        seconds["float32"] = seconds_of(in_float32, lasting=LASTING)
+        seconds["float32"] = seconds_of(in_float32, duration=TIMING_SECONDS)
     flops = 2 * TOKENS * WIDTH * FEED_FORWARD
     return {numbers: rounded(flops / each / 1e12) for numbers, each in seconds.items()}
 
@@ -102,7 +102,7 @@ def _time_attention(dtype: torch.dtype) -> dict[str, float]:
 
     def reached(*backends: SDPBackend) -> float:
         with sdpa_kernel(list(backends)), warnings.catch_warnings(action="ignore"):  # torch warns a backend is not used
-            seconds = seconds_of(partial(F.scaled_dot_product_attention, q, k, v), lasting=LASTING)
+            seconds = seconds_of(partial(F.scaled_dot_product_attention, q, k, v), duration=TIMING_SECONDS)
         return rounded(flops / seconds / 1e12)
 
     speeds: dict[str, float] = {}
@@ -121,18 +121,18 @@ def _time_convolution(dtype: torch.dtype) -> float:
     x = _noise(*FRAMES, dtype=dtype)
     weight = _noise(channels, 3, 3, 3, channels, dtype=dtype).movedim(-1, 1)
     flops = 2 * (frames - 2) * height * width * weight.numel()
-    return rounded(flops / seconds_of(partial(convolve_frames, x, weight), lasting=LASTING) / 1e12)
+    return rounded(flops / seconds_of(partial(convolve_frames, x, weight), duration=TIMING_SECONDS) / 1e12)
 
 
 def _time_memory(dtype: torch.dtype) -> float:
     a, b, total = _noise(3, COPIED // dtype.itemsize, dtype=dtype)
-    return rounded(3 * COPIED / seconds_of(partial(torch.add, a, b, out=total), lasting=LASTING) / 1e9)
+    return rounded(3 * COPIED / seconds_of(partial(torch.add, a, b, out=total), duration=TIMING_SECONDS) / 1e9)
 
 
 def _time_copy() -> float:
     on_host = torch.ones(COPIED, dtype=torch.uint8)  # written, so that its pages exist
     on_gpu = torch.empty_like(on_host, device="cuda")
-    return rounded(COPIED / seconds_of(partial(on_gpu.copy_, on_host), lasting=LASTING) / 1e9)
+    return rounded(COPIED / seconds_of(partial(on_gpu.copy_, on_host), duration=TIMING_SECONDS) / 1e9)
 
 
 @torch.inference_mode()

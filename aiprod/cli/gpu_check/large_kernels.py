@@ -13,8 +13,8 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from aiprod.cli.gpu_check.context import CannotRunError, Place
-from aiprod.cli.gpu_check.measurements import Measured, Measurement, need_room, rounded, seconds_of, sixteen_bits
+from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
+from aiprod.cli.gpu_check.measurements import Measured, Measurement, need_free_memory, rounded, seconds_of, sixteen_bits
 from aiprod_components.extras import install_command
 from aiprod_components.kernels import float8, fused, tokens, vae
 from aiprod_components.kernels.fused import Noise, Trial
@@ -26,9 +26,9 @@ Case = tuple[Trial, int]  # a function that builds a kernel's arguments, and a t
 
 NO_FLOAT8 = "this device does not multiply float8 by rows, as an H100 does"
 SAMPLES = 16  # tokens that are compared; it must divide every token count, and the groups that share a scale
-BEYOND = 1.1 * 2**31  # elements in a kernel's first argument, so that 32-bit offsets overflow
-SPARE = 1.2  # free bytes needed per byte of arguments and results
-LASTING = 0.1  # seconds for which each kernel is timed
+OVERFLOW_ELEMENTS = 1.1 * 2**31  # elements in a kernel's first argument, so that 32-bit offsets overflow
+MEMORY_HEADROOM = 1.2  # free bytes needed per byte of arguments and results
+TIMING_SECONDS = 0.1  # seconds for which each kernel is timed
 ROUNDING = 0.02  # tolerated relative error with 16-bit floats; a wrong kernel is off by about 1
 FLOAT8_ROUNDING = 0.07  # the same with FP8
 HEAD = 128  # channels per attention head
@@ -135,28 +135,28 @@ def large_kernel_checks() -> Iterator[tuple[str, Measurement]]:
         yield f"kernel {name} beyond 2**31 numbers", Measurement(partial(_check_offsets, kernel))
 
 
-def need_triton(kernel: AnyKernel, place: Place) -> None:
+def need_triton(kernel: AnyKernel, context: CheckContext) -> None:
     """Raise CannotRunError where the kernel is never used."""
-    if place.device.type not in fused.WITH_TRITON:
-        raise CannotRunError(f"Triton's kernels are for CUDA, and the device is {place.device.type}")
+    if context.device.type not in fused.WITH_TRITON:
+        raise CannotRunError(f"Triton's kernels are for CUDA, and the device is {context.device.type}")
     if find_spec("triton") is None:
         raise CannotRunError(f"this needs triton; install it with: {install_command('gpu')}")
     if torch.cuda.get_device_capability()[0] < fused.OLDEST_GPU:
         raise CannotRunError(f"Triton needs a card of compute capability {fused.OLDEST_GPU}.0 or later")
-    if kernel is float8.narrow and not float8.multiplies(place.device):
+    if kernel is float8.narrow and not float8.multiplies(context.device):
         raise CannotRunError(NO_FLOAT8)
 
 
-def _check_offsets(kernel: AnyKernel, place: Place) -> Measured:
+def _check_offsets(kernel: AnyKernel, context: CheckContext) -> Measured:
     trial = kernel.variants[0]
     first, *_ = trial(_outline, SAMPLES)
-    count = SAMPLES * math.ceil(BEYOND / first.numel())
-    return check_cases(kernel, {f"{count:,} tokens": (trial, count)}, place)
+    count = SAMPLES * math.ceil(OVERFLOW_ELEMENTS / first.numel())
+    return check_cases(kernel, {f"{count:,} tokens": (trial, count)}, context)
 
 
-def check_cases(kernel: AnyKernel, cases: Mapping[str, Case], place: Place) -> Measured:
+def check_cases(kernel: AnyKernel, cases: Mapping[str, Case], context: CheckContext) -> Measured:
     """Compare and time a kernel in each case."""
-    need_triton(kernel, place)
+    need_triton(kernel, context)
     figures: dict[str, dict[str, float | None]] = {}
     said: list[str] = []
     errors: list[str] = []
@@ -167,21 +167,21 @@ def check_cases(kernel: AnyKernel, cases: Mapping[str, Case], place: Place) -> M
         said.append(f"{name}: error {error:.1e}, {speed:.0f} GB/s")
         if not error <= tolerance:
             errors.append(f"compared with plain PyTorch, the result for {name} is off by {error:.2g}; {tolerance:g} is allowed")
-    return Measured("; ".join(said), figures, fault=errors[0] if errors else None)
+    return Measured("; ".join(said), figures, error=errors[0] if errors else None)
 
 
 def _run(kernel: AnyKernel, trial: Trial, count: int) -> tuple[float, float]:
     """Return the largest error of the kernel's results, and the GB/s that it reads and writes."""
     outlined = trial(_outline, count)
     tensors = [*_tensors(outlined), *_tensors(kernel.plain(*outlined))]
-    need_room(SPARE * sum(each.untyped_storage().nbytes() for each in tensors))
+    need_free_memory(MEMORY_HEADROOM * sum(each.untyped_storage().nbytes() for each in tensors))
     torch.manual_seed(0)
     given = trial(lambda *sizes: torch.randn(sizes, device="cuda", dtype=sixteen_bits()), count)
     expected = kernel.plain(*take_samples(given, count))  # first, since a kernel may overwrite its arguments
     made = take_samples(kernel.triton(*given), count)
     pairs = zip(_tensors(made), _tensors(expected), strict=True)
     errors = [(own.float() - plain.float()).norm() / plain.float().norm() for own, plain in pairs]
-    seconds = seconds_of(partial(kernel.triton, *given), lasting=LASTING)
+    seconds = seconds_of(partial(kernel.triton, *given), duration=TIMING_SECONDS)
     return float(torch.stack(errors).max()), sum(each.nbytes for each in tensors) / seconds / 1e9
 
 

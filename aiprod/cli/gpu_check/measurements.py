@@ -8,7 +8,7 @@ from typing import Any
 
 import torch
 
-from aiprod.cli.gpu_check.context import CannotRunError, Place
+from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
 from aiprod_components.devices.detection import lacks_bfloat16
 
 MAX_REPEATS = 1000  # calls in one timing
@@ -16,27 +16,27 @@ MAX_REPEATS = 1000  # calls in one timing
 
 @dataclass(frozen=True)
 class Measured:
-    """Holds a check's findings: a `summary` to print, and `figures` for the report. If `fault` is set, the check has failed."""
+    """Holds a check's findings: a `summary` to print, and `figures` for the report. If `error` is set, the check has failed."""
 
     summary: str
     figures: Mapping[str, Any]
-    fault: str | None = None
+    error: str | None = None
 
 
 @dataclass(frozen=True)
 class Measurement:
     """Wraps a check that reports its own findings instead of comparing two results. `measure` may raise CannotRunError."""
 
-    measure: Callable[[Place], Measured]
+    measure: Callable[[CheckContext], Measured]
 
 
-def need_cuda(place: Place) -> None:
+def need_cuda(context: CheckContext) -> None:
     """Raise CannotRunError unless the device is a CUDA GPU."""
-    if place.device.type != "cuda":
-        raise CannotRunError(f"this needs CUDA, and the device is {place.device.type}")
+    if context.device.type != "cuda":
+        raise CannotRunError(f"this needs CUDA, and the device is {context.device.type}")
 
 
-def need_room(nbytes: float) -> None:
+def need_free_memory(nbytes: float) -> None:
     """Raise CannotRunError unless the GPU has `nbytes` free."""
     if (free := free_bytes()) < nbytes:
         raise CannotRunError(f"this needs {nbytes / 1e9:.1f} GB of GPU memory, and {free / 1e9:.1f} GB are free")
@@ -54,11 +54,11 @@ def sixteen_bits() -> torch.dtype:
     return torch.float16 if lacks_bfloat16("cuda") else torch.bfloat16
 
 
-def seconds_of(work: Callable[[], object], *, lasting: float) -> float:
-    """Repeat a call for about `lasting` seconds, and return its mean time. The first call, which compiles, does not count."""
+def seconds_of(work: Callable[[], object], *, duration: float) -> float:
+    """Repeat a call for about `duration` seconds, and return its mean time. The first call, which compiles, does not count."""
     work()
     once = _mean_seconds(work, repeats=1)
-    repeats = min(round(lasting / once), MAX_REPEATS)
+    repeats = min(round(duration / once), MAX_REPEATS)
     return _mean_seconds(work, repeats=repeats) if repeats > 1 else once
 
 

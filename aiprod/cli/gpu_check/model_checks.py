@@ -15,12 +15,12 @@ import torch
 from torch import Tensor
 
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
-from aiprod.cli.gpu_check.context import CannotRunError, Place
+from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
 from aiprod.cli.gpu_check.gpu_speeds import recall_speeds
 from aiprod.cli.gpu_check.kernel_times import KernelTime, timing_kernels
 from aiprod.cli.gpu_check.measurements import Measured, Measurement, rounded
 from aiprod.cli.gpu_check.named_model import NamedModel
-from aiprod.cli.gpu_check.results import OF_MODEL
+from aiprod.cli.gpu_check.results import MODEL_PREFIX
 from aiprod.cli.gpu_check.step_costs import StepCost, compute_costs, describe_cost, measuring_step
 from aiprod.local.device_stages import DeviceStages
 from aiprod_components.calls import DecodeVideo
@@ -57,40 +57,40 @@ class ModelChecks:
 
     def table(self) -> dict[str, Measurement]:
         return {
-            f"{OF_MODEL}cold video": Measurement(self._check_cold),
-            f"{OF_MODEL}warm video": Measurement(self._check_warm),
-            f"{OF_MODEL}new prompt length": Measurement(self._check_new_length),
-            f"{OF_MODEL}kernel times": Measurement(self._check_kernel_times),
-            f"{OF_MODEL}frames": Measurement(self._check_frames),
+            f"{MODEL_PREFIX}cold video": Measurement(self._check_cold),
+            f"{MODEL_PREFIX}warm video": Measurement(self._check_warm),
+            f"{MODEL_PREFIX}new prompt length": Measurement(self._check_new_length),
+            f"{MODEL_PREFIX}kernel times": Measurement(self._check_kernel_times),
+            f"{MODEL_PREFIX}frames": Measurement(self._check_frames),
         }
 
-    def _check_cold(self, place: Place) -> Measured:
+    def _check_cold(self, context: CheckContext) -> Measured:
         plan = self._model.plan(self._family)
         began = perf_counter()
-        stages = self._load(plan, place)
+        stages = self._load(plan, context)
         loading = round(perf_counter() - began, 1)
-        video = self._measure_video(plan, stages, place)
+        video = self._measure_video(plan, stages, context)
         return Measured(f"loaded in {loading:.0f} s, then {video.summary}", {"load_seconds": loading, **video.figures})
 
-    def _check_warm(self, place: Place) -> Measured:
+    def _check_warm(self, context: CheckContext) -> Measured:
         plan = self._model.plan(self._family, prompt=OTHER_PROMPT)
-        return self._measure_video(plan, self._warm(place), place)
+        return self._measure_video(plan, self._warm(context), context)
 
-    def _check_new_length(self, place: Place) -> Measured:
+    def _check_new_length(self, context: CheckContext) -> Measured:
         """Measure the one-time cost of a new prompt length, such as cuDNN building an attention plan."""
-        stages = self._warm(place)
+        stages = self._warm(context)
         plan = self._model.short_plan(self._family, prompt=LONGER_PROMPT)
-        runs = [_watch_steps(plan, stages, partial(measuring_step, place.device)) for _ in range(2)]
+        runs = [_watch_steps(plan, stages, partial(measuring_step, context.device)) for _ in range(2)]
         first, second = (round(sum(cost.seconds for cost in costs.values()), 3) for costs in runs)
         return Measured(f"{first:.2f} s the first time, {second:.2f} s the second", {"first_seconds": first, "second_seconds": second})
 
-    def _check_kernel_times(self, place: Place) -> Measured:
-        if place.device.type not in ("cuda", "cpu"):
-            raise CannotRunError(f"torch's profiler does not time kernels on {place.device.type}")
-        stages = self._warm(place)
+    def _check_kernel_times(self, context: CheckContext) -> Measured:
+        if context.device.type not in ("cuda", "cpu"):
+            raise CannotRunError(f"torch's profiler does not time kernels on {context.device.type}")
+        stages = self._warm(context)
         plan = self._model.short_plan(self._family)
-        costs = _watch_steps(plan, stages, partial(measuring_step, place.device))  # by itself, since the profiler slows the host
-        kernels = _watch_steps(plan, stages, partial(timing_kernels, place.device))
+        costs = _watch_steps(plan, stages, partial(measuring_step, context.device))  # by itself, since the profiler slows the host
+        kernels = _watch_steps(plan, stages, partial(timing_kernels, context.device))
         if not any(kernels.values()):
             raise CannotRunError("the profiler has seen no kernel; it needs CUPTI, and no other profiler may be running")
         figures = {
@@ -104,44 +104,44 @@ class ModelChecks:
         lines = [line for name, times in kernels.items() for line in _describe_kernels(name, costs[name], times)]
         return Measured("\n".join(["the longest kernels of each step", *lines]), {"steps": figures})
 
-    def _check_frames(self, place: Place) -> Measured:
+    def _check_frames(self, context: CheckContext) -> Measured:
         if getattr(self._family.options, "reference", True):
             raise CannotRunError("the model computes as with reference: true already; leave that arg out")
         plan = self._model.short_plan(self._family)
         if not isinstance(plan.steps[-1].call, DecodeVideo):
             raise CannotRunError("this request decodes no frames")
-        stages = self._load(plan, place)
+        stages = self._load(plan, context)
         self._stages = None  # the reference needs their memory
         own = _make_frames(self._family, plan, stages)
         reference = self._model.family(reference=True)
         try:
-            plain = _make_frames(reference, self._model.short_plan(reference), DeviceStages(reference, device=place.device))
+            plain = _make_frames(reference, self._model.short_plan(reference), DeviceStages(reference, device=context.device))
         except (DeviceMemoryError, RuntimeError) as error:
             if not (isinstance(error, DeviceMemoryError) or is_out_of_memory(error)):
                 raise
             raise CannotRunError("reference: true does not fit on this card; ask for a smaller video with --request") from error
         return compare_frames(own, plain)
 
-    def _load(self, plan: Plan, place: Place) -> DeviceStages:
-        stages = self._stages or DeviceStages(self._family, device=place.device)
+    def _load(self, plan: Plan, context: CheckContext) -> DeviceStages:
+        stages = self._stages or DeviceStages(self._family, device=context.device)
         stages.load(step.call.stage for step in plan.steps)
         self._stages = stages
         return stages
 
-    def _warm(self, place: Place) -> DeviceStages:
+    def _warm(self, context: CheckContext) -> DeviceStages:
         """Return stages that have made a video of this size, also in a process that has not run the check before."""
         is_cold = self._stages is None
         plan = self._model.short_plan(self._family)
-        stages = self._load(plan, place)
+        stages = self._load(plan, context)
         if is_cold:
             _watch_steps(plan, stages, nullcontext)
         return stages
 
-    def _measure_video(self, plan: Plan, stages: DeviceStages, place: Place) -> Measured:
-        costs = _watch_steps(plan, stages, partial(measuring_step, place.device))
+    def _measure_video(self, plan: Plan, stages: DeviceStages, context: CheckContext) -> Measured:
+        costs = _watch_steps(plan, stages, partial(measuring_step, context.device))
         if self._needs is None:
-            self._needs = _rehearse(self._family, plan, place.device)
-        computed = compute_costs(self._needs, place.device, recall_speeds(place))
+            self._needs = _rehearse(self._family, plan, context.device)
+        computed = compute_costs(self._needs, context.device, recall_speeds(context))
         seconds = round(sum(cost.seconds for cost in costs.values()), 3)
         refusals = sum(cost.out_of_memory or 0 for cost in costs.values())
         steps = {name: asdict(cost) | {"computed": asdict(computed[name]) if computed else None} for name, cost in costs.items()}
@@ -164,7 +164,7 @@ def _run(step: Step, results: Mapping[str, Any], stages: DeviceStages) -> Any:
     return stages.run(step.call.stage, fill(step.call, results), NoProgress())
 
 
-def _with_room(family: Family, device: torch.device) -> Family:
+def _with_memory_budget(family: Family, device: torch.device) -> Family:
     """Return the family with the VAE's memory budget in a shared process, so that it uses the same tiles as there."""
     process = [(family, stage) for stage in stages_of(family)]
     return replace(family, vae_budget=budget_of_replica(family, "vae_decoder", process=process, memory=total_memory(device)))
@@ -172,7 +172,7 @@ def _with_room(family: Family, device: torch.device) -> Family:
 
 def _rehearse(family: Family, plan: Plan, device: torch.device) -> Mapping[str, StageNeeds]:
     try:
-        return Rehearsal(_with_room(family, device), plan).steps
+        return Rehearsal(_with_memory_budget(family, device), plan).steps
     except ConfigError:  # its measured costs are reported alone
         return {}
 
@@ -191,7 +191,7 @@ def _make_frames(family: Family, plan: Plan, stages: DeviceStages) -> Tensor:
     for step in before:
         results[step.name] = _run(step, results, stages)
     stages.unload()
-    decoder = make_stage(last.call.stage, _with_room(family, stages.device), device=stages.device)
+    decoder = make_stage(last.call.stage, _with_memory_budget(family, stages.device), device=stages.device)
     with torch.inference_mode():
         return torch.cat(list(decoder.frames(fill(last.call, results), NoProgress())), dim=1)[0]
 
@@ -204,7 +204,7 @@ def compare_frames(own: Tensor, plain: Tensor) -> Measured:
     figures = {"psnr": round(psnr, 1) if squared else None, "deviation": round(deviation, 1)}
     summary = f"PSNR {psnr:.1f} dB against reference: true" if squared else "equal to those of reference: true"
     if psnr < MIN_PSNR:
-        return Measured(summary, figures, fault=f"{summary}, less than {MIN_PSNR:g}; serve the model with that arg")
+        return Measured(summary, figures, error=f"{summary}, less than {MIN_PSNR:g}; serve the model with that arg")
     if deviation < MIN_DEVIATION:
         raise CannotRunError(f"{summary}, but the frames are too flat to tell: they vary by {deviation:.0f} of 255")
     return Measured(summary, figures)

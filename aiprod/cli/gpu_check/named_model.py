@@ -30,10 +30,10 @@ class NamedModel:
 
     def plan(self, family: Family, **more: Any) -> Plan:
         """Plan the request, with additional fields. Raises InvalidRequestError."""
-        ((asked, _),) = plan_requests([({"seed": 0, **self.request, **more}, 1.0)], [family])
-        if other := next((step.place for step in asked.plan.steps if step.other is not None), None):
+        ((planned, _),) = plan_requests([({"seed": 0, **self.request, **more}, 1.0)], [family])
+        if other := next((step.place for step in planned.plan.steps if step.other is not None), None):
             raise InvalidRequestError(f"{other} is another model's stage, and only one model is checked", field="request")
-        return asked.plan
+        return planned.plan
 
     def short_plan(self, family: Family, **more: Any) -> Plan:
         """Plan the request with few steps, unless it names their number or the model has a fixed one."""

@@ -17,7 +17,7 @@ from aiprod_components.errors import UnavailableError
 
 PROCESSES = multiprocessing.get_context("spawn")  # CUDA does not survive a fork
 LAST_OUTPUT = 4000  # characters from the end of the child's log that an error includes
-LEAVING = 10.0  # seconds that an idle child gets to exit before it is killed
+EXIT_SECONDS = 10.0  # seconds that an idle child gets to exit before it is killed
 
 
 class ChildError(UnavailableError):
@@ -35,41 +35,41 @@ class Child:
     """
 
     def __init__(self, maker: str, *arguments: Any, log: Path | None = None) -> None:
-        self._line, theirs = PROCESSES.Pipe()
-        self._process, self._log = PROCESSES.Process(target=_answer, args=(theirs, log, maker, arguments)), log
+        self._pipe, theirs = PROCESSES.Pipe()
+        self._process, self._log = PROCESSES.Process(target=_serve_calls, args=(theirs, log, maker, arguments)), log
         os.environ["PYTHONSAFEPATH"] = "1"  # multiprocessing starts `python -c`, which would import from the current folder
         self._process.start()
         theirs.close()
-        self._asked = 1  # calls without a reply yet; the child also replies once the object is built
+        self._pending = 1  # calls without a reply yet; the child also replies once the object is built
 
     def send(self, method: str, *arguments: Any) -> None:
         with suppress(OSError):  # if the child has ended, `wait` reports that
-            self._line.send((method, arguments))
-        self._asked += 1
+            self._pipe.send((method, arguments))
+        self._pending += 1
 
     def wait(self, timeout: float | None) -> Any:
         """Return the last answer once all calls are answered. Raises ChildError."""
-        answer = None
-        while self._asked:
+        reply = None
+        while self._pending:
             try:
-                if not self._line.poll(timeout):
+                if not self._pipe.poll(timeout):
                     raise ChildError(f"no answer within {timeout:.0f} s", output=self._output())
-                answer = self._line.recv()
+                reply = self._pipe.recv()
             except (EOFError, OSError) as error:
                 self._process.join()
                 code = self._process.exitcode or 0
                 how = f"by {signal.Signals(-code).name}" if code < 0 else f"with code {code}"
                 raise ChildError(f"its process ended {how}", output=self._output()) from error
-            self._asked -= 1
-        return answer
+            self._pending -= 1
+        return reply
 
     def wait_for_end(self) -> None:
         multiprocessing.connection.wait([self._process.sentinel])
 
     def end(self) -> None:
-        if not self._asked:  # an idle process ends by itself, and then frees its semaphores
-            self._line.close()
-            self._process.join(LEAVING)
+        if not self._pending:  # an idle process ends by itself, and then frees its semaphores
+            self._pipe.close()
+            self._process.join(EXIT_SECONDS)
         if self._log is not None and self._process.pid is not None:
             with suppress(ProcessLookupError, PermissionError):  # macOS refuses a group whose processes have all ended
                 os.killpg(self._process.pid, signal.SIGKILL)
@@ -80,7 +80,7 @@ class Child:
         return "" if self._log is None or not self._log.exists() else self._log.read_text("utf-8", "replace")[-LAST_OUTPUT:]
 
 
-def _answer(line: multiprocessing.connection.Connection, log: Path | None, maker: str, arguments: tuple[Any, ...]) -> None:
+def _serve_calls(pipe: multiprocessing.connection.Connection, log: Path | None, maker: str, arguments: tuple[Any, ...]) -> None:
     if log is not None:
         os.setpgid(0, 0)
         with log.open("wb") as file:
@@ -88,10 +88,10 @@ def _answer(line: multiprocessing.connection.Connection, log: Path | None, maker
                 os.dup2(file.fileno(), stream)
     faulthandler.enable()
     made = resolve_name(maker)(*arguments)
-    line.send(None)
+    pipe.send(None)
     while True:
         try:
-            method, given = line.recv()
+            method, given = pipe.recv()
         except EOFError:
             return
-        line.send(getattr(made, method)(*given))
+        pipe.send(getattr(made, method)(*given))

@@ -6,7 +6,7 @@ from typing import Any
 
 PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
 SPEEDS = "card speeds"  # the name of the check whose figures are a `MeasuredGPU`
-OF_MODEL = "model "  # the prefix of the names of the checks for --model
+MODEL_PREFIX = "model "  # the prefix of the names of the checks for --model
 INDENT = 10 * " "  # for the continuation lines of a summary
 
 

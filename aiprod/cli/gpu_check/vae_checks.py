@@ -50,12 +50,12 @@ def _encode(family: Family, size: Size, device: torch.device) -> Form:
     pixels = torch.randint(256, (height, width, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
     image = {"picture": InputImage(encode_still(pixels, format="png"))}
     fields = {"prompt": "a ball", "image": image, "num_frames": frames, "height": height, "width": width}
-    prompt, picture, *_ = parse_request(fields, family=family).plan(family).steps
+    prompt, encoding, *_ = parse_request(fields, family=family).plan(family).steps
     embeds = make_stage(prompt.call.stage, family, device=CPU).run(prompt.call, NoProgress())
-    stage = make_stage(picture.call.stage, family, device=device)
+    stage = make_stage(encoding.call.stage, family, device=device)
 
     def encode() -> Tensor:
-        _, (latents,) = stage.run(fill(picture.call, {prompt.name: embeds}), NoProgress()).open(CPU)
+        _, (latents,) = stage.run(fill(encoding.call, {prompt.name: embeds}), NoProgress()).open(CPU)
         return latents
 
     return encode
@@ -76,7 +76,7 @@ def _write_model(folder: Path, *, is_large: bool) -> Path:
 
 
 @dataclass(frozen=True)
-class VAESaving:
+class VAEOptimization:
     """Describes one optimization to check. `without` is the option that turns it off; `small` is the video size without CUDA."""
 
     load: Callable[[Family, Size, torch.device], Form]
@@ -98,9 +98,9 @@ class VAESaving:
         return self.load(family(), size, device), self.load(family(**dict([self.without])), size, device)
 
 
-VAE_SAVINGS: Mapping[str, VAESaving] = {
-    "wan vae decoder": VAESaving(_decode, (5, 32, 32)),
-    "wan vae decoder in 16 bits": VAESaving(_decode, (5, 32, 32), "bfloat16"),
-    "wan vae without tiles": VAESaving(_decode, (1, 32, 320), "bfloat16", ("tiling", "always"), SEAMS),
-    "wan vae empty frames": VAESaving(_encode, (17, 32, 32)),
+VAE_OPTIMIZATIONS: Mapping[str, VAEOptimization] = {
+    "wan vae decoder": VAEOptimization(_decode, (5, 32, 32)),
+    "wan vae decoder in 16 bits": VAEOptimization(_decode, (5, 32, 32), "bfloat16"),
+    "wan vae without tiles": VAEOptimization(_decode, (1, 32, 320), "bfloat16", ("tiling", "always"), SEAMS),
+    "wan vae empty frames": VAEOptimization(_encode, (17, 32, 32)),
 }

@@ -96,8 +96,8 @@ def apply(
 
     manifests = read_manifests(source, namespace=namespace)
     rayservices = [each for each in manifests if each.kind == "RayService"]
-    places = [{"namespace": each.namespace, "name": each.name} for each in rayservices]
-    if wait and not places:
+    addresses = [{"namespace": each.namespace, "name": each.name} for each in rayservices]
+    if wait and not addresses:
         raise InvalidRequestError(f"{source} has no RayService to wait for; leave out --wait", field="wait")
     if not unchecked:
         refuse_stale(Path(source))
@@ -115,13 +115,13 @@ def apply(
                 typer.echo(f"{manifest} serverside-applied (server dry run)")
             return
         jobs = [each.name for each in manifests if each.kind == "Job"]
-        rollouts = [Rollout(server, jobs=jobs, **place) for place in places if wait]
-        before = [find_service(server, **place) for place in places]
+        rollouts = [Rollout(server, jobs=jobs, **address) for address in addresses if wait]
+        before = [find_service(server, **address) for address in addresses]
         _echo(delete_failed_downloads(server, manifests))
         _echo(f"{manifest} serverside-applied" for manifest in change.apply())
         for service in before:
             _echo(give_up_failed_start(server, service))
-        services = [read_service(server, **place) for place in places]
+        services = [read_service(server, **address) for address in addresses]
         # Sizes that come with other pods are for a new cluster, which may never serve.
         resized = {new.name: new for old, new in zip(before, services, strict=True) if old and old.template == new.template}
         for service in resized.values():
@@ -157,7 +157,7 @@ def status(
         print_json(report.as_json(service, verdict, warnings))
     else:
         report.print_tables(service, verdict)
-    if check and report.word_for(service, verdict) != report.HEALTHY:
+    if check and report.health_of(service, verdict) != report.HEALTHY:
         raise typer.Exit(FAILED)
 
 

@@ -63,15 +63,15 @@ def select(server: ApiServer, who: str, *, namespace: str, name: str) -> Selecti
 
 def _of_deployment(service: Service, name: str) -> Wanted:
     """Return a test for the records of a deployment, or of the shared processes that have it as a stage."""
-    places = service.deployments_of(name)
-    components = {f"{application}_{deployment}" for application, deployment in places}
+    deployments = service.deployments_of(name)
+    components = {f"{application}_{deployment}" for application, deployment in deployments}
 
     def is_wanted(record: str) -> bool:
         if found := SERVE_RECORD.match(record):
             return found["component"] in components
         try:
             fields = json.loads(record)
-            return (fields["application"], fields["deployment"]) in places
+            return (fields["application"], fields["deployment"]) in deployments
         except (ValueError, KeyError, TypeError):
             return False
 

@@ -12,7 +12,7 @@ MAX_PROBLEMS = 6  # problems printed above the tables; JSON lists all
 POD_FIELDS = ("name", "pool", "cluster", "phase", "is_ready", "restarts", "node", "waits_for")
 
 
-def word_for(service: Service, verdict: Verdict) -> str:
+def health_of(service: Service, verdict: Verdict) -> str:
     """Summarize the service's health in one word: failed, starting, changing, degraded or healthy."""
     if verdict.outcome == "fails" or (service.active and service.active.is_lost):
         return "failed"
@@ -32,7 +32,7 @@ def as_json(service: Service, verdict: Verdict, warnings: Sequence[Event]) -> di
         for role, cluster in service.clusters.items()
     }
     return {
-        "verdict": word_for(service, verdict),
+        "verdict": health_of(service, verdict),
         "reason": verdict.reason,
         "problems": list(verdict.problems),
         "ready": service.ready.status == "True",
@@ -54,7 +54,7 @@ def as_json(service: Service, verdict: Verdict, warnings: Sequence[Event]) -> di
 def print_tables(service: Service, verdict: Verdict) -> None:
     """Describe a service for people."""
     out = Terminal()
-    out.say(f"{word_for(service, verdict)}: {verdict.reason}")
+    out.say(f"{health_of(service, verdict)}: {verdict.reason}")
     for problem in verdict.problems[:MAX_PROBLEMS]:
         out.say(f"warning: {problem}")
     if more := len(verdict.problems[MAX_PROBLEMS:]):

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 OUTPUT = "The JSON file. It keeps one table for each number of steps with guidance, and one without."
 # Family args that are ignored here: one process holds both transformers, and the tables' file may not exist yet.
-OF_SERVERS = ("split", "magnitudes")
+SERVER_ONLY_ARGS = ("split", "magnitudes")
 
 
 @with_settings
@@ -44,7 +44,7 @@ def calibrate(
     settings: VideoSettings,
 ) -> None:
     """Measure the step skipping table (MagCache) of `--acceleration regular`, for a model and a number of steps. Runs in this process."""
-    from aiprod.cli.videos.inprocess import understand_for
+    from aiprod.cli.videos.inprocess import plan_for_model
     from aiprod_components.calls import Denoise, Sample
     from aiprod_components.families.base import EXACT
     from aiprod_components.families.magnitudes import format_tables, read_tables
@@ -61,21 +61,21 @@ def calibrate(
     @cache
     def make(model: str) -> "Family":
         args = family_args(model, weights, arg or ())
-        return make_with({name: value for name, value in args.items() if name not in OF_SERVERS})
+        return make_with({name: value for name, value in args.items() if name not in SERVER_ONLY_ARGS})
 
     seeded = [replace(exact, seed=(settings.seed or 0) + number) for number in range(len(prompts))]
-    asked = [understand_for(prompt, each, make=make, weights=weights) for prompt, each in zip(prompts, seeded, strict=True)]
-    family = asked[0].family
-    warner()([warning for each in asked for warning in each.warnings])
+    planned = [plan_for_model(prompt, each, make=make, weights=weights) for prompt, each in zip(prompts, seeded, strict=True)]
+    family = planned[0].family
+    warner()([warning for each in planned for warning in each.warnings])
 
     from aiprod_components import calibration  # torch takes seconds to import
     from aiprod_components.local import best_device
 
-    call = cast(Denoise | Sample, calibration.calibrated_step(asked[0].plan, family).call)
+    call = cast(Denoise | Sample, calibration.calibrated_step(planned[0].plan, family).call)
     family.pull()
     names = [f"prompt {number}" for number in range(1, len(prompts) + 1)]
     with step_progress([(name, call.stage) for name in names], console=err) as start:
-        plans = [each.plan for each in asked]
+        plans = [each.plan for each in planned]
         measured = calibration.calibrate(plans, family, device=best_device(), watch=lambda number: start(names[number]))
     table = measured.model_copy(update={"threshold": threshold, "most_in_a_row": most_in_a_row, "retention": (retention, retention)})
     others = [each for each in earlier if (each.steps, each.is_guided) != (table.steps, table.is_guided)]

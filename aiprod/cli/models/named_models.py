@@ -64,8 +64,8 @@ def _pull_part(model: str, pulled: Pull) -> Path | None:
     former = pulled.former[name].files_here() if name in pulled.former else []
     is_model = not {INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG}.isdisjoint(name.sizes)
     files = [file for file in dict.fromkeys(here if is_model else here + former) if file in name.sizes]
-    place = name.fetch(files)
-    return None if is_model or not files else place
+    folder = name.fetch(files)
+    return None if is_model or not files else folder
 
 
 def _store_digests(family: "Family") -> None:

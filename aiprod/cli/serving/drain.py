@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 ANSWER_SECONDS = 60.0  # time for all dispatchers to confirm the order
 API_SECONDS = 15.0  # the timeout of one HTTP request
 POLL_SECONDS = 1.0
-OF_A_NODE = ("RAY_ADDRESS", "RAY_AUTH_MODE", "RAY_AUTH_TOKEN")  # environment variables that indicate a node of a Ray cluster
+RAY_NODE_VARIABLES = ("RAY_ADDRESS", "RAY_AUTH_MODE", "RAY_AUTH_TOKEN")  # environment variables that indicate a node of a Ray cluster
 THIS_MACHINE = ("auto", "localhost", "127.0.0.1", "::1")
 
 # Returns how many jobs the cluster holds, or None until all dispatchers have confirmed the order.
@@ -66,7 +66,7 @@ def _order(server: str | None, *, is_draining: bool) -> Iterator[CountJobs]:
 def _is_node() -> bool:
     """Return whether the environment names a Ray cluster, or `ray start` has left its address."""
     address_file = Path(os.environ.get("RAY_TMPDIR") or gettempdir(), "ray", "ray_current_cluster")
-    return any(map(os.environ.get, OF_A_NODE)) or os.access(address_file, os.R_OK)
+    return any(map(os.environ.get, RAY_NODE_VARIABLES)) or os.access(address_file, os.R_OK)
 
 
 def _can_drain_this_node(client: Client) -> bool:

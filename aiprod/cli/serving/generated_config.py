@@ -46,8 +46,8 @@ from aiprod_components.local import best_device
 kind = best_device().type
 found = []
 for number in range(torch.cuda.device_count() if kind == "cuda" else 0):
-    card = torch.cuda.get_device_properties(number)
-    found.append([card.name, card.total_memory, not lacks_bfloat16(f"cuda:{number}")])
+    gpu = torch.cuda.get_device_properties(number)
+    found.append([gpu.name, gpu.total_memory, not lacks_bfloat16(f"cuda:{number}")])
 if kind == "mps":
     found.append([torch.backends.mps.get_name(), torch.mps.recommended_max_memory(), True])
 print(json.dumps(found))
@@ -55,14 +55,14 @@ print(json.dumps(found))
 
 
 @dataclass(frozen=True)
-class MadeConfig:
+class GeneratedConfig:
     """Holds a generated Serve config, a one-line summary of it, and the planner's chosen layout if the machine has GPUs."""
 
     config: dict[str, Any]
     summary: str
     choice: Choice | None = None
 
-    def with_api_args(self, args: Mapping[str, Any]) -> "MadeConfig":
+    def with_api_args(self, args: Mapping[str, Any]) -> "GeneratedConfig":
         """Return the config with these args of its API. Raises ConfigError if they are invalid."""
         return replace(self, config=with_api_args(self.config, args))
 
@@ -77,10 +77,10 @@ class MadeConfig:
 
 def find_gpus() -> list[GPUKind]:
     """Return the GPUs that torch can use here."""
-    asked = subprocess.run([sys.executable, "-P", "-c", FIND_GPUS], env=child_environment(), capture_output=True, text=True, check=False)
-    if asked.returncode:
-        raise ServerError(f"torch cannot say which GPUs there are: {(asked.stderr.strip().splitlines() or ['it ended'])[-1]}")
-    found = json.loads(asked.stdout.splitlines()[-1])
+    child = subprocess.run([sys.executable, "-P", "-c", FIND_GPUS], env=child_environment(), capture_output=True, text=True, check=False)
+    if child.returncode:
+        raise ServerError(f"torch cannot say which GPUs there are: {(child.stderr.strip().splitlines() or ['it ended'])[-1]}")
+    found = json.loads(child.stdout.splitlines()[-1])
     return [GPUKind(name, memory / 1e9, has_bfloat16=has_bfloat16, nvlink=link_of(name)) for name, memory, has_bfloat16 in found]
 
 
@@ -110,7 +110,7 @@ def precision_for(gpus: Sequence[GPUKind], family: Family, args: Mapping[str, An
     return {"precision": "float32"} if is_narrow and not has_bfloat16 else {}
 
 
-def make_cpu_config(*models: Mapping[str, Any], cpus: int = CORES) -> MadeConfig:
+def make_cpu_config(*models: Mapping[str, Any], cpus: int = CORES) -> GeneratedConfig:
     """Make a config without GPUs for families. Raises AiprodError for weights that cannot be served."""
     families = [make_family_for_layout(args) for args in models]
     stages = {family.name: stages_of(family) for family in families}
@@ -118,31 +118,31 @@ def make_cpu_config(*models: Mapping[str, Any], cpus: int = CORES) -> MadeConfig
     config = with_models(_shipped(), applications, models, slots=CPU_SLOTS)
     computes_here = any(family.architecture.outline for family in families)
     reason = "no GPU found" if computes_here else "the model is on another server"
-    return MadeConfig(config, f"{reason}, every stage runs on the CPU")
+    return GeneratedConfig(config, f"{reason}, every stage runs on the CPU")
 
 
 def make_config(
     costs: Costs,
-    cards: Sequence[GPUKind],
+    gpus: Sequence[GPUKind],
     *,
     cpus: float = CORES,
-    main_memory: float = math.inf,
+    ram: float = math.inf,
     pools: bool = False,
     goal: Slo | None = None,
-) -> MadeConfig:
+) -> GeneratedConfig:
     """Make a config for a machine's GPUs. With `pools` each stage is a deployment, whatever that costs.
 
     Raises ServerError if the models do not fit, and AiprodError if no layout keeps the latency `goal`.
     """
-    if cards[0].name.startswith(APPLE):
+    if gpus[0].name.startswith(APPLE):
         plain = [model.model_copy(update={"variants": model.variants[:1]}) for model in costs.models]
         costs = costs.model_copy(update={"models": tuple(plain)})
-        main_memory = 0
-    machine = Machine(cpus, main_memory)
-    used = gpus_to_use(cards)
+        ram = 0
+    machine = Machine(cpus, ram)
+    used = gpus_to_use(gpus)
     if not used[0].has_bfloat16:
         costs = costs.model_copy(update={"models": tuple(map(_with_fixed_precision, costs.models))})
-    if len(used) < len(cards):  # Ray would give a rank one of the others
+    if len(used) < len(gpus):  # Ray would give a rank one of the others
         costs = costs.model_copy(update={"models": tuple(each.model_copy(update={"ranks": ()}) for each in costs.models)})
     form = "pools" if pools else None
     try:
@@ -157,12 +157,12 @@ def make_config(
     check_goal(choice)
     layout = choice.layout
     # Unused GPUs come last. Since they are counted, the deployments name their own.
-    by_kind = sorted(range(len(cards)), key=lambda number: (cards[number] not in used, cards.index(cards[number])))
+    by_kind = sorted(range(len(gpus)), key=lambda number: (gpus[number] not in used, gpus.index(gpus[number])))
     threads = max(int(min(MAX_THREADS, cpus / 2)), 1)
     applications = machine_applications(layout, by_kind, threads=threads)
     config = with_models(_shipped(), applications, layout.families, slots=layout.slots)
     kinds = ", ".join(f"{count} × {gpu.name}" for gpu, count in Counter(used).items())
-    return MadeConfig(config, f"{kinds}; {summary_of(layout)}", choice)
+    return GeneratedConfig(config, f"{kinds}; {summary_of(layout)}", choice)
 
 
 def _with_fixed_precision(model: ModelCost) -> ModelCost:

@@ -117,7 +117,7 @@ def running_server(
     port: int | None,
     grpc_port: int | None = None,
     host: str = LOOPBACK,
-    patience: float = START_SECONDS,
+    start_timeout: float = START_SECONDS,
     log: IO[bytes] | None = None,
     data: Path | None = None,
     dashboard: bool = False,
@@ -176,9 +176,9 @@ def running_server(
             process = _start(path, options, log=log, environment=environment)
             held.callback(_stop, process)
             try:
-                seconds = _wait_until_ready(url, process=process, patience=patience, progress=progress)
+                seconds = _wait_until_ready(url, process=process, start_timeout=start_timeout, progress=progress)
             except ServerError as error:
-                raise ServerError(f"{error}: {_reason(path.parent, process)}{place_of(log)}") from error
+                raise ServerError(f"{error}: {_reason(path.parent, process)}{log_hint(log)}") from error
         lines = tuple(line for family in families for line in _describe(family))
         yield Server(url, None if grpc is None else join_address(reached, grpc), seconds, process, lines, needs_keys, events)
 
@@ -267,10 +267,10 @@ def _checking_memory(
             warn(line)
     if not find_placed_stages(settings, families):
         return nullcontext()
-    from aiprod.cli.serving.memory_check import check_memory, warning_of_memory  # imports the planner, which takes seconds
+    from aiprod.cli.serving.memory_check import check_memory, memory_warnings  # imports the planner, which takes seconds
 
     gpu = check_memory(settings, families)
-    return nullcontext() if gpu is None or warn is None else warning_of_memory(settings, families, gpu, warn)
+    return nullcontext() if gpu is None or warn is None else memory_warnings(settings, families, gpu, warn)
 
 
 def _describe(family: "Family") -> Iterator[str]:
@@ -367,12 +367,12 @@ def _start(config: Path, options: list[str], *, log: IO[bytes] | None, environme
     )
 
 
-def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], patience: float, progress: Path) -> float:
-    """Return the seconds that it took. `patience` counts anew whenever a replica touches `progress`."""
+def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], start_timeout: float, progress: Path) -> float:
+    """Return the seconds that it took. `start_timeout` counts anew whenever a replica touches `progress`."""
     start = advanced = time.monotonic()
     touched = progress.stat().st_mtime_ns
     with Client(url) as client:
-        while time.monotonic() - advanced < patience:
+        while time.monotonic() - advanced < start_timeout:
             applications = client.applications(timeout=15)
             if set(applications.values()) == {RUNNING}:
                 return time.monotonic() - start
@@ -384,7 +384,7 @@ def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], patience: f
             if (latest := progress.stat().st_mtime_ns) != touched:
                 touched = latest
                 advanced = time.monotonic()
-    raise ServerError(f"the server was not ready after {patience:.0f} s without progress (see `serve --start-timeout`)")
+    raise ServerError(f"the server was not ready after {start_timeout:.0f} s without progress (see `serve --start-timeout`)")
 
 
 def _reason(folder: Path, process: subprocess.Popen[bytes]) -> str:
@@ -403,7 +403,7 @@ def _reason(folder: Path, process: subprocess.Popen[bytes]) -> str:
     return "it does not say why"
 
 
-def place_of(log: IO[bytes] | None) -> str:
+def log_hint(log: IO[bytes] | None) -> str:
     """Return the end of an error message that names the log."""
     return "" if log is None else f"; its log is {log.name}"
 

@@ -9,8 +9,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
-MOST_BYTES = 50_000_000  # the log is rotated above this size
-LOOK_SECONDS = 5.0  # between two checks of its size
+MAX_LOG_BYTES = 50_000_000  # the log is rotated above this size
+POLL_SECONDS = 5.0  # between two checks of its size
 
 
 @contextmanager
@@ -23,8 +23,8 @@ def rotating(log: IO[bytes]) -> Iterator[None]:
     is_over = threading.Event()
 
     def watch() -> None:
-        while not is_over.wait(LOOK_SECONDS):
-            if os.fstat(log.fileno()).st_size > MOST_BYTES:
+        while not is_over.wait(POLL_SECONDS):
+            if os.fstat(log.fileno()).st_size > MAX_LOG_BYTES:
                 _rotate(log)
 
     thread = threading.Thread(target=watch, name="log-rotation", daemon=True)

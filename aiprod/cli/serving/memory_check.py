@@ -22,13 +22,13 @@ from aiprod.capacity.memory.placed_stages import (
     rank_groups,
 )
 from aiprod.cli.serving import generated_config
-from aiprod.cli.serving.rehearsal_process import REFUSALS, WARNINGS, asking
+from aiprod.cli.serving.rehearsal_process import REFUSALS, WARNINGS, start_rehearsal
 from aiprod.cli.serving.server_setup import ServerError
 from aiprod_components.families.base import Family
 from aiprod_components.stage_table import SAMPLING
 from deployments.config.view import ServeConfig
 
-ROOM = 4e9  # bytes beyond the weights that suffice for any model's smallest video: twice what LTX-2's takes
+MIN_WORKING_BYTES = 4e9  # bytes beyond the weights that suffice for any model's smallest video: twice what LTX-2's takes
 
 
 def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | None:
@@ -54,10 +54,10 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
             "see `aiprod fit` for the options and the cards with which they do"
         )
     if (minimum := main_memory_of(placed, gpu).least) > host_memory.total_bytes():
-        raise ServerError(_lack_of_main_memory(f"at least {format_bytes(minimum)}", families))
-    if tight := [group for group in groups if _max_weights(group, families) + ROOM > gpu.memory_gb * 1e9]:
-        with asking(REFUSALS, _question(config, tight, gpu), is_urgent=True) as answers:
-            refusals = answers()
+        raise ServerError(_ram_shortage(f"at least {format_bytes(minimum)}", families))
+    if tight := [group for group in groups if _max_weights(group, families) + MIN_WORKING_BYTES > gpu.memory_gb * 1e9]:
+        with start_rehearsal(REFUSALS, _question(config, tight, gpu), is_urgent=True) as findings:
+            refusals = findings()
         # The server starts if at least one family fits.
         if refusals and all(refusals.get(family.name) for family in families):
             raise ServerError("; ".join(dict.fromkeys(each for family in families for each in refusals[family.name])))
@@ -65,18 +65,18 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
 
 
 @contextmanager
-def warning_of_memory(config: ServeConfig, families: Sequence[Family], gpu: GPUKind, warn: Callable[[str], None]) -> Iterator[None]:
+def memory_warnings(config: ServeConfig, families: Sequence[Family], gpu: GPUKind, warn: Callable[[str], None]) -> Iterator[None]:
     """Rehearse each family's default video while the block runs, and call `warn` from a thread for each GPU that is too small."""
     placed = find_placed_stages(config, families)
     _, waiting, loading = main_memory_of(placed, gpu)
     if waiting > host_memory.room_for_weights():
-        warn(f"warning: {_lack_of_main_memory(f'up to {format_bytes(waiting)}', families)}")
+        warn(f"warning: {_ram_shortage(f'up to {format_bytes(waiting)}', families)}")
     elif waiting + loading > host_memory.room_for_weights():
-        warn(f"warning: {_lack_while_loading(waiting + loading)}")
-    with asking(WARNINGS, _question(config, likely_groups(placed), gpu), is_urgent=False) as answers:
+        warn(f"warning: {_ram_shortage_while_loading(waiting + loading)}")
+    with start_rehearsal(WARNINGS, _question(config, likely_groups(placed), gpu), is_urgent=False) as findings:
 
         def tell() -> None:
-            for warnings in answers().values():
+            for warnings in findings().values():
                 for warning in warnings:
                     warn(f"warning: {warning}")
 
@@ -84,7 +84,7 @@ def warning_of_memory(config: ServeConfig, families: Sequence[Family], gpu: GPUK
         yield
 
 
-def _lack_of_main_memory(taken: str, families: Sequence[Family]) -> str:
+def _ram_shortage(taken: str, families: Sequence[Family]) -> str:
     narrower = [
         f"set {saving} in the args of {family.name}, or "
         for family in families
@@ -96,7 +96,7 @@ def _lack_of_main_memory(taken: str, families: Sequence[Family]) -> str:
     return f"{problem}; {''.join(narrower)}use a machine with more of it or a larger GPU"
 
 
-def _lack_while_loading(size: float) -> str:
+def _ram_shortage_while_loading(size: float) -> str:
     total = format_bytes(host_memory.total_bytes())
     problem = f"replicas and ranks that load together take up to {format_bytes(size)} of RAM, and this machine has {total}"
     return f"{problem}; if one is killed, start fewer, or use a machine with more of it (docs/tuning/starting.md)"
@@ -110,4 +110,4 @@ def _max_weights(group: Group, families: Sequence[Family]) -> float:
 
 def _question(config: ServeConfig, groups: Sequence[Group], gpu: GPUKind) -> dict[str, Any]:
     placed = [[asdict(each) for each in group] for group in groups]
-    return {"families": list(config.served_args.values()), "groups": placed, "card": asdict(gpu)}
+    return {"families": list(config.served_args.values()), "groups": placed, "gpu": asdict(gpu)}

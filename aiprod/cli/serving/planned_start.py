@@ -19,11 +19,11 @@ from aiprod.capacity.layouts.variants import costs_of, estimate_work, make_famil
 from aiprod.capacity.memory.host_memory import room_for_weights
 from aiprod.capacity.slo import parse_slo
 from aiprod.cli.serving import generated_config
-from aiprod.cli.serving.rehearsal_process import COSTS, FAILURE, asking, typical_requests
+from aiprod.cli.serving.rehearsal_process import COSTS, FAILURE, start_rehearsal, typical_requests
 from aiprod.cli.serving.server_setup import ServerError
 from aiprod_components.errors import InvalidRequestError
 
-AMPLE = 20e9  # bytes beyond the weights that suffice for any stage of any default video
+MAX_WORKING_BYTES = 20e9  # bytes beyond the weights that suffice for any stage of any default video
 
 
 @contextmanager
@@ -75,13 +75,13 @@ def planned_config(
     estimate = costs_of([estimate_work(args, smallest) for args in models], source=None)
     is_wide = any(args.get("precision") == "float32" for args in models)  # the estimate counts two bytes for a weight
     waits = pools or bool(request) or goal is not None or is_wide or needs_rehearsal(estimate, used)
-    make = partial(generated_config.make_config, cards=gpus, main_memory=room_for_weights(), pools=pools, goal=goal)
-    question = {"families": models, "cards": [asdict(gpu) for gpu in used], "request": request, "with_ranks": goal is not None}
+    make = partial(generated_config.make_config, gpus=gpus, ram=room_for_weights(), pools=pools, goal=goal)
+    question = {"families": models, "gpus": [asdict(gpu) for gpu in used], "request": request, "with_ranks": goal is not None}
     ended = threading.Event()
-    with asking(COSTS, question, is_urgent=waits) as answers:
+    with start_rehearsal(COSTS, question, is_urgent=waits) as findings:
 
         def rehearsed() -> Costs:
-            found = answers()
+            found = findings()
             if found and FAILURE not in found:
                 return Costs.model_validate(found)
             reason = found.get(FAILURE, "its process gave no answer; `aiprod fit` repeats it")
@@ -122,4 +122,4 @@ def needs_rehearsal(estimate: Costs, gpus: Sequence[GPUKind]) -> bool:
     plain, *savings = estimate.models[0].variants
     weights = [cost.weights for cost in plain.stages.values()]
     held = sum(weights) if len(gpus) > 1 else max(weights)
-    return not gpus[0].fits(held + (AMPLE if savings else 0))
+    return not gpus[0].fits(held + (MAX_WORKING_BYTES if savings else 0))

@@ -25,7 +25,7 @@ FAILURE = "failure"  # the key under which the findings say why the costs could 
 
 
 @contextmanager
-def asking(
+def start_rehearsal(
     subject: str,
     question: Mapping[str, Any],
     *,
@@ -43,12 +43,12 @@ def asking(
             stderr=subprocess.DEVNULL,
         )
 
-    def answers() -> dict[str, Any]:
+    def findings() -> dict[str, Any]:
         said = child.communicate()[0]
         return json.loads(said.splitlines()[-1]) if child.returncode == 0 and said else {}
 
     try:
-        yield answers
+        yield findings
     finally:
         child.kill()
         child.wait()
@@ -59,7 +59,7 @@ def typical_requests(models: Sequence[Mapping[str, Any]], request: Mapping[str, 
     return [({"model": args["name"], **request}, 1) for args in models]
 
 
-def answer(question: Mapping[str, Any]) -> dict[str, Any]:
+def rehearse(question: Mapping[str, Any]) -> dict[str, Any]:
     """Rehearse in this process, and return the findings."""
     return _find_costs(question) if question["subject"] == COSTS else _find_errors(question)
 
@@ -68,7 +68,7 @@ def _find_costs(question: Mapping[str, Any]) -> dict[str, Any]:
     from aiprod.capacity.layouts.rehearsed_costs import rehearse_models
     from aiprod.capacity.pools import pools_of
 
-    pools = pools_of([GPUKind(**each) for each in question["cards"]])
+    pools = pools_of([GPUKind(**each) for each in question["gpus"]])
     try:
         requests = typical_requests(question["families"], question["request"])
         return rehearse_models(question["families"], pools, requests, with_ranks=question.get("with_ranks", False)).model_dump()
@@ -84,7 +84,7 @@ def _find_errors(question: Mapping[str, Any]) -> dict[str, Any]:
 
     find = find_refusals if question["subject"] == REFUSALS else find_warnings
     groups = [[PlacedStage(**each) for each in group] for group in question["groups"]]
-    gpu = GPUKind(**question["card"])
+    gpu = GPUKind(**question["gpu"])
     found: dict[str, list[str]] = {}
     for args in question["families"]:
         if own := [group for group in groups if any(each.family == args["name"] for each in group)]:
@@ -94,7 +94,7 @@ def _find_errors(question: Mapping[str, Any]) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    asked = json.load(sys.stdin)
-    if not asked["is_urgent"] and hasattr(os, "nice"):  # not on Windows
+    question = json.load(sys.stdin)
+    if not question["is_urgent"] and hasattr(os, "nice"):  # not on Windows
         os.nice(19)  # the stages start meanwhile
-    sys.stdout.write(f"\n{json.dumps(answer(asked))}\n")
+    sys.stdout.write(f"\n{json.dumps(rehearse(question))}\n")

@@ -12,7 +12,7 @@ import typer
 
 from aiprod.cli.exits import err, report, warn
 from aiprod.cli.models import named_models
-from aiprod.cli.serving.local_server import START_SECONDS, ServerError, place_of, running_server
+from aiprod.cli.serving.local_server import START_SECONDS, ServerError, log_hint, running_server
 from aiprod.cli.serving.log_rotation import rotating
 from aiprod.cli.sizing.options import AsPools, LatencyGoal, TypicalField, typical_request
 from aiprod.cli.terminal import (
@@ -69,7 +69,7 @@ def serve(
             err.say(f"the server's log is {log.name}")
             stack.callback(_remove_if_empty, Path(log.name))  # nothing was started
             stack.enter_context(rotating(log))
-        start = partial(running_server, config or CONFIG, port=port, grpc_port=grpc_port, host=host, patience=start_timeout)
+        start = partial(running_server, config or CONFIG, port=port, grpc_port=grpc_port, host=host, start_timeout=start_timeout)
         starting = None if verbose else partial(startup_progress, console=err)
         server = stack.enter_context(start(log=log, dashboard=dashboard, api_args=args, warn=warn, starting=starting))
         faces = server.url if server.grpc is None else f"{server.url}, gRPC at {server.grpc}"
@@ -84,7 +84,7 @@ def serve(
         except KeyboardInterrupt:
             err.say("stopping")
             return
-        raise ServerError(f"the server ended by itself with code {code}{place_of(log)}")
+        raise ServerError(f"the server ended by itself with code {code}{log_hint(log)}")
 
 
 def _api_args(*, keys: bool, origins: list[str] | None, data: Path | None, moderation: Path | None) -> dict[str, Any]:

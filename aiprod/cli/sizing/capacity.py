@@ -170,14 +170,14 @@ def _simulate(
         from aiprod_components.files.written_values import read_model
         from deployments.config.serve_config import check_config, load_config
 
-        promised, asked = parse_slo(slo), read_model(traffic, Traffic)
+        promised, workload = parse_slo(slo), read_model(traffic, Traffic)
         served = read_served(config)
-        known = completed(read_model(times, Times), asked, served.families, where)
-        made = make_plan(Setting(asked, served.families, known, where, served.slots, served.limits), promised)
+        known = completed(read_model(times, Times), workload, served.families, where)
+        made = make_plan(Setting(workload, served.families, known, where, served.slots, served.limits), promised)
     report = report_of(made, served)
     try:
         if output is not None:
-            comment = f"Written by `aiprod capacity` for the traffic {asked.name} and {slo}: {config.name} with what was planned."
+            comment = f"Written by `aiprod capacity` for the traffic {workload.name} and {slo}: {config.name} with what was planned."
             write_config(with_sizes(served, sizes_of(made), where), output, comment=comment)
             # Without its folders a config cannot be checked whole.
             (load_config if served.absent else check_config)(output)

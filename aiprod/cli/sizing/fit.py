@@ -20,10 +20,10 @@ from aiprod_components.files.user_files import check_unedited
 
 if TYPE_CHECKING:  # torch takes seconds to import
     from aiprod.capacity.layouts.rehearsed_costs import Rehearsed
-    from aiprod.cli.serving.generated_config import MadeConfig
+    from aiprod.cli.serving.generated_config import GeneratedConfig
     from aiprod_components.families.base import Family
 
-NOTICED_SECONDS = 0.5  # a stage in which the GPU idles this long gets a note in the output
+MIN_IDLE_SECONDS = 0.5  # a stage in which the GPU idles this long gets a note in the output
 
 
 @shipped_configs(warn)
@@ -64,7 +64,7 @@ def fit(
         from aiprod.capacity.rehearsal.runner import Rehearsal
         from aiprod.capacity.sample_requests import PROMPT, grey_image
         from aiprod.cli.serving.generated_config import find_gpus, precision_for
-        from aiprod.cli.videos.inprocess import understand
+        from aiprod.cli.videos.inprocess import plan_request
 
         here = [] if save is None else find_gpus()
         family = _family(args, pipeline)
@@ -76,19 +76,19 @@ def fit(
             given["reference_images"] = [given["reference_images"]]
         given |= {"size": size, "num_frames": num_frames, "num_inference_steps": steps, "acceleration": acceleration}
         named = f"{family.name}/{pipeline}" if pipeline else family.name
-        asked = understand(PROMPT, VideoSettings(model=named, seed=0, **given), family=family)
-        rehearsal = Rehearsal(family, asked.plan, kind)
+        planned = plan_request(PROMPT, VideoSettings(model=named, seed=0, **given), family=family)
+        rehearsal = Rehearsal(family, planned.plan, kind)
         fits = fit_stages(rehearsal, family, kind)
         together = fit_together(rehearsal, family, kind)
         lacking = [each.stage for each in fits if not each.fits]
         lone = None if lacking or kind.speeds is None else time_lone_video(rehearsal, family, kind)
     if any((size, num_frames, steps, acceleration)) or "acceleration" in args:  # else the user has asked for nothing
-        for warning in asked.warnings:
+        for warning in planned.warnings:
             warn(warning)
     report: dict[str, Any] = {
         "family": family.title,
-        "pipeline": asked.request.pipeline,
-        "video": asked.request.video.describe() if asked.request.has_images else "sound alone",
+        "pipeline": planned.request.pipeline,
+        "video": planned.request.video.describe() if planned.request.has_images else "sound alone",
         "card": {"name": kind.name, "memory_gb": kind.memory_gb, "report": kind.report},
         "stages": describe(fits, kind),
         "shared_process": describe_together(together),
@@ -99,7 +99,7 @@ def fit(
     lines: list[str] = []
     try:
         if save is not None or count > 1 or pools:
-            typical = Rehearsed(asked.request, rehearsal)
+            typical = Rehearsed(planned.request, rehearsal)
             made = _make_config(args, family, typical, [kind] * count, pools=pools, here=here)
             assert made.choice is not None
             report["layout"] = describe_choice(made.choice)
@@ -145,7 +145,7 @@ def _make_config(
     *,
     pools: bool,
     here: list[GPUKind],
-) -> "MadeConfig":
+) -> "GeneratedConfig":
     """Make a config for this machine's GPUs (`here`), or for the given `gpus` if it has none."""
     from aiprod.capacity.layouts.costs import computed_from
     from aiprod.capacity.layouts.rehearsed_costs import work_of
@@ -155,7 +155,7 @@ def _make_config(
 
     costs = costs_of([work_of(args, family, [typical], gpus_to_use(here or gpus))], source=computed_from(here or gpus))
     if here:
-        return make_config(costs, here, main_memory=room_for_weights(), pools=pools)
+        return make_config(costs, here, ram=room_for_weights(), pools=pools)
     return make_config(costs, gpus, cpus=math.inf, pools=pools)
 
 
@@ -180,8 +180,8 @@ def _print(report: dict[str, Any], layout: list[str]) -> None:
             ways = "; ".join(stage["ways_out"]) or "nothing helps; ask for a smaller video"
             console.say(f"{stage['stage']} does not fit on {gpu['name']}: {ways}")
         _print_wait(stage, console)
-    if main_memory := sum(stage["main_memory_gb"] for stage in report["stages"]):
-        console.say(f"offloading takes {format_bytes(1e9 * main_memory)} of RAM")
+    if ram := sum(stage["main_memory_gb"] for stage in report["stages"]):
+        console.say(f"offloading takes {format_bytes(1e9 * ram)} of RAM")
     if host := sum(stage["host_cpu_seconds"] for stage in report["stages"]):
         console.say(f"encoding takes about {host:.1f} CPU seconds beside the card")
     _print_together(report["shared_process"], console)
@@ -202,7 +202,7 @@ def _print(report: dict[str, Any], layout: list[str]) -> None:
 
 def _print_wait(stage: dict[str, Any], console: Terminal) -> None:
     """Say what a stage waits for, if its GPU idles noticeably."""
-    if stage["seconds"] is not None and stage["seconds"] - stage["card_seconds"] >= NOTICED_SECONDS:
+    if stage["seconds"] is not None and stage["seconds"] - stage["card_seconds"] >= MIN_IDLE_SECONDS:
         is_offloading = stage["offload_seconds"] > stage["launch_seconds"]
         cause = "its offloaded weights" if is_offloading else f"the host to launch {stage['launches']:,} kernels"
         console.say(f"{stage['stage']} waits for {cause}; the card computes for {stage['card_seconds']:.2f} s")
@@ -212,9 +212,9 @@ def _print_together(together: dict[str, Any], console: Terminal) -> None:
     def size(name: str) -> str:
         return format_bytes(1e9 * together[f"{name}_gb"])
 
-    place = "take turns on the GPU" if together["moves"] else f"stay on the GPU, at most {size('peak')}"
+    residency = "take turns on the GPU" if together["moves"] else f"stay on the GPU, at most {size('peak')}"
     beside = f", with {size('main_memory')} of RAM" if together["main_memory_gb"] else ""
-    console.say(f"in one process {size('weights')} of weights {place}{beside}")
+    console.say(f"in one process {size('weights')} of weights {residency}{beside}")
     if together["loras_gb"] or together["host_loras_gb"]:
         console.say(f"LoRAs keep up to {size('loras')} of free GPU memory, and {size('host_loras')} of RAM")
 

@@ -30,9 +30,9 @@ class ServerCaptioner:
         shown = [{"type": "image_url", "image_url": {"url": _as_url(image)}} for image in images]
         content: list[Any] = [*shown, {"type": "text", "text": instruction}]
         try:
-            answer = self._client.post(self._url, json={"model": self._model, "messages": [{"role": "user", "content": content}]})
-            answer.raise_for_status()
-            choice = answer.json()["choices"][0]
+            response = self._client.post(self._url, json={"model": self._model, "messages": [{"role": "user", "content": content}]})
+            response.raise_for_status()
+            choice = response.json()["choices"][0]
             said = choice["message"]["content"]
             if choice.get("finish_reason") in ("length", "content_filter"):  # what came may be reasoning, or half a sentence
                 raise UnavailableError(f"the answer was cut off ({choice['finish_reason']}); allow the model more tokens, or name another")

@@ -82,7 +82,7 @@ def check(
 
         family = family_named(model)
         rows = [with_prompts(row, family) for row in read_rows(clips, encoding=encoding)]
-        place = choose_sheet(clips, rows, named=sheet)
+        sheet_path = choose_sheet(clips, rows, named=sheet)
     with counted("checking", len(rows)) as watch:
         checked = check_clips(rows, make_buckets(family), audio=trains_audio(family), watch=watch)
     used = sum(clip.bucket is not None for clip in checked)
@@ -95,8 +95,8 @@ def check(
         command = shlex.join(["aiprod", "data", "caption", str(clips), *(["--encoding", encoding] if encoding else [])])
         warn(f"training needs a caption for each clip: run `{command}`, or train with --caption")
     if (image := make_sheet(checked)) is not None:
-        save_sheet(image, place)
-        err.say(f"{readable(place)} shows what the model will see")
+        save_sheet(image, sheet_path)
+        err.say(f"{readable(sheet_path)} shows what the model will see")
     if len(checked) != len(rows):
         raise InvalidRequestError(f"{len(rows) - len(checked)} clips were lost while checking; this is a bug", field="data")
     if not used:
@@ -125,23 +125,23 @@ def cache(
         from aiprod_components.local import best_device
 
         family, rows, folder = make_with(family_args(model, weights)), read_rows(clips, encoding=encoding), default_cache()
-        kept = Cache(folder, family, device=best_device())
+        latent_cache = Cache(folder, family, device=best_device())
     with counted("checking", len(rows)) as watch:
         checked = check_clips(rows, make_buckets(family), facts=default_facts(), audio=trains_audio(family), with_images=False, watch=watch)
     used = [clip for clip in checked if clip.bucket is not None]
 
-    def encode(share: "Sequence[Clip]") -> "list[Example]":
-        return Cache(folder, make_with(family_args(model, weights)), device=best_device()).encode_clips(share, watch=lambda done: None)
+    def encode(shard: "Sequence[Clip]") -> "list[Example]":
+        return Cache(folder, make_with(family_args(model, weights)), device=best_device()).encode_clips(shard, watch=lambda done: None)
 
     with counted("encoding", len(used)) as watch:
         if workers is None:
-            examples = kept.encode_clips(used, watch=watch)
+            examples = latent_cache.encode_clips(used, watch=watch)
         else:
-            examples = [example for share in _on_workers(workers, encode, used, runs_model=True, watch=watch) for example in share]
+            examples = [example for shard in _on_workers(workers, encode, used, runs_model=True, watch=watch) for example in shard]
     err.say(f"{len(examples)} of {len(rows)} clips are in {folder}; `aiprod data check` says why others are left out")
     if decode is not None:
         with counted("decoding", len(examples)) as watch:
-            kept.decode(examples, decode, watch=watch)
+            latent_cache.decode(examples, decode, watch=watch)
     print_result(folder, {"folder": str(folder), "given": len(rows), "cached": len(examples)}, as_json=as_json)
 
 
@@ -179,8 +179,8 @@ def caption(
         open_captioner = lru_cache(open_captioner)
     wordless, remarks = [row for row in rows if not row.caption and not row.error], Remarks()
 
-    def describe(share: "Sequence[tuple[Row, Path]]") -> "Remarks":
-        return caption_into(share, open_captioner(), hint=hint, watch=lambda done: None)
+    def describe(shard: "Sequence[tuple[Row, Path]]") -> "Remarks":
+        return caption_into(shard, open_captioner(), hint=hint, watch=lambda done: None)
 
     if workers is not None:
         with counted("describing", len(wordless)) as watch:
@@ -215,8 +215,8 @@ def _translate(
     """Return why some of these clips still lack a language."""
     from aiprod.training.data.translator import translate_captions
 
-    def translate(share: "Sequence[Row]") -> dict[str, str]:
-        return translate_captions(share, open_captioner(), wanted=wanted, watch=lambda done: None)
+    def translate(shard: "Sequence[Row]") -> dict[str, str]:
+        return translate_captions(shard, open_captioner(), wanted=wanted, watch=lambda done: None)
 
     captioner = open_captioner() if rows and workers is None else None
     with counted("translating", len(rows)) as watch:
@@ -232,9 +232,9 @@ def _on_workers(
     results = list[R]()
     done = 0
     with interruptible(), closing(data_workers(workers, runs_model=runs_model)(work, clips)) as coming:
-        for share, result in coming:
+        for shard, result in coming:
             results.append(result)
-            watch(done := done + len(share))
+            watch(done := done + len(shard))
     return results
 
 

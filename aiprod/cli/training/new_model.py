@@ -21,23 +21,23 @@ if TYPE_CHECKING:
 
 
 def train_new_model(
-    source: Path, wishes: dict[str, Any], *, parts: Sequence[str], anew: bool, folder: Path | None, workers: int, only_plan: bool
+    source: Path, overrides: dict[str, Any], *, parts: Sequence[str], anew: bool, folder: Path | None, workers: int, only_plan: bool
 ) -> dict[str, Any]:
     """Plan and train the parts (networks) that are not finished yet, and return the run's record for --json.
 
-    `wishes` are the recipe fields that the user has set. With `anew`, the named `parts` start from scratch.
+    `overrides` are the recipe fields that the user has set. With `anew`, the named `parts` start from scratch.
     """
     with err.status("loading"):
         from aiprod.training.estimate.plan import fit_recipe
         from aiprod.training.pretrain.planner import plan_model
         from aiprod.training.pretrain.run import training_of
-    if only_plan and "hours" in wishes and _is_empty(source):
-        return {"folder": None, "results": [], **_plan_without_clips(source, wishes, parts=parts, workers=workers)}
+    if only_plan and "hours" in overrides and _is_empty(source):
+        return {"folder": None, "results": [], **_plan_without_clips(source, overrides, parts=parts, workers=workers)}
     fit = partial(fit_recipe, workers=workers)
 
     def plan_and_train(watcher: "Watcher") -> dict[str, Any]:
         nonlocal anew
-        run = plan_model(source, wishes, parts=parts, folder=folder, watcher=watcher, fit=fit, anew=anew, workers=workers)
+        run = plan_model(source, overrides, parts=parts, folder=folder, watcher=watcher, fit=fit, anew=anew, workers=workers)
         anew = False  # if `supervised` retries after a damaged file, resume instead of starting again
         plan = _show(run, workers=workers, is_here=not only_plan or run.recipe.card is None)
         if only_plan:
@@ -55,18 +55,18 @@ def _is_empty(source: Path) -> bool:
     return not source.exists() or (source.is_dir() and not any(source.iterdir()))
 
 
-def _plan_without_clips(source: Path, wishes: dict[str, Any], *, parts: Sequence[str], workers: int) -> dict[str, Any]:
+def _plan_without_clips(source: Path, overrides: dict[str, Any], *, parts: Sequence[str], workers: int) -> dict[str, Any]:
     """Print the plan for the requested hours of footage, before any clips exist."""
     from aiprod.training.estimate.plan import fit_recipe
     from aiprod.training.pretrain.planner import named_parts, with_workers
     from aiprod.training.pretrain.recipe import default_fields, with_wishes
 
     chosen = named_parts(parts)
-    fields = default_fields(wishes.get("new_model"), wishes) | {"data": str(source), "output": ""}
-    recipe = with_wishes(fields, wishes, chosen=chosen)
+    fields = default_fields(overrides.get("new_model"), overrides) | {"data": str(source), "output": ""}
+    recipe = with_wishes(fields, overrides, chosen=chosen)
     if recipe.hours is None:
         raise InvalidRequestError(f"{source} has no clips; say how many hours will come, such as hours=150", field="hours")
-    recipe = with_workers(fit_recipe(recipe, None, wishes, workers=workers), workers)
+    recipe = with_workers(fit_recipe(recipe, None, overrides, workers=workers), workers)
     facts = [("model", _title(recipe)), ("clips", f"none in {source} yet; planned for {recipe.hours:g} hours")]
     planned = [part for part in recipe.trained_parts if part in chosen or not chosen]
     return _print_plan(facts, recipe, None, parts=planned, workers=workers, folder=None)

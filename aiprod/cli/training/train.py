@@ -107,13 +107,13 @@ def train(
         for_loras["take-name"] = take_name
         if other := next((name for name, value in for_loras.items() if value), None):
             raise InvalidRequestError(f"--{other} is not for a new model; leave it out", field=other)
-        places = {"output": output and str(output), "weights": weights}
-        options = {"new_model": new_model, **places, "steps": steps, "caption": caption, "encoding": encoding, "prompts": prompt}
-        wishes = {name: value for name, value in options.items() if value is not None}
+        paths = {"output": output and str(output), "weights": weights}
+        options = {"new_model": new_model, **paths, "steps": steps, "caption": caption, "encoding": encoding, "prompts": prompt}
+        overrides = {name: value for name, value in options.items() if value is not None}
         for setting in settings or []:
-            _add(wishes, setting)
+            _add(overrides, setting)
         with json_result(as_json) as record:
-            run = train_new_model(source, wishes, parts=part or [], anew=anew, folder=folder, workers=workers, only_plan=only_plan)
+            run = train_new_model(source, overrides, parts=part or [], anew=anew, folder=folder, workers=workers, only_plan=only_plan)
             record["runs"] = [run]
         return
     has_phases = source.suffix in RECIPES and isinstance(content := read_yaml(source).content, dict) and "phases" in content
@@ -125,7 +125,7 @@ def train(
         for_clips["encoding"] = encoding
         if other := next((name for name, value in for_clips.items() if value), None):
             raise InvalidRequestError(f"--{other} is for clips, and {source} is a recipe; leave it out", field=other)
-        folders = [part for name, place in (("--folder", folder), ("--output", output)) if place for part in (name, str(place))]
+        folders = [part for name, path in (("--folder", folder), ("--output", output)) if path for part in (name, str(path))]
         command = [sys.executable, "-P", "-m", "aiprod.training.miniature", str(source), *folders, *(settings or [])]
         with interruptible():  # or SIGTERM would leave the child training
             if code := subprocess.run(command, check=False).returncode:
@@ -139,21 +139,21 @@ def train(
     if full and control:
         raise InvalidRequestError("--full trains no LoRA, and --control needs one; leave one of them out", field="control")
     options = {"model": model, "weights": weights, "trigger": trigger, "caption": caption, "from_lora": from_lora, "steps": steps}
-    wishes = _given(options | {"encoding": encoding})
+    overrides = _given(options | {"encoding": encoding})
     if control:
-        wishes |= {"kind": "control", "reference": {"control": control}}
+        overrides |= {"kind": "control", "reference": {"control": control}}
     if full:
-        wishes["kind"] = "full"
+        overrides["kind"] = "full"
     if prompt:
-        wishes["samples"] = {"prompts": prompt}
+        overrides["samples"] = {"prompts": prompt}
     for setting in settings or []:
-        _add(wishes, setting)
+        _add(overrides, setting)
     with json_result(as_json) as record:
-        if take_name and not wishes and not only_plan and (moved := _move_name(source)):
+        if take_name and not overrides and not only_plan and (moved := _move_name(source)):
             record["runs"] = [moved]
             return
         record["runs"] = _carry_out(
-            source, wishes, has_phases=has_phases, folder=folder, workers=workers, only_plan=only_plan, take_name=take_name
+            source, overrides, has_phases=has_phases, folder=folder, workers=workers, only_plan=only_plan, take_name=take_name
         )
 
 
@@ -196,7 +196,7 @@ def _given(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def _carry_out(
-    source: Path, wishes: dict[str, Any], *, has_phases: bool, folder: Path | None, workers: int, only_plan: bool, take_name: bool
+    source: Path, overrides: dict[str, Any], *, has_phases: bool, folder: Path | None, workers: int, only_plan: bool, take_name: bool
 ) -> list[dict[str, Any]]:
     """Plan and train each phase, and return their records."""
     with err.status("loading"):
@@ -207,8 +207,8 @@ def _carry_out(
     records: list[dict[str, Any]] = []
 
     def plan_and_train(watcher: "Watcher") -> None:
-        place: dict[str, Any] = {"folder": folder, "watcher": watcher, "workers": workers}
-        for run in plan_phases(source, wishes, **place) if has_phases else [plan_run(source, wishes, **place)]:
+        options: dict[str, Any] = {"folder": folder, "watcher": watcher, "workers": workers}
+        for run in plan_phases(source, overrides, **options) if has_phases else [plan_run(source, overrides, **options)]:
             _show(run)
             results: list[Path] = []
             is_served = False
@@ -261,19 +261,19 @@ def _tell_end(run: "Run", result: Path, *, holder: Path | None) -> None:
             err.say(f"without a server, add: --weights {shlex.quote(str(recipe.weights))}")
 
 
-def _add(wishes: dict[str, Any], setting: str) -> None:
-    place, equals, value = setting.partition("=")
-    *parents, leaf = place.split(".")
-    if not equals or not all(place.split(".")):
-        raise InvalidRequestError(f"{setting!r} sets nothing; write KEY=VALUE, such as rank=64", field=place)
+def _add(overrides: dict[str, Any], setting: str) -> None:
+    key, equals, value = setting.partition("=")
+    *parents, leaf = key.split(".")
+    if not equals or not all(key.split(".")):
+        raise InvalidRequestError(f"{setting!r} sets nothing; write KEY=VALUE, such as rank=64", field=key)
     for parent in parents:
-        if not isinstance(wishes.setdefault(parent, {}), dict):
-            raise InvalidRequestError(f"{setting!r} sets a part of {parent}, which is {wishes[parent]!r}; leave one out", field=place)
-        wishes = wishes[parent]
+        if not isinstance(overrides.setdefault(parent, {}), dict):
+            raise InvalidRequestError(f"{setting!r} sets a part of {parent}, which is {overrides[parent]!r}; leave one out", field=key)
+        overrides = overrides[parent]
     try:
-        wishes[leaf] = yaml.safe_load(value)
+        overrides[leaf] = yaml.safe_load(value)
     except yaml.YAMLError as error:
-        raise InvalidRequestError(f"{setting!r} has no value that can be read; close its brackets and quotes", field=place) from error
+        raise InvalidRequestError(f"{setting!r} has no value that can be read; close its brackets and quotes", field=key) from error
 
 
 def _show(run: "Run") -> None:

@@ -27,7 +27,7 @@ def choose_server(option: str | None) -> str | None:
     named = option or os.environ.get("AIPROD_SERVER")
     server = named or connection.DEFAULT_SERVER
     try:
-        answer = _probe(server)
+        response = _probe(server)
     except httpx2.TimeoutException:
         err.say(f"the server at {server} has not answered in {PROBE_SECONDS:g} s; waiting for it")
         return server
@@ -38,7 +38,7 @@ def choose_server(option: str | None) -> str | None:
         problem = f"{server}, which {source} names, cannot be reached ({error})"
         way_out = "start it with `aiprod serve`, or use --local"
         raise AiprodClientError(f"{problem}; {way_out}", code="unreachable") from error
-    return server if named or _may_be_aiprod(answer) else None
+    return server if named or _may_be_aiprod(response) else None
 
 
 def _probe(server: str) -> httpx2.Response:
@@ -47,12 +47,12 @@ def _probe(server: str) -> httpx2.Response:
         return http.get("/readyz")
 
 
-def _may_be_aiprod(answer: httpx2.Response) -> bool:
+def _may_be_aiprod(response: httpx2.Response) -> bool:
     """Tell AIPROD from another program on the default port. A 5xx counts: Serve's proxy sends it while the API is down."""
     with suppress(ValueError, TypeError):
-        if "applications" in answer.json():
+        if "applications" in response.json():
             return True
-    return answer.is_server_error
+    return response.is_server_error
 
 
 @contextmanager

@@ -18,6 +18,7 @@ from aiprod.cli.terminal import (
     Terminal,
     Warn,
     catalogue_table,
+    describe_left_out,
     job_progress,
     loras_table,
     models_table,
@@ -25,7 +26,6 @@ from aiprod.cli.terminal import (
     step_progress,
     summary,
     times_table,
-    word_left_out,
 )
 from aiprod.cli.videos.backend_choice import choose_server, confirming_downloads
 from aiprod.cli.videos.options import warner, with_settings
@@ -101,7 +101,7 @@ def generate(
     else:
         size = write_output(video.data, output)
     err.say(summary(video, path=str(output), size=size))
-    if left_out := word_left_out(video.timings):
+    if left_out := describe_left_out(video.timings):
         err.say(f"left out: {left_out}")
     warn(video.warnings)
     if settings.draft:
@@ -116,23 +116,23 @@ def generate(
 @shipped_configs(exits.warn)
 def plan(prompt: Prompt, as_json: AsJson = False, *, settings: VideoSettings) -> None:
     """Show the steps that a video would take and the work of each. Needs no server and no weights."""
-    from aiprod.cli.videos.inprocess import family_named, understand_for
+    from aiprod.cli.videos.inprocess import family_named, plan_for_model
     from aiprod_components.plan import cost_of
     from deployments.service.catalogue import describe_plan
 
     settings = for_an_image(settings)
-    asked = understand_for(prompt, settings, make=family_named)
-    described = describe_plan(asked)
+    planned = plan_for_model(prompt, settings, make=family_named)
+    described = describe_plan(planned)
     if as_json:
         print_json(described)
     else:
         out = Terminal()
         out.print(plan_table(described))
-        out.say(f"cost: {cost_of(asked.plan):,.3f}, as quotas count it")
-        for step in asked.plan.steps:
+        out.say(f"cost: {cost_of(planned.plan):,.3f}, as quotas count it")
+        for step in planned.plan.steps:
             if step.call.left_out:
                 out.say(f"{step.name} leaves out {step.call.left_out}")
-    warner()(asked.warnings)
+    warner()(planned.warnings)
 
 
 def models(
@@ -211,16 +211,16 @@ def _check_lora_folder(family: "Family", plan: "Plan", *, asked_for: Container[s
 def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None, more: Sequence[str], warn: Warn) -> GeneratedVideo:
     from aiprod.cli.videos import inprocess
 
-    asked = inprocess.understand_for(
+    planned = inprocess.plan_for_model(
         prompt, settings, make=lambda model: named_models.make_with(named_models.family_args(model, weights, more)), weights=weights
     )
-    _check_lora_folder(asked.family, asked.plan, asked_for=settings.loras or ())
-    if asked.family.warning:
-        exits.warn(f"{asked.family.name}: {asked.family.warning}")
-    warn(asked.warnings)
-    asked.family.pull()
+    _check_lora_folder(planned.family, planned.plan, asked_for=settings.loras or ())
+    if planned.family.warning:
+        exits.warn(f"{planned.family.name}: {planned.family.warning}")
+    warn(planned.warnings)
+    planned.family.pull()
     with err.status("loading"):
-        stages = inprocess.load_stages(asked.family, plan=asked.plan)
-    with step_progress([(step.name, step.call.stage) for step in asked.plan.steps], console=err) as start:
-        video = inprocess.generate(asked.request, plan=asked.plan, stages=stages, watch=lambda step: start(step.name))
-    return replace(video, warnings=(*asked.warnings, *video.warnings))
+        stages = inprocess.load_stages(planned.family, plan=planned.plan)
+    with step_progress([(step.name, step.call.stage) for step in planned.plan.steps], console=err) as start:
+        video = inprocess.generate(planned.request, plan=planned.plan, stages=stages, watch=lambda step: start(step.name))
+    return replace(video, warnings=(*planned.warnings, *video.warnings))

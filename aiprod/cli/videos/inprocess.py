@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from aiprod.local.device_stages import DeviceStages  # imports torch, which planning does not need
 
 
-def understand_for(prompt: str, settings: VideoSettings, *, make: Callable[[str], Family], weights: str | None = None) -> PlannedRequest:
+def plan_for_model(prompt: str, settings: VideoSettings, *, make: Callable[[str], Family], weights: str | None = None) -> PlannedRequest:
     """Validate and plan a request. `make` builds the family for the settings' model, which may be a folder or a hub name."""
     model, pipeline = split_model(settings.model or DEFAULT_FAMILY, weights)
     family = make(model)

@@ -13,7 +13,7 @@ import typer
 from aiprod.cli.durations import read_expires_in
 from aiprod.cli.exits import RETURN_SECONDS, AsJson, Refusals, ServerUrl, err, json_result, print_json, print_result, warn
 from aiprod.cli.groups import group
-from aiprod.cli.terminal import Terminal, Warn, job_facts, job_progress, moment, print_facts, print_jobs, times_table, word_left_out
+from aiprod.cli.terminal import Terminal, Warn, describe_left_out, job_facts, job_progress, moment, print_facts, print_jobs, times_table
 from aiprod.cli.videos.ids import HINT, whole_video_id
 from aiprod.cli.videos.options import once, warner, with_settings
 from aiprod.cli.videos.outputs import (
@@ -344,7 +344,7 @@ def _wait(server: str | None, video: str, output: Path | None, *, show_warnings:
             warn(f"stopped waiting; the video goes on, and this ends it: aiprod jobs cancel {whole}")
             raise
         err.print(times_table(map(time_of, job.stages)))
-        if left_out := word_left_out(job.stages):
+        if left_out := describe_left_out(job.stages):
             err.say(f"left out: {left_out}")
         if output is not None:
             _download(client, job, output)

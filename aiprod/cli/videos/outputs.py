@@ -114,8 +114,8 @@ def _as_gif(video: bytes) -> bytes:
         rate = float(stream.average_rate or 25)
         frames = [frame.to_image() for frame in container.decode(stream)]
     if rate > GIF_MAX_RATE:
-        kept = max(round(len(frames) * GIF_MAX_RATE / rate), 1)
-        frames = [frames[number * len(frames) // kept] for number in range(kept)]
+        count = max(round(len(frames) * GIF_MAX_RATE / rate), 1)
+        frames = [frames[number * len(frames) // count] for number in range(count)]
         rate = GIF_MAX_RATE
     # A GIF counts hundredths of a second: each frame ends at the nearest one, so that the whole lasts as long as the video.
     ends = [round(100 * number / rate) for number in range(len(frames) + 1)]

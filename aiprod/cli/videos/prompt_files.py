@@ -87,16 +87,16 @@ def _read_list(path: Path, say: Say, encoding: str | None) -> list[Record] | Non
         raise InvalidRequestError(no_list, field="file")
     lines = read_user_text(path, encoding=encoding).split("\n")
     filled = {number: line for number, line in enumerate(lines, 1) if line.strip()}
-    kept = {number: line for number, line in filled.items() if not _is_comment(line)}
-    first_lines = list(islice(kept.values(), HEAD))
+    content = {number: line for number, line in filled.items() if not _is_comment(line)}
+    first_lines = list(islice(content.values(), HEAD))
     head = "".join(f"{line}\n" for line in first_lines)
     if DOCUMENT_BEGINS.match(head) or "\0" in head:
         raise InvalidRequestError(no_list, field="file")
     if JSON_BEGINS.match(head) or any(map(_has_prompt_column, first_lines[:1])) or _is_table(first_lines, path):
         return None
-    if comments := filled.keys() - kept.keys():
+    if comments := filled.keys() - content.keys():
         say(f"comments skipped: {len(comments)}, the first on line {min(comments)}")
-    return [Record(number, {"prompt": line.strip()}) for number, line in kept.items()]
+    return [Record(number, {"prompt": line.strip()}) for number, line in content.items()]
 
 
 def _is_table(lines: Sequence[str], path: Path) -> bool:

@@ -16,7 +16,7 @@ from aiprod.capacity.rehearsal.runner import Meter, Rehearsal
 from aiprod.capacity.timing.computed_times import completed
 from aiprod.cli.main import app
 from aiprod.cli.serving import generated_config
-from aiprod.cli.videos.inprocess import understand
+from aiprod.cli.videos.inprocess import plan_request
 from aiprod_client.settings import VideoSettings
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError, InvalidRequestError
@@ -75,7 +75,7 @@ def test_a_stage_that_does_not_fit_is_named_with_the_ways_out_though_no_config_c
 @pytest.mark.slow
 def test_models_of_diffusers_are_rehearsed_by_the_configs_in_their_folder(name: str, write: Callable[[Path], Path], tmp_path: Path):
     family = make_family(name, weights=str(write(tmp_path / name)))
-    plan = understand("a red ball", VideoSettings(model=name, size="128x64", num_frames=17, seed=1), family=family).plan
+    plan = plan_request("a red ball", VideoSettings(model=name, size="128x64", num_frames=17, seed=1), family=family).plan
     needs = Rehearsal(family, plan).stages["denoiser"]
     assert needs.weights == pytest.approx(sum(weight.nbytes for weight in family.load("transformer").parameters()), rel=0.1)
     assert needs.peak > needs.weights and needs.flops > 0
@@ -84,7 +84,7 @@ def test_models_of_diffusers_are_rehearsed_by_the_configs_in_their_folder(name: 
 def test_a_model_on_another_server_is_refused():
     family = make_family("h3", engine="vllm-omni", url="http://engine.test/v1")
     with pytest.raises(ConfigError, match="h3 is on another server"):
-        Rehearsal(family, understand("a red ball", VideoSettings(model="h3"), family=family).plan)
+        Rehearsal(family, plan_request("a red ball", VideoSettings(model="h3"), family=family).plan)
     assert mentions(run("h3")[1], "`aiprod models` ... --weights")
 
 

@@ -41,16 +41,18 @@ def waited(monkeypatch):
     """Give the machine two cards, rehearse in this process, and note whether the start waits for that."""
     waits = []
 
-    def asking(subject, question, *, is_urgent):
+    def start_rehearsal(subject, question, *, is_urgent):
         waits.append(is_urgent)
-        found = rehearsal_process.answer(json.loads(json.dumps({"subject": subject, **question, "request": question["request"] or SMALL})))
+        found = rehearsal_process.rehearse(
+            json.loads(json.dumps({"subject": subject, **question, "request": question["request"] or SMALL}))
+        )
         return nullcontext(lambda: json.loads(json.dumps(found)))
 
     def refuse(*_, **__):
         raise ServerError("not started")
 
     monkeypatch.setattr(generated_config, "find_gpus", lambda: [H100] * 2)
-    monkeypatch.setattr(planned_start, "asking", asking)
+    monkeypatch.setattr(planned_start, "start_rehearsal", start_rehearsal)
     monkeypatch.setattr("aiprod.cli.serving.serve.running_server", refuse)
     return waits
 
@@ -72,7 +74,7 @@ def test_serve_tells_the_figures_later_where_the_layout_is_certain(waited, tmp_p
 
 @pytest.mark.parametrize("found", [{}, {rehearsal_process.FAILURE: "it asks for numbers"}])
 def test_a_failed_rehearsal_is_reported_and_no_request_is_ignored(found, waited, monkeypatch):
-    monkeypatch.setattr(planned_start, "asking", lambda *_, **__: nullcontext(lambda: found))
+    monkeypatch.setattr(planned_start, "start_rehearsal", lambda *_, **__: nullcontext(lambda: found))
     said = " ".join(aiprod("serve", "miniature", "--pools").stderr.split())
     assert mentions(said, " ... ".join(["warning", "rehearsal", *found.values(), "not started"]))
     said = aiprod("serve", "miniature", *ASKED).stderr
@@ -81,8 +83,8 @@ def test_a_failed_rehearsal_is_reported_and_no_request_is_ignored(found, waited,
 
 @pytest.mark.slow
 def test_a_child_process_rehearses_the_costs():
-    question = {"families": [{"name": "miniature"}], "cards": [{"name": "L4", "memory_gb": 24}], "request": SMALL}
-    with rehearsal_process.asking(rehearsal_process.COSTS, question, is_urgent=True) as answers:
+    question = {"families": [{"name": "miniature"}], "gpus": [{"name": "L4", "memory_gb": 24}], "request": SMALL}
+    with rehearsal_process.start_rehearsal(rehearsal_process.COSTS, question, is_urgent=True) as answers:
         assert answers()["source"]
 
 

@@ -23,7 +23,7 @@ from aiprod.capacity.memory.placed_stages import (
 )
 from aiprod.cli.serving import generated_config
 from aiprod.cli.serving.local_server import ServerError, free_port, running_server
-from aiprod.cli.serving.memory_check import check_memory, warning_of_memory
+from aiprod.cli.serving.memory_check import check_memory, memory_warnings
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
@@ -77,7 +77,7 @@ def test_a_gpu_without_room_for_the_smallest_video_is_refused_before_anything_st
     cards(TIGHT)
     made_for([H100], pools=True).write(path := tmp_path / "made.yaml")
     said = r"together: .*\(32x32, 1 frame\).*T4 with \d+ MB.*\d+ MB; "
-    with pytest.raises(ServerError, match=said), running_server(path, port=free_port(), data=tmp_path, patience=0):
+    with pytest.raises(ServerError, match=said), running_server(path, port=free_port(), data=tmp_path, start_timeout=0):
         pass
 
 
@@ -87,7 +87,7 @@ def test_a_gpu_for_small_videos_alone_is_served_with_a_warning(cards: Cards):
     config, warnings = config_for(), queue.Queue[str]()
     gpu = check_memory(ServeConfig(config), [MINIATURE])
     assert gpu is not None
-    with warning_of_memory(ServeConfig(config), [MINIATURE], gpu, warnings.put):
+    with memory_warnings(ServeConfig(config), [MINIATURE], gpu, warnings.put):
         assert mentions(warnings.get(timeout=500), "miniature (128x128, 33 frames) ... T4 with 300 MB")
 
 
@@ -172,7 +172,7 @@ def test_offloaded_weights_need_main_memory(cards: Cards, monkeypatch: pytest.Mo
         check_memory(ServeConfig(config), [family])
     for share, count in ((100, 0), (1.01, 1)):  # no room for pinned blocks
         monkeypatch.setattr(host_memory, "total_bytes", lambda share=share: share * weights)
-        with warning_of_memory(ServeConfig(config), [family], check_memory(ServeConfig(config), [family]) or H100, warnings.append):
+        with memory_warnings(ServeConfig(config), [family], check_memory(ServeConfig(config), [family]) or H100, warnings.append):
             assert len(warnings) == count and all("of RAM" in each for each in warnings)
 
 
@@ -184,7 +184,7 @@ def test_each_replica_reads_its_own_weights_while_it_loads(replicas: int, warns:
     monkeypatch.setattr("sys.executable", "false")
     monkeypatch.setattr(host_memory, "total_bytes", lambda: 3 * largest)
     warnings = list[str]()
-    with warning_of_memory(ServeConfig(config), [MINIATURE], H100, warnings.append):
+    with memory_warnings(ServeConfig(config), [MINIATURE], H100, warnings.append):
         assert [mentions(each, "load together ... RAM") for each in warnings] == [True] * warns
 
 

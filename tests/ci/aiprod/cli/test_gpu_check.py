@@ -13,7 +13,7 @@ import torch
 import torch.nn.functional as F
 
 from aiprod.cli.gpu_check import check_gpus
-from aiprod.cli.gpu_check.checks import CHECKS, Checker, Kernel, Place, Work
+from aiprod.cli.gpu_check.checks import CHECKS, CheckContext, Checker, Kernel, Work
 from aiprod.cli.gpu_check.measurements import Measurement
 from aiprod_components.architectures import ARCHITECTURES
 from aiprod_components.errors import InvalidRequestError
@@ -96,7 +96,7 @@ def test_a_check_that_crashes_ends_no_other_and_the_report_has_no_secret(tmp_pat
 
 @pytest.mark.slow
 def test_a_check_that_hangs_fails_and_leaves_no_process(tmp_path: Path) -> None:
-    report = check_gpus(tmp_path / "report.json", only="hangs", show=lambda line: None, checker=f"{STAND_IN}:StandIn", patience=15)
+    report = check_gpus(tmp_path / "report.json", only="hangs", show=lambda line: None, checker=f"{STAND_IN}:StandIn", timeout=15)
     assert {check.reason for check in report.checks} == {"no answer within 15 s"}
     assert not [command for command in read_commands().values() if "spawn_main" in " ".join(command)]
 
@@ -117,7 +117,7 @@ def test_a_text_that_is_in_no_name_is_refused(tmp_path: Path) -> None:
     ],
 )
 def test_a_result_is_compared_with_its_reference(own: Callable[[], torch.Tensor], reason: str | None, checker: Checker) -> None:
-    checker.checks = {"it": Kernel(lambda place: (own, lambda: torch.ones(4)))}
+    checker.checks = {"it": Kernel(lambda context: (own, lambda: torch.ones(4)))}
     result = checker.run("it")
     assert (result.verdict, result.reason) == ("passed" if reason is None else "failed", reason)
 
@@ -130,8 +130,8 @@ def test_attention_with_a_wrong_scale_is_noticed(model: str, checker: Checker, m
     class Spoilt:
         tolerance, reference = check.tolerance, check.reference
 
-        def prepare(self, place: Place) -> tuple[Work, Work]:
-            own, plain = check.prepare(place)
+        def prepare(self, context: CheckContext) -> tuple[Work, Work]:
+            own, plain = check.prepare(context)
 
             def wrong() -> Any:
                 with monkeypatch.context() as patch:

@@ -57,8 +57,8 @@ def test_no_tensor_of_true_size_has_its_number_of_tokens_twice():
 def test_frames_are_judged_by_their_psnr_unless_they_are_flat():
     frames = torch.randint(200, (3, 8, 8, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
     close, far = compare_frames(frames, frames + 1), compare_frames(frames, frames + 50)
-    assert (close.figures["psnr"], close.fault) == (48.1, None)
-    assert "PSNR 14.2 dB" in far.fault
+    assert (close.figures["psnr"], close.error) == (48.1, None)
+    assert "PSNR 14.2 dB" in far.error
     with pytest.raises(CannotRunError, match="too flat to tell"):
         compare_frames(frames // 100, frames // 100)
 

@@ -130,7 +130,7 @@ def serve(monkeypatch: pytest.MonkeyPatch, *options: str, **ready: Any) -> tuple
 
 
 def test_serve_waits_as_long_for_the_models_as_it_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert [serve(monkeypatch, *options)[1]["patience"] for options in ((), ("--start-timeout", "3600"))] == [600, 3600]
+    assert [serve(monkeypatch, *options)[1]["start_timeout"] for options in ((), ("--start-timeout", "3600"))] == [600, 3600]
 
 
 def test_serve_prints_the_licences(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -208,7 +208,7 @@ def test_each_video_that_is_made_is_a_line(tmp_path: Path, monkeypatch: pytest.M
 def test_serve_prints_a_warning_of_the_gpus_memory_and_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("aiprod.capacity.memory.placed_stages.find_placed_stages", lambda *_: ["a stage on a GPU"])
     monkeypatch.setattr(memory_check, "check_memory", lambda *_: "a card")
-    monkeypatch.setattr(memory_check, "warning_of_memory", lambda *given: nullcontext(given[-1]("warning: no room")))
+    monkeypatch.setattr(memory_check, "memory_warnings", lambda *given: nullcontext(given[-1]("warning: no room")))
     monkeypatch.setattr("subprocess.Popen.wait", lambda *_: 3)
     lines = CliRunner().invoke(cli.app, ["serve", "--port", str(free_port())]).stderr.splitlines()
     assert lines.index("warning: no room") < lines.index("server: started")
@@ -252,7 +252,7 @@ def test_a_start_that_takes_too_long_says_what_is_not_ready_and_where_the_log_is
     monkeypatch.setenv("STAND_IN_REASON", "miniature/refiner is updating")
     said = rf"after 1 s.*--start-timeout.*miniature/refiner is updating.*{tmp_path}/log$"
     with (tmp_path / "log").open("wb") as log, pytest.raises(ServerError, match=said):
-        start(patience=1.0, log=log)
+        start(start_timeout=1.0, log=log)
 
 
 def test_a_start_takes_as_long_as_it_makes_progress(tmp_path, monkeypatch):
@@ -299,7 +299,7 @@ def test_a_server_on_one_address_gets_ready_there(host, shown):
     if ":" in host and "0" * 31 + "1" not in ((Path("/proc/net/if_inet6").exists() and Path("/proc/net/if_inet6").read_text()) or ""):
         pytest.skip("this machine has no IPv6")
     port, grpc_port = free_port(), free_port()
-    with running_server(CONFIG, host=host, port=port, grpc_port=grpc_port, patience=20) as running:
+    with running_server(CONFIG, host=host, port=port, grpc_port=grpc_port, start_timeout=20) as running:
         assert (running.url, running.grpc) == (f"http://{shown}:{port}", f"{shown}:{grpc_port}")
 
 

@@ -127,10 +127,10 @@ def test_serve_makes_one_config_for_all_models(cards, options, tmp_path, monkeyp
         raise ServerError("not started")
 
     def rehearse_here(subject, question, is_urgent):
-        return nullcontext(lambda: rehearsal_process.answer({"subject": subject, **question}))
+        return nullcontext(lambda: rehearsal_process.rehearse({"subject": subject, **question}))
 
     monkeypatch.setattr("aiprod.cli.serving.serve.running_server", stop)
-    monkeypatch.setattr(planned_start, "asking", rehearse_here)
+    monkeypatch.setattr(planned_start, "start_rehearsal", rehearse_here)
     monkeypatch.setattr(generated_config, "find_gpus", lambda: [find_gpu("L4")] * cards)
     said = run("serve", "street", "forest", *options, "--save", str(tmp_path / "made.yaml")).stderr
     assert "not started" in said and "failed" not in said

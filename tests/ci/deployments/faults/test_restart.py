@@ -66,7 +66,7 @@ def start(data, tmp_path):
 
     @contextmanager
     def start():
-        with running_server(config, port=free_port(), patience=TIMEOUT, log=log, data=data) as server:
+        with running_server(config, port=free_port(), start_timeout=TIMEOUT, log=log, data=data) as server:
             secret, _ = storage_of(data).keys.create("local", "test", ("read", "write"), None)
             with httpx2.Client(base_url=server.url, headers={"authorization": f"Bearer {secret}"}, timeout=60, **LOOPBACK) as client:
                 yield server, client

@@ -25,7 +25,7 @@ def _hurry(monkeypatch):
     for module in (drain, operator, engine):
         monkeypatch.setattr(module, "POLL_SECONDS", 0.02)
     monkeypatch.setattr(dispatcher, "SURVEY_SECONDS", 0.05)
-    for name in drain.OF_A_NODE:
+    for name in drain.RAY_NODE_VARIABLES:
         monkeypatch.delenv(name, raising=False)
 
 

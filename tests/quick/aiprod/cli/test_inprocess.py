@@ -15,7 +15,7 @@ FAMILY = make_family("miniature")
 @pytest.mark.parametrize("strength", [0.0, 2.0])
 def test_a_strength_out_of_range_is_named_as_it_was_given(strength: float) -> None:
     with pytest.raises(InvalidRequestError, match=r"^image_strength: "):
-        inprocess.understand("a red ball", VideoSettings(image=picture(), image_strength=strength), family=FAMILY)
+        inprocess.plan_request("a red ball", VideoSettings(image=picture(), image_strength=strength), family=FAMILY)
 
 
 @pytest.mark.parametrize("name", ["prompt", "num_frames", "loras"])
@@ -28,7 +28,7 @@ def test_images_in_between_and_loras_and_other_fields_are_in_the_request() -> No
     settings = VideoSettings(
         keyframes=(Keyframe(picture(), 0), Keyframe(picture(), 16, 0.5)), loras={"distilled": 0.5}, more={"sampler": "heun"}
     )
-    asked = inprocess.understand("a red ball", settings, family=FAMILY)
+    asked = inprocess.plan_request("a red ball", settings, family=FAMILY)
     assert asked.request.pipeline == "keyframe_interpolation"
     draft = next(step.call for step in asked.plan.steps if step.name == "draft")
     assert isinstance(draft, Denoise)

@@ -142,8 +142,8 @@ def test_a_terminal_has_one_line_that_is_redrawn() -> None:
 
 
 def test_a_full_log_is_rotated(tmp_path, monkeypatch):
-    monkeypatch.setattr(log_rotation, "MOST_BYTES", 1000)
-    monkeypatch.setattr(log_rotation, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(log_rotation, "MAX_LOG_BYTES", 1000)
+    monkeypatch.setattr(log_rotation, "POLL_SECONDS", 0.01)
     path = tmp_path / "log"
     ended = b"INFO -- job video_1 completed in 2 s\n"
     with path.open("w+b", buffering=0) as log, log_rotation.rotating(log):

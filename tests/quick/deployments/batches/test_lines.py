@@ -67,4 +67,4 @@ def test_a_file_that_is_not_what_its_mark_says_is_refused():
 
 
 def test_the_client_knows_the_servers_limits():
-    assert (client.MAX_LINES, client.MOST_BYTES) == (batch_input.MAX_LINES, batch_input.MAX_FILE_BYTES)
+    assert (client.MAX_LINES, client.MAX_BATCH_BYTES) == (batch_input.MAX_LINES, batch_input.MAX_FILE_BYTES)

@@ -25,7 +25,7 @@ from aiprod.capacity.sample_requests import default_request, smallest_request
 from aiprod.capacity.timing.computed_times import completed
 from aiprod.capacity.timing.exchanges import sharing_of
 from aiprod.cli.main import app
-from aiprod.cli.serving.planned_start import AMPLE
+from aiprod.cli.serving.planned_start import MAX_WORKING_BYTES
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.hf.placement import blocks_of
 from aiprod_components.families.weight_sizes import arriving_bytes
@@ -91,7 +91,7 @@ def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_f
     assert needs["vae_decoder"].working > 3 * 2 * family.video.pixels  # the frames themselves
     variants = fitting_configs.default_costs(true_folder(name)).models[0].variants
     stages = variants[0].stages
-    assert max(each.ways[-1].working for each in stages.values()) < AMPLE
+    assert max(each.ways[-1].working for each in stages.values()) < MAX_WORKING_BYTES
     for stage, kept in recorded(name).models[0].variants[0].stages.items() if name in NAMED else ():
         now, then = ((each.least, each.ways[0].seconds["H100"]) for each in (stages[stage], kept))
         assert now == pytest.approx(then, rel=0.05), f"run python -m benchmarks.sizing.stage_costs --models {name}"

@@ -129,7 +129,7 @@ def test_every_client_gets_the_same_video(h3, model, original, tmp_path, monkeyp
         ids = [server.ask(BODY | as_fields(files)), server.grpc.create(ask_for(PROMPT, settings)).id]
         stored = {field: [{"file_id": server.client.upload_media(each)} for each in listed] for field, listed in files.items()}
         ids.append(server.ask(BODY | stored))
-        monkeypatch.setattr(routes, "MOST_BYTES", 0)  # so that it sends a form
+        monkeypatch.setattr(routes, "MAX_JSON_BYTES", 0)  # so that it sends a form
         ids.append(server.client.create(PROMPT, settings).id)
         assert [server.ended(each)["frames_sha256"] for each in ids] == [expected] * 4
 

@@ -10,7 +10,7 @@ from openai import OpenAI
 from typer.testing import CliRunner
 
 from aiprod.cli.main import app
-from aiprod.cli.videos.inprocess import family_named, understand
+from aiprod.cli.videos.inprocess import family_named, plan_request
 from aiprod_client import Client, VideoSettings
 from aiprod_client.grpc_client import GrpcClient, ask_for
 from aiprod_components.calls import EncodePrompt
@@ -115,7 +115,7 @@ def test_empty_values_arrive_from_the_command_line(server: Server, tmp_path: Pat
 
 
 def test_empty_values_arrive_without_a_server() -> None:
-    assert values_of(understand(PROMPT, SETTINGS, family=LTX2).request) == ARRIVED
+    assert values_of(plan_request(PROMPT, SETTINGS, family=LTX2).request) == ARRIVED
 
 
 @pytest.mark.parametrize("connected", [{}, {"negative_prompt": ""}, {"negative_prompt": "blurry"}], ids=str)

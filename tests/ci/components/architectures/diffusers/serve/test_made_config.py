@@ -39,7 +39,7 @@ def test_several_gpus_keep_the_precision_that_one_keeps(main_memory, form, folde
     args = {"name": "wan", "weights": str(folder_of("wan-2.2-a14b"))}
     gpus = [GPUKind("L40S", 48)] * 3
     costs = estimate_costs(args, gpus[0], {"text_encoder": 11.4e9, "denoiser": 57.2e9})
-    made = make_config(costs, gpus, main_memory=main_memory)
+    made = make_config(costs, gpus, ram=main_memory)
     made.write(tmp_path / "made.yaml")
     assert list(ServeConfig(check_config(tmp_path / "made.yaml")).served_args.values()) == [args | {"split": True}]
     assert made.choice.layout.form == form
