@@ -193,9 +193,7 @@ def drain(
     as_json: AsJson = False,
 ) -> None:
     """Tell the dispatchers of the active cluster to finish their jobs and to claim no more (`aiprod drain` in its head)."""
-    from aiprod.cli.k8s.drain import drain_cluster
     from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
-    from aiprod.kubernetes.cluster.pod_commands import DRAIN_SECONDS
     from aiprod.kubernetes.cluster.service import read_service
 
     if undo and wait:
@@ -207,7 +205,7 @@ def drain(
         raise KubernetesError(f"RayService {name} has no active cluster yet; `aiprod k8s status` shows why, and --cluster names another")
     with json_result(as_json) as record:
         record.update(cluster=cluster, draining=not undo)
-        drain_cluster(server, service, cluster, *["--undo"] * undo, *["--wait"] * wait, seconds=timeout if wait else DRAIN_SECONDS)
+        _drain_cluster(server, service, cluster, *["--undo"] * undo, *["--wait"] * wait, seconds=timeout if wait else None)
 
 
 @k8s.command()
@@ -231,9 +229,16 @@ def _echo(lines: Iterable[str]) -> None:
         typer.echo(line)
 
 
+def _drain_cluster(server: "ApiServer", service: "Service", cluster: str, *options: str, seconds: float | None = None) -> None:
+    """Run `aiprod drain` in a cluster's head, and print its output. `seconds` replaces the default timeout."""
+    from aiprod.kubernetes.cluster.pod_commands import DRAIN_SECONDS, run_in_head
+
+    for output in run_in_head(server, service, cluster, ["aiprod", "drain", *options], seconds=seconds or DRAIN_SECONDS):
+        typer.echo(printable(output), nl=False)
+
+
 def _drain_retiring(server: "ApiServer", service: "Service") -> None:
     """Drain the replaced clusters that the supervisor has not. A failure is a warning: the service serves, and no job is lost."""
-    from aiprod.cli.k8s.drain import drain_cluster
     from aiprod.kubernetes.cluster.api_server import KubernetesError
 
     for cluster in service.retiring:
@@ -241,7 +246,7 @@ def _drain_retiring(server: "ApiServer", service: "Service") -> None:
         if cluster.is_drained or cluster.is_deleted or not has_dispatchers:
             continue
         try:
-            drain_cluster(server, service, cluster.name)
+            _drain_cluster(server, service, cluster.name)
         except KubernetesError as error:
             way_out = f"try `aiprod k8s drain --cluster {cluster.name}`; jobs that it holds when it is deleted get another attempt"
             warn(f"the old cluster {cluster.name} still claims jobs: {error}; {way_out}")

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from importlib.util import find_spec
@@ -260,7 +260,6 @@ def _checking_memory(
 ) -> AbstractContextManager[None]:
     """Raise ServerError where no video fits on the GPUs, and return a context that checks the default videos meanwhile."""
     from aiprod.capacity.memory.placed_stages import find_placed_stages
-    from aiprod.cli.serving.unused_gpu import unused_gpu_warnings
 
     if warn is not None:
         for line in unused_gpu_warnings(settings, families):
@@ -271,6 +270,30 @@ def _checking_memory(
 
     gpu = check_memory(settings, families)
     return nullcontext() if gpu is None or warn is None else memory_warnings(settings, families, gpu, warn)
+
+
+def unused_gpu_warnings(config: "ServeConfig", families: "Sequence[Family]") -> Iterator[str]:
+    """Yield a warning for each family that runs stages on the CPU, although this machine has a GPU.
+
+    Light stages are meant to run without a GPU, and models on other servers need none.
+    """
+    from aiprod.capacity.memory.placed_stages import find_placed_stages
+    from aiprod_components.stage_table import STAGES
+    from aiprod_components.stages import stages_of
+    from deployments.machine import has_gpu
+
+    if not has_gpu():
+        return
+    placed = {(each.family, each.stage) for each in find_placed_stages(config, families)}
+    for family in families:
+        heavy = [stage for stage in stages_of(family) if not STAGES[stage].is_light and stage not in family.missing_weights]
+        if family.architecture.outline is not None and (left := [stage for stage in heavy if (family.name, stage) not in placed]):
+            which = "every stage" if left == heavy else ", ".join(left)
+            command = f"aiprod serve --model {family.name}{'' if family.name == 'miniature' else ' --weights FOLDER'}"
+            yield (
+                f"warning: this machine has a GPU, but {family.name} computes {which} on the CPU; give stages num_gpus in their "
+                f"ray_actor_options, or have a config made for this machine: {command}"
+            )
 
 
 def _describe(family: "Family") -> Iterator[str]:

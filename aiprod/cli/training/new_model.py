@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from aiprod.cli.exits import err, warn
 from aiprod.cli.terminal import print_facts, print_rows
 from aiprod.cli.training.data import together
-from aiprod.cli.training.supervised import supervised
+from aiprod.cli.training.supervision import supervised
 from aiprod.cli.training.workers import train_on
 from aiprod_components.errors import InvalidRequestError
 

@@ -21,7 +21,7 @@ from aiprod.cli.models.named_models import family_args, names_weights
 from aiprod.cli.terminal import print_facts
 from aiprod.cli.training.data import together
 from aiprod.cli.training.new_model import train_new_model
-from aiprod.cli.training.supervised import supervised
+from aiprod.cli.training.supervision import supervised
 from aiprod.cli.training.workers import train_on
 from aiprod.cli.videos.outputs import refuse_dash
 from aiprod_components.errors import InvalidRequestError

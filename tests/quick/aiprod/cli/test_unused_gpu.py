@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from aiprod.capacity.gpus import GPUKind
-from aiprod.cli.serving.unused_gpu import unused_gpu_warnings
+from aiprod.cli.serving.local_server import unused_gpu_warnings
 from aiprod_components.architectures import make_family
 from deployments import machine
 from deployments.config.view import ServeConfig
