@@ -373,7 +373,7 @@ class Calls(OperatorCalls, BatchCalls):
     async def _cancel_abandoned(self, video: VideoJob | Request) -> None:
         """Cancel a job that nobody waits for any more. Errors are logged, not raised.
 
-        A creation whose answer did not arrive is sent again: under its key, the server answers with the job if there is one.
+        A creation whose response was lost is sent again: its idempotency key makes the server return the job, if there is one.
         """
         with self._connection.backend.shield(2 * CANCEL_SECONDS):
             try:

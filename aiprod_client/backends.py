@@ -30,11 +30,11 @@ class AsyncBackend:
         self._http = httpx2.AsyncClient(**options, transport=AsyncTransport())
 
     async def send(self, request: dict[str, Any], *, follow_redirects: bool) -> httpx2.Response:
-        """Return the answer as soon as its headers are there; its body is read with `aread` or `aiter_bytes`."""
+        """Return the response as soon as its headers arrive; its body is read with `aread` or `aiter_bytes`."""
         return await self._http.send(self._http.build_request(**request), stream=True, follow_redirects=follow_redirects)
 
     def time_limit(self, response: httpx2.Response, seconds: float) -> AbstractContextManager[Any]:
-        """Break off reading the answer's body inside the block after `seconds`."""
+        """Abort reading the response's body inside the block after `seconds`."""
         return anyio.fail_after(seconds)
 
     async def sleep(self, seconds: float) -> None:
@@ -106,7 +106,7 @@ Backend = AsyncBackend | BlockingBackend
 
 
 class _BlockingBody(httpx2.AsyncByteStream):
-    """The body of an answer of httpx2's blocking client, read by coroutines."""
+    """Lets coroutines read the body of a response of httpx2's blocking client."""
 
     def __init__(self, response: httpx2.Response) -> None:
         self._response = response

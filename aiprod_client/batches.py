@@ -23,7 +23,7 @@ POLL_SECONDS = 1.0
 
 @dataclass(frozen=True)
 class Batch:
-    """A batch of `total` lines, of which some are `completed` and some have `failed`. `record` is the server's whole answer."""
+    """A batch of `total` lines, of which some are `completed` and some have `failed`. `record` is the server's whole response."""
 
     id: str
     status: str

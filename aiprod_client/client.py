@@ -36,7 +36,7 @@ class Client:
     Args:
       base_url: The server's URL. By default $AIPROD_SERVER, or this machine.
       api_key: By default $AIPROD_API_KEY.
-      timeout: Seconds that the server may be silent before or during an answer. It does not limit how long a video may take.
+      timeout: Seconds that the server may be silent before or during a response. It does not limit how long a video may take.
       retries: How failed requests are repeated.
     """
 

@@ -76,7 +76,7 @@ class _Part:
         return replace(request, headers={**request.headers, "range": f"bytes={self.size}-", "if-range": self._etag})
 
     def begin(self, response: httpx2.Response) -> None:
-        """Start over unless the answer continues this part."""
+        """Start over unless the response continues this part."""
         continues = response.status_code == 206 and response.headers.get("content-range", "").startswith(f"bytes {self.size}-")
         if self.size and not continues:
             self._file.seek(self._start)

@@ -8,13 +8,13 @@ _BAD_INPUT_CODES = {"invalid_request", "invalid_media", "model_not_found", "not_
 
 
 class AiprodClientError(Exception):
-    """The server refused a request, or gave no valid answer.
+    """The server refused a request, or gave no valid response.
 
     Attributes:
       message: What is wrong, in the server's words.
       code: A stable name of the error, such as `invalid_request`.
       param: The field of the request that is wrong, if it is one.
-      status: The HTTP status, None if there was no answer.
+      status: The HTTP status, None if there was no response.
       request_id: The request's id in the server's log.
       retry_after: The seconds that the server has asked to wait before another try, if it has.
       subcode: Which of the errors with this code it is, for the few that say so.

@@ -165,7 +165,7 @@ class OperatorCalls:
         return read_record(response, required=required)
 
     async def _change_all(self, action: str, confirmed: Sequence[str] | None, **body: Any) -> Record:
-        """Send a request for each page of jobs, and add up the answers."""
+        """Send a request for each page of jobs, and add up the responses."""
         bodies = [body]
         if confirmed is not None:
             bodies = [{**body, "confirmed": confirmed[at : at + MAX_IDS]} for at in range(0, len(confirmed), MAX_IDS)]

@@ -44,7 +44,7 @@ class Failures:
 
 
 async def play(connection: Connection, video: str | VideoJob, *, offset: int, patience: float) -> AsyncGenerator[bytes, None]:
-    """Ask for the next bytes until an answer has none. Raises the job's error, or AiprodClientError when repeating does not help."""
+    """Ask for the next bytes until a response has none. Raises the job's error, or AiprodClientError when repeating does not help."""
     if patience:  # only a server that has answered is waited for
         await connection.send(routes.retrieve(video))
     failures = Failures(connection.retries, patience=patience)

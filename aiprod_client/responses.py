@@ -88,7 +88,7 @@ def event_of(kind: str, data: str) -> Event | None:
 
 
 def not_aiprod(message: str) -> AiprodClientError:
-    """Return the error for an answer that no AIPROD server gives."""
+    """Return the error for a response that no AIPROD server sends."""
     return AiprodClientError(" ".join(message.split()), code="not_aiprod")
 
 

@@ -107,7 +107,7 @@ class VideoJob:
     With `stream_broken`, the video's beginning was made anew, so `play` fails: download the finished video instead.
     `queue_hold` says why a queued job waits for an operator: `paused`, or `tenant_held`.
     `metadata` are your own texts, from the request or the source video. `deadline_seconds` is the request's deadline.
-    `record` is the server's whole answer, including fields that this version of the client does not know.
+    `record` is the server's whole response, including fields that this version of the client does not know.
     """
 
     id: str

@@ -158,7 +158,7 @@ def _changes_on(console: Terminal) -> Show:
 
 @contextmanager
 def job_progress(*, console: Terminal, warn: Warn = lambda warnings: None) -> Iterator[Callable[[VideoJob], None]]:
-    """Give a function that shows every change of a server's job, for `on_change`. `warn` gets its warnings each time."""
+    """Yield a function that shows every change of a server's job, for `on_change`. `warn` gets its warnings each time."""
     with progress_lines(console=console) as show:
 
         def on_change(job: VideoJob) -> None:
@@ -189,7 +189,7 @@ class StepProgress:
 
 @contextmanager
 def step_progress(steps: Sequence[tuple[str, str]], *, console: Terminal) -> Iterator[Callable[[str], StepProgress]]:
-    """Give a function that starts the next step of a plan, by its name. `steps` are names with their stages."""
+    """Yield a function that starts the next step of a plan, by its name. `steps` are names with their stages."""
     with progress_lines(console=console) as show:
         states = {step: f"step {number} of {len(steps)}, {step} ({stage})" for number, (step, stage) in enumerate(steps, start=1)}
 
@@ -202,7 +202,7 @@ def step_progress(steps: Sequence[tuple[str, str]], *, console: Terminal) -> Ite
 
 @contextmanager
 def startup_progress(events: Path, *, console: Terminal) -> Iterator[None]:
-    """Show how far a server is that starts inside the block, with a line for each stage. `events` is the server's pipe."""
+    """Show the progress of a server that starts inside the block, with a line for each stage. `events` is the server's pipe."""
 
     def on_event(event: Event) -> None:
         match event:
@@ -339,7 +339,7 @@ def catalogue_table(models: Iterable[dict[str, Any]]) -> Table:
 
 
 def describe_left_out(steps: Iterable[StageReceipt | StageTime]) -> str:
-    """Say what `acceleration` has left out of a video; empty: nothing."""
+    """Describe the work that `acceleration` skipped in a video, or return an empty string."""
     return "; ".join(dict.fromkeys(f"{each.left_out} in {each.step}" for each in steps if each.left_out))
 
 

@@ -68,7 +68,7 @@ class DeviceStages:
                 self._loaded[name] = self._compute(name, partial(self._gpu.load, name, partial(self._make, name)), load_error)
 
     def run(self, name: str, call: Any, progress: Progress) -> Any:
-        """Have a stage answer a call. Raises DeviceMemoryError."""
+        """Run a call on the named stage, and return its result. Raises DeviceMemoryError."""
         self.load([name])
         work = partial(self._call_stage, name, call, progress)
         made = self._compute(name, partial(self._gpu.run, name, work, call=call), call_error)
@@ -83,7 +83,7 @@ class DeviceStages:
         self._gpu.recover()
 
     def _call_stage(self, name: str, call: Any, progress: Progress) -> Any:
-        """Return a stage's answer or its future: while a GPU decodes, another thread encodes."""
+        """Return a stage's result or its future: while a GPU decodes, another thread encodes."""
         stage = self._loaded[name]
         if self._gpu.is_cpu or not isinstance(stage, FinishingStage):
             return stage.run(call, progress)

@@ -48,7 +48,7 @@ class Child:
         self._pending += 1
 
     def wait(self, timeout: float | None) -> Any:
-        """Return the last answer once all calls are answered. Raises ChildError."""
+        """Wait until all calls have returned, and return the last one's result. Raises ChildError."""
         reply = None
         while self._pending:
             try:

@@ -73,7 +73,7 @@ ENVIRONMENT = {
     # Above this many log files, Ray scans for new ones twice a second instead of ten times.
     "RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "0",
 }
-# Each of these switches needs replicas to listen on all addresses, which `deployments/head/listeners.py` closes.
+# Each of these switches needs ports on which replicas listen on all addresses. `deployments/head/listeners.py` closes those ports.
 WITHOUT_WIDE_PORTS = {
     "RAY_SERVE_USE_GRPC_BY_DEFAULT": "0",
     "RAY_SERVE_PROXY_USE_GRPC": "0",
@@ -304,7 +304,7 @@ def _describe(family: "Family") -> Iterator[str]:
 
 @contextmanager
 def hold_port(port: int, *, host: str = LOOPBACK, option: str) -> Iterator[None]:
-    """Keep a free port for this server, which listens there many seconds later: Serve would share it with one that is started meanwhile."""
+    """Reserve a port until the server listens on it, many seconds later. Otherwise Serve would share it with another server."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
         with socket.socket(family) as probe:
@@ -324,7 +324,7 @@ def hold_port(port: int, *, host: str = LOOPBACK, option: str) -> Iterator[None]
 
 @contextmanager
 def _private_temp() -> Iterator[dict[str, str]]:
-    """Give the environment in which Ray keeps its logs, sockets and spilled objects from other users: it opens its own folders to all.
+    """Yield an environment that puts Ray's logs, sockets and spilled objects in a private folder, since Ray's own are open to all.
 
     The folder is kept after a ServerError, for its logs.
     """
@@ -350,7 +350,7 @@ def _private_temp() -> Iterator[dict[str, str]]:
 
 @contextmanager
 def _short_name(temp: Path) -> Iterator[str]:
-    """Give a name of a folder under which Ray can make its sockets, whose paths have a limit of some 100 characters.
+    """Yield a path to `temp` that is short enough for Ray's sockets, whose paths are limited to about 100 characters.
 
     A batch system's TMPDIR is often longer. Ray then reaches it by a short link, so that large files still go where it says.
     """
@@ -370,7 +370,7 @@ def _short_name(temp: Path) -> Iterator[str]:
 
 
 def own_cluster() -> dict[str, str]:
-    """Return the environment of a Ray cluster of this machine, which only its own processes can use.
+    """Return the environment for a local Ray cluster that only its own processes can use.
 
     A token or a niceness of workers that the user has set stays.
     """
@@ -391,7 +391,7 @@ def _start(config: Path, options: list[str], *, log: IO[bytes] | None, environme
 
 
 def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], start_timeout: float, progress: Path) -> float:
-    """Return the seconds that it took. `start_timeout` counts anew whenever a replica touches `progress`."""
+    """Wait until all applications run, and return the seconds that took. The timeout restarts when a replica touches `progress`."""
     start = advanced = time.monotonic()
     touched = progress.stat().st_mtime_ns
     with Client(url) as client:
@@ -411,7 +411,7 @@ def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], start_timeo
 
 
 def _reason(folder: Path, process: subprocess.Popen[bytes]) -> str:
-    """Return why the graph is not ready. It is asked, and answers, by files beside its config."""
+    """Return why the graph is not ready. The question and the child's reply are files beside its config."""
     from deployments.local.cluster import QUESTION, REASON
 
     (folder / QUESTION).touch()

@@ -158,7 +158,7 @@ def train(
 
 
 def _move_name(source: Path) -> dict[str, Any] | None:
-    """Give a finished run its name, for which it needs no clips, and return its record. None: `source` is no such run."""
+    """Serve a finished run's LoRA under its name, which needs no clips. Return the run's record, or None if there is no such run."""
     from aiprod.training.engine.starts import is_run
     from aiprod.training.finetune.recipe import has_ended, lora_files, open_family, read_tuning
     from aiprod.training.finetune.served_names import offer
@@ -244,7 +244,7 @@ def _tell_recipes_end(folder: Path, output: Path | None, *, as_json: bool) -> No
 
 
 def _tell_end(run: "Run", result: Path, *, holder: Path | None) -> None:
-    """Say how to use the result. `holder` is another run that has its name, or the file that is served under it."""
+    """Say how to use the result. `holder` is the other run or file that is already served under the LoRA's name, if any."""
     from aiprod.training.finetune.model_card import options_for
     from aiprod.training.finetune.report import report_in
 
@@ -262,6 +262,7 @@ def _tell_end(run: "Run", result: Path, *, holder: Path | None) -> None:
 
 
 def _add(overrides: dict[str, Any], setting: str) -> None:
+    """Parse one KEY=VALUE setting into `overrides`. Dots in the key nest, and the value is YAML."""
     key, equals, value = setting.partition("=")
     *parents, leaf = key.split(".")
     if not equals or not all(key.split(".")):

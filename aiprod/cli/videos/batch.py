@@ -120,7 +120,7 @@ def _show_warnings(outcomes: Iterable[Outcome]) -> None:
 
 
 def _make(client: Client, rows: Sequence[Row], folder: BatchFolder, *, hours: int) -> None:
-    """Collect the batch of an earlier run, then send the rows that have no video, but for those that have failed just now."""
+    """Collect the batch of an earlier run, then send the rows that have no video, except those that have just failed."""
     tried: dict[str, str] = {}
     if (pending := folder.read_pending()) is not None:
         try:

@@ -77,7 +77,7 @@ def with_option_names(message: str) -> str:
 
 
 def warner() -> Warn:
-    """Return a function that prints the warnings which it has not printed yet. Most are known before the work, when Ctrl-C saves it."""
+    """Return a function that prints each warning once. Most arrive before the work starts, so the user can still press Ctrl-C."""
     said = set[str]()
 
     def warn(warnings: Iterable[str]) -> None:
@@ -98,7 +98,7 @@ def _for_options(error: InvalidRequestError | AiprodClientError) -> str:
 
 
 def with_settings(command: Callable[..., None]) -> Callable[..., None]:
-    """Replace a command's parameter `settings` by the options, and fields in its errors too."""
+    """Replace a command's `settings` parameter by one option per field, and make its errors name options instead of fields."""
     signature = inspect.signature(command)
     own = [parameter for name, parameter in signature.parameters.items() if name != "settings"]
     options = [inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=None, annotation=option) for name, option in OPTIONS.items()]
@@ -158,6 +158,7 @@ def read_lora(text: str) -> tuple[str, float]:
 
 
 def once(pairs: Iterable[tuple[str, Any]], *, option: str) -> dict[str, Any]:
+    """Return the pairs as a dict. Raises InvalidRequestError if `option` gives a name twice."""
     found: dict[str, Any] = {}
     for name, value in pairs:
         if name in found:
