@@ -63,7 +63,7 @@ class VideoReward:
             network, head = _load_network(folder, alpha=self._settings.lora_alpha, vocabulary=len(self._tokenizer), device=device)
         except ValidationError as error:
             problem = error.errors()[0]
-            raise refuse(f"model_config.json {'.'.join(map(str, fault['loc']))}: {problem['msg']}") from error
+            raise refuse(f"model_config.json {'.'.join(map(str, problem['loc']))}: {problem['msg']}") from error
         except (*LOAD_ERRORS, SyntaxError, EOFError) as error:
             raise refuse(first_sentence(error)) from error
         self._network, self._head = network.to(device), head.to(device)
