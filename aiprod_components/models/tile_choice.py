@@ -51,7 +51,7 @@ def find_cuts(length: int, *, small: int, overlap: int) -> list[Cut]:
 
 
 def choose_size(
-    cuts: Sequence[Sequence[Cut]], need: Callable[[Size], float], room: MemoryBudget, *, is_modest: bool, ranks: int = 1
+    cuts: Sequence[Sequence[Cut]], need: Callable[[Size], float], budget: MemoryBudget, *, is_modest: bool, ranks: int = 1
 ) -> Size:
     """Return the fastest tile size that fits the budget, or else the smallest. `need` returns the bytes for a size.
 
@@ -63,6 +63,6 @@ def choose_size(
         for time, rows, columns in product(*map(reversed, cuts))  # of two cuts with one size, that with fewer tiles counts
     }
     whole = WORKSPACE * need(max(work))
-    limit = max(room.planned, whole) if is_modest and whole <= room.limit else room.planned
+    limit = max(budget.planned, whole) if is_modest and whole <= budget.limit else budget.planned
     fitting = [size for size in work if WORKSPACE * need(size) <= limit]
     return min(fitting, key=lambda size: work[size] * math.prod(size), default=min(work))

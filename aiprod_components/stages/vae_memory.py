@@ -58,7 +58,7 @@ def _weights_of(process: Sequence[tuple[Family, str]]) -> float:
 
 
 def budget_of_replica(
-    family: Family, stage: str, *, process: Sequence[tuple[Family, str]], memory: float, share: float = 1.0, cards: float = 1.0
+    family: Family, stage: str, *, process: Sequence[tuple[Family, str]], memory: float, share: float = 1.0, gpus: float = 1.0
 ) -> MemoryBudget:
     """Return the budget of one stage of a `process`, which has the fraction `share` of one of its machine's GPUs.
 
@@ -67,5 +67,5 @@ def budget_of_replica(
     """
     if len(process) > 1 or share >= 1:
         return budget_in_shared_process(min(share, 1) * memory, weights=_weights_of(process), own=resident_bytes(family, stage))
-    beside = [other for other in stages_of(family) if cards <= 1 or other not in SAMPLING]
+    beside = [other for other in stages_of(family) if gpus <= 1 or other not in SAMPLING]
     return budget_among_pools(family, stage, memory=memory, share=share, beside=beside)

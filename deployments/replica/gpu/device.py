@@ -78,7 +78,7 @@ def granted_vae_memory(
     if ranks > 1 and len(process) > 1 and stages_on_ranks(family, [stage]):
         return budget_in_group(process, memory=total_memory(device), ranks=ranks)
     share, gpus = _granted_gpus()
-    return budget_of_replica(family, stage, process=process, memory=total_memory(device), share=share, cards=gpus)
+    return budget_of_replica(family, stage, process=process, memory=total_memory(device), share=share, gpus=gpus)
 
 
 def granted_ram_fraction(device: torch.device) -> float:

@@ -68,7 +68,7 @@ def test_the_room_is_a_share_of_what_weights_leave(
     monkeypatch.setattr(vae_memory, "resident_bytes", lambda _, stage: sizes.get(stage, 0.0))
     family = make_family("miniature")
     process = [(family, stage) for stage in (sizes if is_shared else ["vae_decoder"])]
-    room = vae_memory.budget_of_replica(family, "vae_decoder", process=process, memory=gigabytes * 1e9, share=share, cards=cards)
+    room = vae_memory.budget_of_replica(family, "vae_decoder", process=process, memory=gigabytes * 1e9, share=share, gpus=cards)
     assert room.planned == pytest.approx(planned * 1e9)
 
 
