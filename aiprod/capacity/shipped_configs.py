@@ -51,7 +51,7 @@ class ShippedConfigs:
             for entry in map(json.loads, FILE.read_text(encoding="utf-8").splitlines()):
                 for file in entry["paths"].get(repository, ()):
                     _write(name.root / file, entry["content"])
-        if not name.place.exists():
+        if not name.local_path.exists():
             return None
         if not self.is_used:
             self.warn(f"the hub is not available, so {repository} is planned from AIPROD's own record of its sizes")

@@ -124,7 +124,7 @@ def _with_tiny_decoder(family: Family, given: str | None) -> Family:
             f"tiny_decoder is for Wan, SkyReels, LTX-2, MiniMax-H3 and AIPROD v2, and {family.name} is none of them; leave it out"
         )
     name = find_name(given)
-    file = Path(given) if name is None else name.place
+    file = Path(given) if name is None else name.local_path
     if file.suffix not in ENDINGS or not (file.is_file() if name is None else "" in name.sizes):
         forms = f"{' or '.join(ENDINGS)} file, here or as ORG/NAME/FILE on the hub"
         raise CheckpointError(f"tiny_decoder {given} is no {forms}; {latents.way_out}, and name its path")
@@ -166,7 +166,7 @@ def name_family(weights: str) -> str:
 def name_after_folder(weights: str) -> str:
     """Make a model's name from that of its folder or repository. Raises CheckpointError."""
     named = find_name(weights)
-    title = title_of(Path(weights) if named is None else named.place)
+    title = title_of(Path(weights) if named is None else named.local_path)
     name = re.sub(r"[^a-z0-9._]+", "-", title.lower()).removesuffix("-diffusers").strip("-._")[:63]
     return name or "model"
 

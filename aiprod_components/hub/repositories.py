@@ -76,7 +76,7 @@ class HubName:
         return cache_of(self.repository) / "snapshots" / self.commit
 
     @property
-    def place(self) -> Path:
+    def local_path(self) -> Path:
         return self.root / self.path
 
     @cached_property
@@ -143,7 +143,7 @@ class HubName:
         if wrong:
             way_out = f"`aiprod pull {self}` replaces it; to serve a file that you have edited, name the folder {self.root} instead"
             raise CheckpointError(f"{self.root / wrong[0]} is cut off, or not as the hub has it; {way_out}")
-        return self.place
+        return self.local_path
 
     def fetch_notes(self, files: Collection[str]) -> None:
         """Download those of these files that exist, such as the model card. Nothing depends on them, so the download
@@ -156,7 +156,7 @@ class HubName:
     def files_here(self) -> list[str]:
         """Return the files below `path` that the cache has, named as in `sizes`."""
         files = files_in_snapshot(cache_of(self.repository), self.commit, self.path)
-        return ["" if file == self.place else file.relative_to(self.place).as_posix() for file in files]
+        return ["" if file == self.local_path else file.relative_to(self.local_path).as_posix() for file in files]
 
     def _find_wrong(self, paths: Collection[str]) -> list[str]:
         is_pulled = _PULL.get() is not None
@@ -377,7 +377,7 @@ def fetch_headers(name: HubName) -> tuple[Path, dict[Path, HubName]]:
     configs = [file for file in files if not file.endswith(WEIGHTS)]
     named = {file: replace(source, path=str(PurePosixPath(source.path, file))) for file in files if file not in configs}
     folder = source.fetch(configs)
-    if not all(each.place.is_file() for each in named.values()):
+    if not all(each.local_path.is_file() for each in named.values()):
         with _errors(name.repository, asks=False):
             assets = cached_assets_path("aiprod", name.repository, name.commit, assets_dir=constants.HF_ASSETS_CACHE)
             (folder := assets / source.path).mkdir(parents=True, exist_ok=True)
@@ -385,7 +385,7 @@ def fetch_headers(name: HubName) -> tuple[Path, dict[Path, HubName]]:
                 if file in named:
                     _write_header(named[file], folder / file)
                 else:
-                    _write_whole(folder / file, (source.place / file).read_bytes())
+                    _write_whole(folder / file, (source.local_path / file).read_bytes())
     return folder, {folder / file: each for file, each in named.items()}
 
 
@@ -393,8 +393,8 @@ def fetch_header(name: HubName) -> Path:
     """Return a cached safetensors file, or else a file that holds only its header."""
     from huggingface_hub import cached_assets_path, constants
 
-    if name.place.is_file():
-        return name.place
+    if name.local_path.is_file():
+        return name.local_path
     with _errors(name.repository, asks=False):
         # Apart from the headers of LoRAs, whose folders are listed.
         assets = cached_assets_path("aiprod", name.repository, f"{name.commit}-weights", assets_dir=constants.HF_ASSETS_CACHE)

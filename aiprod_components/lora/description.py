@@ -216,7 +216,7 @@ def lora_errors(lora: LoraFile) -> Iterator[None]:
     try:
         yield
     except CheckpointError as error:
-        fault = _redact_path(error, lora.path if lora.origin is None else lora.origin.place)
+        fault = _redact_path(error, lora.path if lora.origin is None else lora.origin.local_path)
         kind = LoraChangingError if isinstance(error, FileChangingError) else InvalidRequestError
         raise kind(f"lora {lora.name!r} cannot be used: {fault}, or send the request without it", field="loras") from error
 

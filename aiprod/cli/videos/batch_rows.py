@@ -78,7 +78,7 @@ def read_rows(
     left_out = {column.casefold() for column in ignored}
     columns = dict.fromkeys(column for record in records for column in record.fields if column.casefold() not in left_out)
     roles = _chosen_columns(path, columns, {"prompt": prompt_column, "input_reference": image_column})
-    if prompt_column is None and not all(record.fault for record in records):
+    if prompt_column is None and not all(record.error for record in records):
         roles = _prompt_columns(path, columns, say) | roles
     reader = _RowReader(settings, folder=path.parent, ignored=left_out, roles=roles, plain_prompts=plain_prompts)
     rows = [row for position, record in enumerate(records, 1) for row in reader.read(record, position)]
@@ -149,8 +149,8 @@ class _RowReader:
         own_id = outer.get("custom_id", _id_in(record.key, prompt=prompt))
         row = _named_row(own_id, prompt=prompt, position=position)
         try:
-            if record.fault:
-                raise InvalidRequestError(record.fault)
+            if record.error:
+                raise InvalidRequestError(record.error)
             own, blanks = self._fields(self._cells(outer["body"]) if is_line else cells, is_line=is_line)
             if isinstance(own.get("prompt"), str) and not (is_line or self._plain_prompts):
                 own = self._with_inline_settings(own)

@@ -440,12 +440,12 @@ def _caption_cells(record: Record) -> list[object]:
 def _row_of(record: Record, table: Path, files: Mapping[str, Path], folders: Folders) -> Row:
     place, names = f"{readable(table.name)}: line {record.line}", _file_cells(record)
     if "video" not in names:
-        error = record.fault or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
+        error = record.error or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
         return Row(place, table, error=error)
     reference, mask, first_frame = (files[names[kind]] if kind in names else None for kind in (*BESIDE, "first_frame"))
     row = Row(plain_caption(readable(names["video"])), files[names["video"]])
-    if record.fault:  # its cells may be shifted
-        return replace(row, error=f"{place} {record.fault}")
+    if record.error:  # its cells may be shifted
+        return replace(row, error=f"{place} {record.error}")
     return _with_captions_of(record, replace(row, reference=reference, mask=mask, first_frame=first_frame), table, files, folders)
 
 

@@ -125,9 +125,9 @@ def _weight_files(name: HubName, part: str) -> list[str]:
     variants = {variant: file for variant in VARIANTS if (file := _first_file(name, part, variant))}
     if not variants:
         raise CheckpointError(f"{name.repository} has no .safetensors weights of {part}; name a model that has them")
-    if None in variants and (name.place / variants[None]).is_file():
+    if None in variants and (name.local_path / variants[None]).is_file():
         plain = _files_by(name, variants[None])
-        if all((name.place / file).is_file() for file in plain):
+        if all((name.local_path / file).is_file() for file in plain):
             return plain
     return _files_by(name, next(iter(variants.values())))
 

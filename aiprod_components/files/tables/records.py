@@ -22,7 +22,7 @@ class Record:
 
     line: int
     fields: dict[str, Any]
-    fault: str = ""
+    error: str = ""
     key: str = ""
 
 

@@ -46,7 +46,7 @@ QUICKLY = settings(max_examples=150, derandomize=True, deadline=None, suppress_h
 def read_records(path, **options):
     """Return the lines and fields of a table that has no faulty row."""
     records = read_table(path, **options).records
-    assert not any(record.fault for record in records)
+    assert not any(record.error for record in records)
     return [(record.line, record.fields) for record in records]
 
 
@@ -110,14 +110,14 @@ def test_a_bad_row_is_named_by_its_line_and_costs_no_other(bad, fault, tmp_path)
     *above, last = (LINES if bad.startswith(b"{") else CSV.replace("it’s red", '"it’s red"')).encode().splitlines()
     (tmp_path / "table").write_bytes(b"\n".join([*above, bad, last]))
     first, faulty, second = read_table(tmp_path / "table", columns=COLUMNS).records
-    assert [first.fields, second.fields] == ROWS and (faulty.line, faulty.fault[: len(fault)]) == (len(above) + 1, fault)
+    assert [first.fields, second.fields] == ROWS and (faulty.line, faulty.error[: len(fault)]) == (len(above) + 1, fault)
 
 
 @pytest.mark.parametrize("bad", ['{"video": False}', '{"video": ', '{"video": [', '{"video": "a'])
 def test_many_bad_lines_of_json_are_each_named(bad, tmp_path):
     (tmp_path / "table").write_text(f"{bad}\n" * 300 + LINES, encoding="utf-8")
     *faulty, first, second = read_table(tmp_path / "table", columns=COLUMNS).records
-    assert [record.line for record in faulty if record.fault] == list(range(1, 301))
+    assert [record.line for record in faulty if record.error] == list(range(1, 301))
     assert [first.fields, second.fields] == ROWS
 
 
