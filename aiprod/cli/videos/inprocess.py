@@ -24,7 +24,7 @@ def plan_for_model(prompt: str, settings: VideoSettings, *, make: Callable[[str]
     """Validate and plan a request. `make` builds the family for the settings' model, which may be a folder or a hub name."""
     model, pipeline = split_model(settings.model or DEFAULT_FAMILY, weights)
     family = make(model)
-    return understand(prompt, replace(settings, model=f"{family.name}/{pipeline}".rstrip("/")), family=family)
+    return plan_request(prompt, replace(settings, model=f"{family.name}/{pipeline}".rstrip("/")), family=family)
 
 
 def family_named(name: str, *, hint: str = "") -> Family:
@@ -40,7 +40,7 @@ def models() -> list[dict[str, Any]]:
     return list_models(RequestReader({family.name: family}))["data"]
 
 
-def understand(prompt: str, settings: VideoSettings, *, family: Family) -> PlannedRequest:
+def plan_request(prompt: str, settings: VideoSettings, *, family: Family) -> PlannedRequest:
     """Return the request and its plan. Raises InvalidRequestError with the field, its value and what would work."""
     return read_request(prompt, settings, reader=RequestReader({family.name: family}))
 
