@@ -105,7 +105,7 @@ def normed_heads(x: Float[Tensor, "B N H D"], weight: Float[Tensor, " D"]) -> Fl
 
 @fused(TRITON, _rotated_trial)
 def rotated(x: Float[Tensor, "P B H N D"], weights: Float[Tensor, "P D"], rotation: Rotation) -> Float[Tensor, "P B H N D"]:
-    """Normalize queries and keys, each with weights of its own, and turn them by their positions."""
+    """Normalize queries and keys, each with weights of its own, and rotate them by their positions."""
     a, b = rms_norm(x, weights[:, None, None, None]).chunk(2, dim=-1)
     cos, sin = (each.to(a.dtype) for each in rotation)
     turned = [torch.addcmul(a * cos, b, sin, value=-1), torch.addcmul(a * sin, b, cos)]

@@ -79,14 +79,14 @@ class Kernel(Generic[P, R]):
     def works(self, device: torch.device, dtype: torch.dtype) -> bool:
         """Check the kernel once, and log one line if it fails."""
         if (device, dtype) not in self._works:
-            error = self.fault(device, dtype)
+            error = self.find_error(device, dtype)
             if error is not None:
                 logger.warning("kernel %s falls back to plain PyTorch on %s in %s: %s", self.name, device, dtype, error)
             self._works[device, dtype] = error is None
         return self._works[device, dtype]
 
     @torch.no_grad()
-    def fault(self, device: torch.device, dtype: torch.dtype) -> str | None:
+    def find_error(self, device: torch.device, dtype: torch.dtype) -> str | None:
         """Try the kernel beside its plain form, and return what is wrong with it."""
         try:
             if _is_too_old(device):

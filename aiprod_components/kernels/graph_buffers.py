@@ -53,8 +53,8 @@ class Buffers:
     def get(self, role: Hashable, value: Any) -> list[Buffer]:
         """Return a buffer for each tensor of a value. All blocks get the same ones for one role and layout."""
         found: list[Buffer] = []
-        for place, tensor in enumerate(self.tensors_in(value)):
-            key = role, place, self.form_of(tensor)
+        for index, tensor in enumerate(self.tensors_in(value)):
+            key = role, index, self.form_of(tensor)
             found.append(self._buffers.get(key) or self._buffers.setdefault(key, Buffer(tensor)))
         return found
 

@@ -215,11 +215,11 @@ class _Shape:
 
 
 class BlockGraphs:
-    """The graphs of one network. `faults` says which classes of block have fallen back to eager calls, and why."""
+    """The graphs of one network. `errors` says which classes of block have fallen back to eager calls, and why."""
 
     def __init__(self, network: nn.Module, device: torch.device) -> None:
         self.network = network
-        self.faults: dict[str, str] = {}
+        self.errors: dict[str, str] = {}
         self.replays = 0
         self._device = device
         self._buffers = Buffers(device)
@@ -259,7 +259,7 @@ class BlockGraphs:
     def _shape_of(self, block: nn.Module, given: Arguments) -> _Shape | None:
         """Return the graphs for a call's shapes (None: it is made eagerly)."""
         now = time.monotonic()
-        is_excluded = block in _eager.get() or self.network in _eager.get() or type(block).__name__ in self.faults
+        is_excluded = block in _eager.get() or self.network in _eager.get() or type(block).__name__ in self.errors
         if is_excluded or now < self._paused_until or not torch.is_inference_mode_enabled():
             return None
         try:
@@ -330,7 +330,7 @@ class BlockGraphs:
     def _fall_back(self, block: nn.Module, error: str) -> None:
         name = type(block).__name__
         log.warning("CUDA graphs of %s fall back to eager calls: %s", name, error)
-        self.faults[name] = error
+        self.errors[name] = error
         self.drop()  # the pool may be left with half a capture
 
 

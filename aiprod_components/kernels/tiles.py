@@ -27,8 +27,8 @@ def _gathering_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
 
 def _ungathering_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
     exact = noise(tokens, KEYS * len(TRIAL_SIZES), 3, HEAD)
-    places = 5 * torch.arange(sum(TRIAL_SIZES), device=exact.device) % exact.shape[1]
-    return exact, noise(tokens, 3, len(TRIAL_SIZES), HEAD), noise(tokens, len(places), 3, HEAD), places
+    slots = 5 * torch.arange(sum(TRIAL_SIZES), device=exact.device) % exact.shape[1]
+    return exact, noise(tokens, 3, len(TRIAL_SIZES), HEAD), noise(tokens, len(slots), 3, HEAD), slots
 
 
 @fused("triton_tiles", _gathering_trial)
@@ -43,6 +43,6 @@ def gather_tiles(x: Heads, members: Int[Tensor, " P"], sizes: Int[Tensor, " M"])
 
 
 @fused("triton_tiles", _ungathering_trial)
-def add_coarse(exact: Tiled, coarse: TileMeans, gate: Heads, places: Int[Tensor, " N"]) -> Heads:
+def add_coarse(exact: Tiled, coarse: TileMeans, gate: Heads, slots: Int[Tensor, " N"]) -> Heads:
     """Return, in token order, the `exact` result in each token's slot plus its tile's `coarse` result times its gate."""
-    return exact.index_select(1, places).addcmul_(coarse.transpose(1, 2).index_select(1, places // KEYS), gate)
+    return exact.index_select(1, slots).addcmul_(coarse.transpose(1, 2).index_select(1, slots // KEYS), gate)

@@ -121,7 +121,7 @@ def add_and_normalize(x: Tokens, update: Tokens, gate: ByGroup | None, norm: Nor
 
 @fused(TRITON, *(partial(_rotation_trial, is_interleaved=each) for each in (True, False)))
 def normalize_and_rotate(x: Tokens, weight: Tensor, epsilon: float, angles: Angles) -> Tokens:
-    """Normalize queries or keys across all heads, and turn each head by the token's position."""
+    """Normalize queries or keys across all heads, and rotate each head by the token's position."""
     cos = angles.cos.float()
     sin = angles.sin.float()
     half = cos.shape[-1]
@@ -135,7 +135,7 @@ def normalize_and_rotate(x: Tokens, weight: Tensor, epsilon: float, angles: Angl
 def normalize_heads_and_rotate(
     x: Float[Tensor, "B N H D"], weight: Float[Tensor, " D"], epsilon: float, cos: Float[Tensor, "N A"], sin: Float[Tensor, "N A"]
 ) -> Float[Tensor, "B N H D"]:
-    """Normalize each head by itself. Its first A channels turn with the next A, and the others stay."""
+    """Normalize each head by itself. Its first A channels rotate with the next A, and the others stay."""
     half = cos.shape[-1]
     cos = cos[:, None].float()
     sin = sin[:, None].float()

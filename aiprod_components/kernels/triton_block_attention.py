@@ -51,8 +51,8 @@ def _attend_blocks(
     highest = tl.full([QUERIES], float("-inf"), tl.float32)
     total = tl.zeros([QUERIES], tl.float32)
     attended = tl.zeros([QUERIES, PADDED], tl.float32)
-    for turn in range(count):
-        block = tl.load(chosen + program * count + turn)
+    for number in range(count):
+        block = tl.load(chosen + program * count + number)
         is_key = key < tl.load(sizes + block)
         seen = start + block * KEYS * stride + (key[:, None] * stride + at)
         is_seen = is_key[:, None] & (at < WIDTH)

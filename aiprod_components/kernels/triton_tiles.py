@@ -23,26 +23,26 @@ def _gather_tiles(x, row_step, token_step, members, sizes, tiles, means, count, 
     tile = program % count
     channels = tl.program_id(1) * CHANNELS + tl.arange(0, CHANNELS)
     inside = channels < width
-    place = tl.arange(0, KEYS)
+    slot = tl.arange(0, KEYS)
     size = tl.load(sizes + tile)
-    tokens = tl.load(members + tile * KEYS + place)
+    tokens = tl.load(members + tile * KEYS + slot)
     at = program // count * row_step + tokens[:, None] * token_step + channels[None, :]
-    values = tl.load(x + at, mask=(place < size)[:, None] & inside[None, :], other=0.0)
-    tl.store(tiles + (program * KEYS + place[:, None]) * width + channels[None, :], values, mask=inside[None, :])
+    values = tl.load(x + at, mask=(slot < size)[:, None] & inside[None, :], other=0.0)
+    tl.store(tiles + (program * KEYS + slot[:, None]) * width + channels[None, :], values, mask=inside[None, :])
     tl.store(means + program * width + channels, tl.sum(values.to(tl.float32), axis=0) / size.to(tl.float32), mask=inside)
 
 
 @triton.jit(do_not_specialize=["tokens", "count"])
-def _add_coarse(exact, coarse, gate, row_step, token_step, places, out, tokens, count, width, KEYS: tl.constexpr, CHANNELS: tl.constexpr):
+def _add_coarse(exact, coarse, gate, row_step, token_step, slots, out, tokens, count, width, KEYS: tl.constexpr, CHANNELS: tl.constexpr):
     """Add its tile's gated coarse result to a token's exact result."""
     program = tl.program_id(0).to(tl.int64)  # indexes (batch row, token)
     row = program // tokens
     token = program % tokens
     channels = tl.program_id(1) * CHANNELS + tl.arange(0, CHANNELS)
     inside = channels < width
-    place = row * count * KEYS + tl.load(places + token)
-    own = tl.load(exact + place * width + channels, mask=inside).to(tl.float32)
-    of_tile = tl.load(coarse + place // KEYS * width + channels, mask=inside).to(tl.float32)
+    slot = row * count * KEYS + tl.load(slots + token)
+    own = tl.load(exact + slot * width + channels, mask=inside).to(tl.float32)
+    of_tile = tl.load(coarse + slot // KEYS * width + channels, mask=inside).to(tl.float32)
     gates = tl.load(gate + row * row_step + token * token_step + channels, mask=inside).to(tl.float32)
     tl.store(out + program * width + channels, own + of_tile * gates, mask=inside)
 
@@ -57,13 +57,13 @@ def gather_tiles(x: Tensor, members: Tensor, sizes: Tensor) -> tuple[Tensor, Ten
     return tiles, means.transpose(1, 2)
 
 
-def add_coarse(exact: Tensor, coarse: Tensor, gate: Tensor, places: Tensor) -> Tensor:
+def add_coarse(exact: Tensor, coarse: Tensor, gate: Tensor, slots: Tensor) -> Tensor:
     rows, tokens, heads, head = gate.shape
     width = heads * head
     out = exact.new_empty(gate.shape)
     launch: Any = _add_coarse[(rows * tokens, triton.cdiv(width, TOKEN_CHANNELS))]
     launch(
-        *(exact.contiguous(), coarse.transpose(1, 2).contiguous(), *_with_steps(gate), places.contiguous(), out),
+        *(exact.contiguous(), coarse.transpose(1, 2).contiguous(), *_with_steps(gate), slots.contiguous(), out),
         *(tokens, coarse.shape[2], width, KEYS, TOKEN_CHANNELS),
     )
     return out

@@ -16,7 +16,19 @@ NUMBERS = 2048  # values that one program computes
 
 @triton.jit(do_not_specialize=["new_rows", "past_rows"])
 def _activate_frames(
-    x, bias, gamma, past, joined, kept, new_rows, past_rows, scale, minimum, WIDTH: tl.constexpr, ROWS: tl.constexpr, BLOCK: tl.constexpr
+    x,
+    bias,
+    gamma,
+    past,
+    joined,
+    next_past,
+    new_rows,
+    past_rows,
+    scale,
+    minimum,
+    WIDTH: tl.constexpr,
+    ROWS: tl.constexpr,
+    BLOCK: tl.constexpr,
 ):
     """Append SiLU(RMSNorm(x + bias)) to the past frames, and copy the last frames out as the next call's past."""
     row = tl.program_id(0).to(tl.int64) * ROWS + tl.arange(0, ROWS)[:, None]  # a row is one pixel of `joined`
@@ -30,7 +42,7 @@ def _activate_frames(
     earlier = tl.load(past + row * WIDTH + at, mask=inside & (row < past_rows), other=0.0).to(tl.float32)
     values = tl.where(is_new, values / (1 + tl.exp(-values)), earlier)
     tl.store(joined + row * WIDTH + at, values, mask=inside)
-    tl.store(kept + (row - new_rows) * WIDTH + at, values, mask=inside & (row >= new_rows))
+    tl.store(next_past + (row - new_rows) * WIDTH + at, values, mask=inside & (row >= new_rows))
 
 
 @triton.jit(do_not_specialize=["rows"])
@@ -47,10 +59,10 @@ def _add_shortcut(x, bias, shortcut, rows, WIDTH: tl.constexpr, ROWS: tl.constex
 
 def activate_frames(x: Tensor, bias: Tensor, gamma: Tensor, past: Tensor) -> tuple[Tensor, Tensor]:
     joined = x.new_empty(len(past) + len(x), *x.shape[1:])
-    kept = x.new_empty(past.shape)
-    tensors = (x.contiguous(), bias, gamma, past.contiguous(), joined, kept)
+    next_past = x.new_empty(past.shape)
+    tensors = (x.contiguous(), bias, gamma, past.contiguous(), joined, next_past)
     _launch(_activate_frames, *tensors, _rows(x), _rows(past), x.shape[-1] ** 0.5, MIN_NORM, over=joined)
-    return joined, kept
+    return joined, next_past
 
 
 def add_shortcut(x: Tensor, bias: Tensor, shortcut: Tensor) -> Tensor:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.fusion import Fusion, kept_share
+from aiprod_components.architectures.hf.fusion import Fusion, preserved_fraction
 from aiprod_components.kernels.float8 import NARROW, narrow_weight, widen_weight
 from aiprod_components.lora.weight_changes import LowRank
 from benchmarks.measuring import medians
@@ -44,7 +44,7 @@ def table_rows() -> Iterator[list[str]]:
             for rounding, fuse in roundings(weight, pair).items():
                 fused = widen_weight(*fuse(), torch.float32)
                 error = float((fused - weight - change).norm() / weight.float().norm())
-                cells.setdefault(rounding, []).append(f"{kept_share(weight, change, fused):.2f}, {100 * error:.1f} %")
+                cells.setdefault(rounding, []).append(f"{preserved_fraction(weight, change, fused):.2f}, {100 * error:.1f} %")
         yield from ([kind, rounding, *row] for rounding, row in cells.items())
 
 

@@ -103,7 +103,7 @@ class Kernel:
 
 def _fused(kernel: fused.Kernel[..., Any], context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
     need_triton(kernel, context)
-    if error := kernel.fault(context.device, torch.bfloat16):  # of all its variants and results
+    if error := kernel.find_error(context.device, torch.bfloat16):  # of all its variants and results
         raise ConfigError(f"replicas fall back to plain PyTorch: {error}")
 
     def last_result(form: Callable[..., Any], given: tuple[Any, ...]) -> Tensor:
@@ -254,7 +254,7 @@ def _replaying(work: Work) -> Results:
     """Do some work, and raise ConfigError unless it has replayed CUDA graphs, and no block has fallen back."""
     before = sum(graphs.replays for graphs in all_graphs())
     yield from work()
-    if errors := [f"{block}: {error}" for graphs in all_graphs() for block, error in graphs.faults.items()]:
+    if errors := [f"{block}: {error}" for graphs in all_graphs() for block, error in graphs.errors.items()]:
         raise ConfigError(f"replicas fall back to eager calls of {errors[0]}")
     if sum(graphs.replays for graphs in all_graphs()) == before:
         raise ConfigError("no CUDA graph was replayed")

@@ -44,10 +44,10 @@ PREVIEW_FRAMES = 9
 class FlowStage(PreparesSampling):
     """Samples video latents with the backbone named `component`, and audio latents too if an audio network is named."""
 
-    def __init__(self, family: AiprodFamily, *, component: str, sound: str | None = None, device: torch.device) -> None:
+    def __init__(self, family: AiprodFamily, *, component: str, audio_network: str | None = None, device: torch.device) -> None:
         fuser = load_backbone(family, component, device=device)
         self._family, self._device = family, device
-        self._audio = None if sound is None or not family.makes_audio else load_audio_stream(family, sound, device=device)
+        self._audio = None if audio_network is None or not family.makes_audio else load_audio_stream(family, audio_network, device=device)
         backbone = cast(HybridBackbone, fuser.model)
         self._patch = backbone.config.patch
         self._token_bytes = count_token_bytes([backbone])
@@ -68,7 +68,9 @@ class FlowStage(PreparesSampling):
     def start(self, call: Denoise | DenoiseAudio | Refine | PreparedSampling) -> FlowState:
         prepared = PreparedSampling.of(call)
         audio = None if self._audio is None or isinstance(prepared.call, Refine) else self._audio.config
-        state = start_flow(prepared.call, grid=self._family.grid, sound=audio, noise=prepared.drawn, patch=self._patch, device=self._device)
+        state = start_flow(
+            prepared.call, grid=self._family.grid, audio_config=audio, noise=prepared.drawn, patch=self._patch, device=self._device
+        )
         return replace(state, group=1) if self._family.options.reference else state
 
     def kind(self, state: FlowState) -> Hashable:
@@ -159,7 +161,7 @@ class Denoiser(FlowStage):
     """Stage 1: generates video latents from noise, and audio latents if the model has audio."""
 
     def __init__(self, family: AiprodFamily, *, device: torch.device) -> None:
-        super().__init__(family, component="denoiser", sound="sound_stream", device=device)
+        super().__init__(family, component="denoiser", audio_network="sound_stream", device=device)
 
 
 class Refiner(FlowStage):

@@ -57,13 +57,13 @@ class FlowNetwork:
     def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[Predicted]:
         """Predict all rows in one batch. Either all rows have video or none has, and likewise for audio."""
         images, audio = self._image_tokens(rows, video=video), self._audio_tokens(rows)
-        context, kept = self._context(rows, video=video), self._kept(rows)
+        context, block_mask = self._context(rows, video=video), self._block_mask(rows)
         if images is None:
             assert self._audio is not None and audio is not None, "a row has pictures or sound"
             return [Predicted(None, part) for part in _audios(self._audio.sound(audio, context))]
         if self._audio is None or audio is None:
-            return [Predicted(part, None) for part in _clips(self._backbone(images, context, kept), images.grid)]
-        velocities = self._audio(self._backbone, images, audio, context, kept, self._joined(rows), _hears(rows))
+            return [Predicted(part, None) for part in _clips(self._backbone(images, context, block_mask), images.grid)]
+        velocities = self._audio(self._backbone, images, audio, context, block_mask, self._joined(rows), _hears(rows))
         return [Predicted(*parts) for parts in zip(_clips(velocities.pictures, images.grid), _audios(velocities.sound), strict=True)]
 
     def predict_cached(self, rows: Sequence[Row], runner: BlockRunner, *, video: VideoShape, loras_of: LorasOf) -> list[Predicted]:
@@ -94,10 +94,10 @@ class FlowNetwork:
     def _first_block(self, rows: Sequence[Row], entered: Streams, shared: Sequence[Shared]) -> Streams:
         """Apply the first block to the video and audio of these rows."""
         has_images = rows[0].pictures is not None
-        kept = self._kept(rows) if has_images else None
-        made = [self._backbone.relate(0, entered[0], shared[0], kept)] if has_images else []
+        block_mask = self._block_mask(rows) if has_images else None
+        made = [self._backbone.relate(0, entered[0], shared[0], block_mask)] if has_images else []
         if self._audio is not None and rows[0].sound is not None:
-            made.append(self._audio.sound.relate(0, entered[-1], shared[-1], self._audio.scales_of(kept)))
+            made.append(self._audio.sound.relate(0, entered[-1], shared[-1], self._audio.scales_of(block_mask)))
         return tuple(made)
 
     def _after_first(
@@ -105,11 +105,11 @@ class FlowNetwork:
     ) -> Streams:
         """Apply all blocks after the first to its result for these rows."""
         if self._audio is None or audio is None:
-            return (self._backbone.after_first(first[0], shared[0], self._kept(rows)),)
+            return (self._backbone.after_first(first[0], shared[0], self._block_mask(rows)),)
         if images is None:
             return (self._audio.sound.after_first(first[0], shared[0]),)
         moments = Moments.of(images, audio)
-        return self._audio.after_first(self._backbone, first, shared, moments, self._kept(rows), self._joined(rows), _hears(rows))
+        return self._audio.after_first(self._backbone, first, shared, moments, self._block_mask(rows), self._joined(rows), _hears(rows))
 
     def _image_tokens(self, rows: Sequence[Row], *, video: VideoShape) -> Tokens | None:
         queries = [row.pictures for row in rows if row.pictures is not None]
@@ -143,14 +143,14 @@ class FlowNetwork:
             size=torch.tensor([[video.height or SIDE, video.width or SIDE, video.frame_rate]], device=self._device).expand(len(rows), -1),
         )
 
-    def _kept(self, rows: Sequence[Row]) -> Float[Tensor, "B K"] | None:
+    def _block_mask(self, rows: Sequence[Row]) -> Float[Tensor, "B K"] | None:
         """Return 1 for each block that keeps its self-attention and 0 for each that skips it, by row (None: all keep it)."""
         if not any(row.skipped_blocks for row in rows):
             return None
-        kept = torch.ones(len(rows), self._backbone.config.attention_blocks)
+        block_mask = torch.ones(len(rows), self._backbone.config.attention_blocks)
         for number, row in enumerate(rows):
-            kept[number, list(row.skipped_blocks)] = 0.0
-        return kept.to(self._device)
+            block_mask[number, list(row.skipped_blocks)] = 0.0
+        return block_mask.to(self._device)
 
     def _joined(self, rows: Sequence[Row]) -> Float[Tensor, " B"]:
         return torch.tensor([float(row.is_joined) for row in rows], device=self._device)

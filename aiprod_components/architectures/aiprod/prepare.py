@@ -14,7 +14,7 @@ from aiprod_components.kernels.float8 import WidenedConv3d, WidenedLinear
 from aiprod_components.kernels.graphs import graph_blocks
 from aiprod_components.models.aiprod_v2.backbone import AttentionBlock, ConvolutionBlock, HybridBackbone, SelfAttention
 
-VARIANTS = 64  # recompilation limit of a block; beyond PyTorch's default of 8, blocks would silently run uncompiled
+RECOMPILE_LIMIT = 64  # recompilation limit of a block; beyond PyTorch's default of 8, blocks would silently run uncompiled
 
 
 def read_backbone(family: AiprodFamily, name: str, *, device: torch.device) -> HybridBackbone:
@@ -47,7 +47,7 @@ def prepare_backbone(backbone: HybridBackbone, options: BackboneOptions, *, devi
             if isinstance(layer, SelfAttention):
                 layer.backend = backend
     if options.compile:
-        torch.compiler.config.recompile_limit = max(torch.compiler.config.recompile_limit, VARIANTS)
+        torch.compiler.config.recompile_limit = max(torch.compiler.config.recompile_limit, RECOMPILE_LIMIT)
         for block in blocks:
             block.compile()
     if options.cuda_graphs:

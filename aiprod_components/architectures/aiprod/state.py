@@ -52,7 +52,7 @@ class Stream:
 
 @dataclass(frozen=True)
 class FlowState:
-    """A request between two steps: its video stream, its audio stream, or both.
+    """A request between two steps: its video stream (`pictures`), its audio stream (`sound`), or both.
 
     - `done` counts finished steps.
     - `guide_noise` is added to guides whose strength is below 1.
@@ -107,14 +107,14 @@ def start_flow(
     call: Denoise | DenoiseAudio | Refine,
     *,
     grid: LatentGrid,
-    sound: AudioStreamConfig | None = None,
+    audio_config: AudioStreamConfig | None = None,
     noise: Tensor | None = None,
     patch: int = 1,
     device: torch.device,
 ) -> FlowState:
     """Start from noise at the first sigma, in stage 2 mixed with the upsampled latents. Pinned positions get less noise, or none.
 
-    `sound` describes the network that generates audio (None: none is made). `noise` is `first_noise`, if that is drawn already.
+    `audio_config` describes the network that generates audio (None: none is made). `noise` is `first_noise`, if that is drawn already.
     `patch` is the backbone's.
     """
     sampling = call.sampling
@@ -124,9 +124,9 @@ def start_flow(
     pinned = None if isinstance(call, DenoiseAudio) else _pin_images(call, grid=grid)
     images = None if pinned is None else _start(pinned, sampling, purpose=purpose, noise=noise, device=device)
     heard, follows_audio = None, False
-    if sound is not None:
-        sigmas = tuple(sound.lagging(sigma) for sigma in sampling.sigmas)
-        given = _pin_audio(call, sound, grid=grid)
+    if audio_config is not None:
+        sigmas = tuple(audio_config.lagging(sigma) for sigma in sampling.sigmas)
+        given = _pin_audio(call, audio_config, grid=grid)
         follows_audio = not given.denoise_mask.any()
         heard = _start(given, replace(sampling, sigmas=sigmas), purpose=f"{purpose} sound", device=device)
     return FlowState(

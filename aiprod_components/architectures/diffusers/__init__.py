@@ -36,7 +36,7 @@ ARCHITECTURE = Architecture[Family](
         "vae_encoder": StageCode(
             f"{__name__}.vae_encoder:DiffusersVAEEncoder",
             ("vae", "image_encoder", "image_processor", "feature_extractor"),
-            exists=lambda family: family.kind.with_picture is not None,
+            exists=lambda family: family.kind.image_pipeline is not None,
             form=partial(_half_of_vae, "encoder"),
         ),
         "denoiser": StageCode(f"{__name__}.denoiser:DiffusersDenoiser", ("transformer",), batches=True, shards=True, form=_attention_of),

@@ -22,7 +22,7 @@ class Build:
     - `control_blocks`: a parallel list of blocks, whose hints are added to the video tokens.
     - `has_rows`: whether passes can be batched and split along `ROWS`: prompts have one length, and nothing else differs by row.
     - `guides_in_rows`: whether its pipeline computes both guidance passes as one batch of two rows.
-    - `shares_tokens`: whether it has Wan's layers, which `wan_blocks.py` fuses and `sequence.py` shards among ranks.
+    - `has_wan_layers`: whether it has Wan's layers, which `wan_blocks.py` fuses and `sequence.py` shards among ranks.
     """
 
     blocks: tuple[str, ...] = ("transformer_blocks",)
@@ -34,10 +34,10 @@ class Build:
     control_blocks: str | None = None
     has_rows: bool = False
     guides_in_rows: bool = False
-    shares_tokens: bool = False
+    has_wan_layers: bool = False
 
 
-WAN = Build(("blocks",), has_rows=True, shares_tokens=True)
+WAN = Build(("blocks",), has_rows=True, has_wan_layers=True)
 BUILDS = {
     "WanTransformer3DModel": WAN,
     "WanVACETransformer3DModel": replace(WAN, control_blocks="vace_blocks"),

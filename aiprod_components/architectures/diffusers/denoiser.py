@@ -11,7 +11,7 @@ from torch import Tensor
 
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.loop import LoopState, Predict, passes_of, skip_to_end, take_step
-from aiprod_components.architectures.diffusers.network import Asked, Predicted, Transformers
+from aiprod_components.architectures.diffusers.network import PassRequest, Predicted, Transformers
 from aiprod_components.architectures.diffusers.parts import outline_parts
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
 from aiprod_components.architectures.hf.preview import ColourMap, as_grid, fit_colours, load_colours, normalize
@@ -100,7 +100,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         divides_passes = self._ranks is not None and self._transformers.division.divides_passes(self._ranks.count)
         return _take_steps(self._pipeline, states, self._predict, divides_passes=divides_passes)
 
-    def _predict(self, passes: list[Asked]) -> list[Predicted]:
+    def _predict(self, passes: list[PassRequest]) -> list[Predicted]:
         return self._call_ranks("predict", passes) if passes else []
 
     def finish(self, state: LoopState) -> TensorTree:
@@ -126,9 +126,11 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         """Restore a state from a checkpoint. With `cache` or before a skipped pass, recomputing the cached passes takes up to one step."""
         values = kept.open(self._device)
         asked = dict(values.pop("asked", ()))
-        passes = [Asked(name, number, args, kwargs, state.call.loras, remembers=True) for (name, number), (args, kwargs) in asked.items()]
+        passes = [
+            PassRequest(name, number, args, kwargs, state.call.loras, remembers=True) for (name, number), (args, kwargs) in asked.items()
+        ]
         predicted = self._predict(passes)
-        cached = {place: each.computed for place, each in zip(asked, predicted, strict=True) if each.computed is not None}
+        cached = {pass_key: each.computed for pass_key, each in zip(asked, predicted, strict=True) if each.computed is not None}
         return replace(state, **values, cached=cached, asked=asked)
 
     def preview(self, before: LoopState, after: LoopState) -> UInt8[Tensor, "T h w 3"] | None:
@@ -160,7 +162,7 @@ def _take_steps(pipeline: PartialPipeline, states: Sequence[LoopState], predict:
     return [take_step(pipeline, state, answers.get(number, predict)) for number, state in enumerate(states)]
 
 
-def _predict_together(asked: Mapping[int, list[Asked]], predict: Predict) -> dict[int, Predict]:
+def _predict_together(asked: Mapping[int, list[PassRequest]], predict: Predict) -> dict[int, Predict]:
     """Compute the passes of several requests, and return for each a function that hands out its predictions.
 
     Only requests with the same passes go together: two passes that share work or ranks must have the same rows.
@@ -175,7 +177,7 @@ def _predict_together(asked: Mapping[int, list[Asked]], predict: Predict) -> dic
     return answers
 
 
-def _hand_out(predicted: Iterator[Predicted], passes: list[Asked]) -> list[Predicted]:
+def _hand_out(predicted: Iterator[Predicted], passes: list[PassRequest]) -> list[Predicted]:
     return [next(predicted) for _ in passes]
 
 

@@ -127,7 +127,7 @@ class DiffusersFamily(FolderFamily):
         That is two blocks of a Wan; one of a stage's two transformers, since only one computes at a time; and UMT5's large embeddings.
         """
         shares = dict(super().offload_fractions)
-        if self.blocks and self.build.shares_tokens:
+        if self.blocks and self.build.has_wan_layers:
             shares |= {stage: min(BLOCKS_ON_GPU / self.blocks + AROUND_BLOCKS, shares[stage]) for stage in POOLS}
         shares["denoiser"] /= max(len(self.networks_of("denoiser")), 1)
         if self.parts["text_encoder"][1] == "UMT5EncoderModel":
@@ -141,7 +141,7 @@ class DiffusersFamily(FolderFamily):
 
     def _absent(self) -> Iterator[str]:
         kind = self.kind
-        yield from ("image", "first_frame_model") if kind.with_picture is None else ("image_strength",)
+        yield from ("image", "first_frame_model") if kind.image_pipeline is None else ("image_strength",)
         yield from (name for name in RARE_FIELDS if name not in kind.takes)
         yield from ("reference_videos", "reference_sounds")
         lacks = {
@@ -203,7 +203,7 @@ class DiffusersFamily(FolderFamily):
 
     @property
     def division(self) -> Division:
-        has_only_passes = self.options.parallel == AUTO and not self.build.shares_tokens
+        has_only_passes = self.options.parallel == AUTO and not self.build.has_wan_layers
         return Division(GUIDANCE if has_only_passes else self.options.parallel, self.heads)
 
     @property
@@ -218,7 +218,7 @@ class DiffusersFamily(FolderFamily):
         if self.options.cache:
             return "cache and ranks do not go together; leave out cache or placement_group_bundles"
         parallel = self.division.parallel
-        if parallel != GUIDANCE and not self.build.shares_tokens:
+        if parallel != GUIDANCE and not self.build.has_wan_layers:
             return f"parallel: {parallel} is for Wan and SkyReels, and {self.name} is {self.kind.title}; leave parallel out"
         has_passes = self.kind.guidance in ("prompts", "empty") and (self.build.has_rows or not self.build.guides_in_rows)
         if parallel == GUIDANCE and not has_passes:
@@ -448,14 +448,14 @@ def _sparse_attention(family: DiffusersFamily, transformer: Config) -> Sparse | 
         return Sparse(VSA, chosen) if chosen else None  # nothing in the configs of such a model tells of its gates
     if chosen is not None:
         return replace(published, sparsity=chosen)
-    if (kept := transformer.get("sla_topk")) is None:
+    if (density := transformer.get("sla_topk")) is None:
         return published
-    if type(kept) not in (int, float) or not 0 < kept < 1:
+    if type(density) not in (int, float) or not 0 < density < 1:
         file = config_of(family.folder / TRANSFORMER)
         raise CheckpointError(
-            f"{file} has sla_topk {str(kept)[:80]}, which is no share between 0 and 1", hint=f"{repair_hint(file)}, or set sparsity"
+            f"{file} has sla_topk {str(density)[:80]}, which is no share between 0 and 1", hint=f"{repair_hint(file)}, or set sparsity"
         )
-    return replace(published, sparsity=1 - kept)
+    return replace(published, sparsity=1 - density)
 
 
 def describe_model(
@@ -472,8 +472,8 @@ def describe_model(
         limits=Limits(
             max_frames=kind.max_frames,
             min_side=2 * kind.grid.space,
-            max_side=2 * math.isqrt(kind.most_pixels) // kind.grid.space * kind.grid.space,
-            max_pixels=kind.most_pixels,
+            max_side=2 * math.isqrt(kind.max_pixels) // kind.grid.space * kind.grid.space,
+            max_pixels=kind.max_pixels,
             max_steps=100,
             max_prompt_bytes=4000,
             min_frames=kind.min_frames,

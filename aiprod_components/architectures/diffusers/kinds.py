@@ -41,7 +41,7 @@ class Kind:
     title: str
     licence: str  # used if the folder names none
     grid: LatentGrid  # how many frames and pixels one transformer token covers
-    most_pixels: int  # per frame, from the largest size that the model is published for
+    max_pixels: int  # per frame, from the largest size that the model is published for
     # Size in FP8 as a fraction of BF16, for text encoders and for transformers; some layers are not quantized.
     in_float8: tuple[float, float]
     max_frames: int = 1
@@ -57,7 +57,7 @@ class Kind:
     # Config values that distinguish this row from others of its class: keys of model_index.json, or PART.KEY for a part's config.
     where: Values = field(default_factory=dict[str, Any])
     wide_vae: bool = False  # whether the VAE computes in float32 whatever the precision
-    with_picture: Pipeline | None = None  # the image-to-video pipeline; the folder's own class if the model needs an image
+    image_pipeline: Pipeline | None = None  # the image-to-video pipeline; the folder's own class if the model needs an image
     takes: tuple[str, ...] = ()  # which of `RARE_FIELDS` it accepts
     needs: tuple[str, ...] = ()  # request fields that it requires
     class_name: str | None = None  # in model_index.json, where that is not the pipeline's
@@ -137,7 +137,7 @@ WAN_21 = Kind(
     APACHE,
     grid=LatentGrid(time=4, space=16, channels=64),
     frame_rate=16.0,
-    most_pixels=1280 * 720,
+    max_pixels=1280 * 720,
     in_float8=(0.68, 0.51),
     max_frames=81,
     source=EXAMPLE,
@@ -151,13 +151,13 @@ WAN_5B = replace(
     title="Wan 2.2 5B",
     grid=LatentGrid(time=4, space=32, channels=192),
     frame_rate=24.0,
-    most_pixels=1280 * 704,
+    max_pixels=1280 * 704,
     max_frames=121,
     source=WAN_CONFIGS,
     defaults={"height": 704, "width": 1280, "num_frames": 121},
     shifts=(5.0, 5.0, 3.0),
     where={"expand_timesteps": True},
-    with_picture=WAN_IMAGE,
+    image_pipeline=WAN_IMAGE,
 )
 # Distilled with DMD: three steps without guidance, each of which begins with fresh noise.
 FAST_WAN: Values = {
@@ -178,7 +178,7 @@ TURBO_WAN: Values = {
 }
 STILL_2: Values = {
     "grid": LatentGrid(time=1, space=16, channels=128),
-    "most_pixels": 2 * TWO_MEGAPIXELS,
+    "max_pixels": 2 * TWO_MEGAPIXELS,
     "defaults": {"height": 1024, "width": 1024},
 }
 KLEIN_BASE = Kind(
@@ -206,7 +206,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         pipeline=WAN_VACE,
         title="Wan VACE",
         defaults={"num_inference_steps": 30},
-        with_picture=WAN_VACE,
+        image_pipeline=WAN_VACE,
         takes=RARE_FIELDS,
         text=WAN,
     ),
@@ -226,7 +226,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         TENCENT,
         grid=LatentGrid(time=4, space=16, channels=32),
         frame_rate=24.0,
-        most_pixels=848 * 480,
+        max_pixels=848 * 480,
         in_float8=(0.54, 0.67),
         max_frames=121,
         defaults={"height": 480, "width": 848, "max_sequence_length": 1000},
@@ -238,7 +238,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         TENCENT,
         grid=LatentGrid(time=4, space=16, channels=32),
         frame_rate=24.0,
-        most_pixels=1280 * 720,
+        max_pixels=1280 * 720,
         in_float8=(0.54, 0.67),
         max_frames=121,
         defaults={"height": 720, "width": 1280, "max_sequence_length": 1000},
@@ -248,7 +248,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         "Qwen-Image",
         APACHE,
         grid=STILL,
-        most_pixels=1328 * 1328,
+        max_pixels=1328 * 1328,
         in_float8=(0.57, 0.5),
         defaults={"height": 1328, "width": 1328},
         scale="true_cfg_scale",
@@ -258,7 +258,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         "Z-Image Turbo",
         APACHE,
         grid=STILL,
-        most_pixels=TWO_MEGAPIXELS,
+        max_pixels=TWO_MEGAPIXELS,
         in_float8=(0.55, 0.5),
         defaults={"height": 1024, "width": 1024, "num_inference_steps": 8, "guidance_scale": 0.0},
         source=EXAMPLE,
@@ -270,7 +270,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         "Z-Image",
         APACHE,
         grid=STILL,
-        most_pixels=TWO_MEGAPIXELS,
+        max_pixels=TWO_MEGAPIXELS,
         in_float8=(0.55, 0.5),
         defaults={"height": 1024, "width": 1024},
         unguided=0.0,
@@ -280,7 +280,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         "FLUX.1 schnell",
         APACHE,
         grid=STILL,
-        most_pixels=TWO_MEGAPIXELS,
+        max_pixels=TWO_MEGAPIXELS,
         in_float8=(0.62, 0.64),
         defaults={"height": 1024, "width": 1024, "num_inference_steps": 4, "guidance_scale": 1.0},
         source=EXAMPLE,
@@ -293,7 +293,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         "FLUX.1 dev",
         "FLUX.1 [dev] Non-Commercial License",
         grid=STILL,
-        most_pixels=TWO_MEGAPIXELS,
+        max_pixels=TWO_MEGAPIXELS,
         in_float8=(0.62, 0.64),
         defaults={"height": 1024, "width": 1024},
         tokenizer="tokenizer_2",
@@ -305,20 +305,20 @@ FROM_TEXT: tuple[Kind, ...] = (
         "LTX-Video Open Weights License",
         grid=LatentGrid(time=8, space=32, channels=128),
         frame_rate=25.0,
-        most_pixels=1280 * 704,
+        max_pixels=1280 * 704,
         in_float8=(0.62, 0.5),
         max_frames=257,
         defaults={"decode_timestep": 0.05, "decode_noise_scale": 0.025},  # of VAEs that denoise a little themselves
         source=EXAMPLE,
         settings={"negative_prompt": LTX_NEGATIVE},
-        with_picture=replace(LTX, name="LTXImageToVideoPipeline"),
+        image_pipeline=replace(LTX, name="LTXImageToVideoPipeline"),
     ),
     Kind(
         SKYREELS,
         "SkyReels V2",
         SKYWORK,
         grid=LatentGrid(time=4, space=16, channels=64),
-        most_pixels=1280 * 720,
+        max_pixels=1280 * 720,
         in_float8=(0.68, 0.51),
         max_frames=121,
         source=EXAMPLE,
@@ -333,7 +333,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         COGVIDEOX_LICENCE,
         grid=LatentGrid(time=4, space=16, channels=64),
         frame_rate=16.0,
-        most_pixels=1360 * 768,
+        max_pixels=1360 * 768,
         in_float8=(0.62, 0.57),
         max_frames=161,
         defaults={"height": 768, "width": 1360, "num_frames": 81},
@@ -347,7 +347,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         COGVIDEOX_LICENCE,
         grid=LatentGrid(time=4, space=16, channels=64),
         frame_rate=8.0,
-        most_pixels=720 * 480,
+        max_pixels=720 * 480,
         in_float8=(0.62, 0.57),
         max_frames=49,
         defaults={"height": 480, "width": 720, "num_frames": 49},
@@ -360,7 +360,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         APACHE,
         grid=LatentGrid(time=6, space=16, channels=48),
         frame_rate=30.0,
-        most_pixels=848 * 480,
+        max_pixels=848 * 480,
         in_float8=(0.62, 0.64),
         max_frames=163,
         min_steps=2,  # its schedule has two parts
@@ -372,7 +372,7 @@ FROM_TEXT: tuple[Kind, ...] = (
         "Kandinsky 5 Lite",
         "MIT",
         grid=LatentGrid(time=4, space=16, channels=64),
-        most_pixels=768 * 512,
+        max_pixels=768 * 512,
         in_float8=(0.57, 0.71),
         max_frames=121,
         source=EXAMPLE,
@@ -386,7 +386,7 @@ FROM_TEXT: tuple[Kind, ...] = (
 def _from_images(title: str, pipeline: Pipeline, **other: Any) -> Kind:
     """Return the row of a model that is also published for image-to-video alone, with the fields that differ."""
     kind = next(kind for kind in FROM_TEXT if kind.title == title)
-    own: Values = {"pipeline": pipeline, "title": f"{title}, from pictures", "with_picture": pipeline, "needs": ("image",)}
+    own: Values = {"pipeline": pipeline, "title": f"{title}, from pictures", "image_pipeline": pipeline, "needs": ("image",)}
     return replace(kind, **{**own, **other})
 
 

@@ -20,14 +20,14 @@ from diffusers.models.modeling_outputs import Transformer2DModelOutput
 from torch import Tensor
 
 from aiprod_components.architectures.diffusers.family import TRANSFORMER_2
-from aiprod_components.architectures.diffusers.network import Asked, Predicted
+from aiprod_components.architectures.diffusers.network import PassRequest, Predicted
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline, run, stop, take_over
 from aiprod_components.calls import Pass, Sample
 from aiprod_components.calls.partial_guidance import PASSES, StepGuidance
 from aiprod_components.stages.block_cache import Computed
 
-Predict = Callable[[list[Asked]], list[Predicted]]
-Place = tuple[str, int]  # identifies a forward pass: its transformer's name, and its number within the step
+Predict = Callable[[list[PassRequest]], list[Predicted]]
+PassKey = tuple[str, int]  # identifies a forward pass: its transformer's name, and its number within the step
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 KINDS: tuple[Pass, ...] = ("conditional", "unconditional")  # the guidance passes of a step, by number
 PROMPT = "encoder_hidden_states"  # the argument in which Wan's transformers get the prompt
@@ -57,8 +57,8 @@ class LoopState:
     drawn: tuple[Tensor, Tensor] | None = None
     prepared: tuple[Any, Tensor] | None = None
     heading: Tensor | None = None
-    cached: Mapping[Place, Computed] = field(default_factory=dict[Place, Computed])
-    asked: Mapping[Place, Arguments] = field(default_factory=dict[Place, Arguments])
+    cached: Mapping[PassKey, Computed] = field(default_factory=dict[PassKey, Computed])
+    asked: Mapping[PassKey, Arguments] = field(default_factory=dict[PassKey, Arguments])
     guidance: tuple[StepGuidance, ...] = ()
 
     @property
@@ -78,9 +78,9 @@ class LoopState:
         """What the blocks have added to the video's tokens in the passes that are remembered for skipping."""
         return {KINDS[number]: each.added[0] for (_, number), each in self.cached.items()}
 
-    def ask(self, place: Place, arguments: Arguments) -> Asked:
+    def ask(self, pass_key: PassKey, arguments: Arguments) -> PassRequest:
         """Return a pass of the next step. One that should be skipped is computed if nothing is remembered for it."""
-        asked = Asked(*place, *arguments, self.call.loras, self.cached.get(place))
+        asked = PassRequest(*pass_key, *arguments, self.call.loras, self.cached.get(pass_key))
         if (skips := self.call.schedule.skips) is None:
             return asked
         kind = KINDS[asked.number]
@@ -96,13 +96,13 @@ def take_step(pipelines: PartialPipeline, state: LoopState, predict: Predict) ->
     return _run(pipelines, _Step(state, predict))
 
 
-def passes_of(pipelines: PartialPipeline, state: LoopState) -> list[Asked]:
+def passes_of(pipelines: PartialPipeline, state: LoopState) -> list[PassRequest]:
     """Return the passes of a state's next step without computing them. The state must have taken a step."""
     assert state.carried is not None, "only a step tells what predictions look like"
-    passes: list[Asked] = []
+    passes: list[PassRequest] = []
     placeholder = Predicted(state.carried["prediction"])
 
-    def note(asked: list[Asked]) -> list[Predicted]:
+    def note(asked: list[PassRequest]) -> list[Predicted]:
         passes.extend(asked)
         return [placeholder] * len(asked)
 
@@ -170,8 +170,8 @@ class _Step:
         self._guidance = state.guidance_at(state.taken)
         self._numbers = itertools.count()  # of the passes that the pipeline asks for
         self._negative: Callable[[], Tensor | None] = lambda: None
-        self._predicted: dict[Place, Predicted] = {}
-        self._asked: dict[Place, Arguments] = {}
+        self._predicted: dict[PassKey, Predicted] = {}
+        self._asked: dict[PassKey, Arguments] = {}
         self._fresh: dict[str, Any] = {}  # the scheduler's attributes before its first step
 
     def prepare(self, prepare: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
@@ -192,20 +192,20 @@ class _Step:
             return self._replayed["prediction"]
         if self._guidance != "computed":
             return self._answer_with_one_pass(transformer, (args, kwargs))
-        place = transformer, next(self._numbers)
-        if place not in self._predicted:
-            passes = {place: (args, kwargs)}
+        pass_key = transformer, next(self._numbers)
+        if pass_key not in self._predicted:
+            passes = {pass_key: (args, kwargs)}
             if (negative := self._negative()) is not None:
                 passes[transformer, 1] = args, kwargs | {PROMPT: negative.to(kwargs[PROMPT].dtype)}
             self._compute(passes)
-        return self._predicted[place].sample
+        return self._predicted[pass_key].sample
 
     def _answer_with_one_pass(self, transformer: str, arguments: Arguments) -> Tensor:
         """Answer both passes with the step's final prediction. The pipeline's guidance then adds exactly zero."""
-        place = transformer, 0
-        if place not in self._predicted:
-            self._compute({place: arguments})
-        prediction = self._predicted[place].sample
+        pass_key = transformer, 0
+        if pass_key not in self._predicted:
+            self._compute({pass_key: arguments})
+        prediction = self._predicted[pass_key].sample
         if self._guidance == "none":
             return prediction
         scale = self.state.call.scales[transformer == TRANSFORMER_2]
@@ -219,16 +219,16 @@ class _Step:
         assert self.state.carried is not None, "a first step reuses nothing"
         return self.state.carried["difference"]
 
-    def _compute(self, passes: Mapping[Place, Arguments]) -> None:
+    def _compute(self, passes: Mapping[PassKey, Arguments]) -> None:
         state = self.state
-        asked = [state.ask(place, arguments) for place, arguments in passes.items()]
-        for place, each, made in zip(passes, asked, self._predict(asked), strict=True):
+        asked = [state.ask(pass_key, arguments) for pass_key, arguments in passes.items()]
+        for pass_key, each, made in zip(passes, asked, self._predict(asked), strict=True):
             is_planned = state.call.schedule.skips is not None
             predicted = Predicted(made.sample, (each.computed or made.computed) if each.remembers else None) if is_planned else made
-            self._predicted[place] = predicted
+            self._predicted[pass_key] = predicted
             if predicted.computed is not None:
-                is_known = predicted.computed is state.cached.get(place)
-                self._asked[place] = state.asked[place] if is_known else _copied(*passes[place])
+                is_known = predicted.computed is state.cached.get(pass_key)
+                self._asked[pass_key] = state.asked[pass_key] if is_known else _copied(*passes[pass_key])
 
     def advance(self, scheduler: Any, step: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         if getattr(scheduler, "begin_index", 0) is None:
@@ -256,7 +256,7 @@ class _Step:
             end=steps if state.call.high_steps is None else state.end,
             carried=carried,
             heading=_heading(scheduler, signature(step).bind(*args, **kwargs).arguments, stepped, step=state.taken),
-            cached={place: each.computed for place, each in self._predicted.items() if each.computed is not None},
+            cached={pass_key: each.computed for pass_key, each in self._predicted.items() if each.computed is not None},
             asked=self._asked,
         )
         return stepped if taken == steps else stop()

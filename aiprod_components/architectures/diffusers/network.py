@@ -15,12 +15,12 @@ from aiprod_components.architectures.diffusers.builds import ROWS
 from aiprod_components.architectures.diffusers.cache import route_blocks, running_blocks
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.architectures.diffusers.parts import load_part
-from aiprod_components.architectures.diffusers.sequence import share_tokens
+from aiprod_components.architectures.diffusers.sequence import shard_tokens
 from aiprod_components.architectures.diffusers.sparse_attention import attend_sparsely
 from aiprod_components.architectures.diffusers.wan_blocks import fuse_blocks, project_padding_once, sharing_first_attention
 from aiprod_components.architectures.hf.fuser import make_fuser
 from aiprod_components.architectures.hf.prepare import prepare_transformer
-from aiprod_components.architectures.hf.token_shards import Shares, check_heads
+from aiprod_components.architectures.hf.token_shards import Shards, check_heads
 from aiprod_components.calls import LoraUse
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.division import BOTH, GUIDANCE
@@ -35,7 +35,7 @@ from aiprod_components.stages.stage_loras import StageLoras
 
 
 @dataclass(frozen=True)
-class Asked:
+class PassRequest:
     """One forward pass that a pipeline requests from a transformer. `number` is its index within the sampler step.
 
     `computed` is the cached result of an earlier pass. With the option `cache`, the block cache decides whether to reuse it. Without the
@@ -54,7 +54,7 @@ class Asked:
     def rows(self) -> dict[str, Tensor]:
         return {name: value for name in ROWS if (value := self.kwargs.get(name)) is not None}
 
-    def with_rows(self, rows: Mapping[str, Tensor]) -> "Asked":
+    def with_rows(self, rows: Mapping[str, Tensor]) -> "PassRequest":
         return replace(self, kwargs={**self.kwargs, **rows})
 
 
@@ -68,8 +68,8 @@ class Transformers:
 
     def __init__(self, family: DiffusersFamily, stage: str, device: torch.device) -> None:
         self._family, options = family, family.options
-        self._shares: dict[str, Shares] = {}  # for each transformer with sequence parallelism, how its tokens are sharded
-        self._is_fused = family.build.shares_tokens and not options.reference
+        self._shards: dict[str, Shards] = {}  # for each transformer with sequence parallelism, how its tokens are sharded
+        self._is_fused = family.build.has_wan_layers and not options.reference
         self.modules: dict[str, Any] = {}
         self._loras: dict[str, StageLoras] = {}
         for name in family.networks_of(stage):
@@ -77,7 +77,7 @@ class Transformers:
             self.modules[name] = fuser.model
             self._loras[name] = StageLoras(family, fuser)
         self.division = family.division
-        if family.build.shares_tokens:  # a config may leave the heads to the class
+        if family.build.has_wan_layers:  # a config may leave the heads to the class
             self.division = replace(self.division, heads=math.gcd(*(each.config.num_attention_heads for each in self.modules.values())))
 
     def _load(self, name: str, device: torch.device) -> LoraFuser:
@@ -103,78 +103,78 @@ class Transformers:
         if division.parallel == BOTH and count % 2:
             raise ConfigError(f"parallel: both gives each pass of guidance half of the ranks, and there are {count}; take an even number")
         check_heads(division.heads, ranks=division.ranks_of_pair(count))
-        self._shares = {name: share_tokens(module, group) for name, module in self.modules.items()}
+        self._shards = {name: shard_tokens(module, group) for name, module in self.modules.items()}
 
-    def predict(self, passes: Sequence[Asked]) -> list[Predicted]:
+    def predict(self, passes: Sequence[PassRequest]) -> list[Predicted]:
         """Compute the passes of one step of requests that skip alike. Where the model can, the same pass of all is one batch."""
         batches: dict[Hashable, list[int]] = {}
         joins = self._family.build.has_rows and not self._family.options.cache  # else requests would decide together what to skip
-        for place, asked in enumerate(passes):
-            batches.setdefault((asked.transformer, asked.number) if joins else place, []).append(place)
-        joined = [_join([passes[place] for place in places]) for places in batches.values()]
+        for index, request in enumerate(passes):
+            batches.setdefault((request.transformer, request.number) if joins else index, []).append(index)
+        joined = [_join([passes[index] for index in indices]) for indices in batches.values()]
         subgroup = computing_subgroup()
         with plain_forms(self._family.options.reference):
             if subgroup is not None and self.division.divides_passes(subgroup.group.size()):
                 made = self._compute_in_halves(joined, subgroup.group)
             else:
-                made = self._compute_in_turn(joined)
-        by_place: dict[int, Predicted] = {}
-        for places, each in zip(batches.values(), made, strict=True):
-            parts = [each] if len(places) == 1 else _divide(each, [passes[place] for place in places])
-            by_place |= zip(places, parts, strict=True)
-        return [by_place[place] for place in range(len(passes))]
+                made = self._compute_sequentially(joined)
+        by_index: dict[int, Predicted] = {}
+        for indices, each in zip(batches.values(), made, strict=True):
+            parts = [each] if len(indices) == 1 else _divide(each, [passes[index] for index in indices])
+            by_index |= zip(indices, parts, strict=True)
+        return [by_index[index] for index in range(len(passes))]
 
-    def _compute_in_turn(self, passes: Sequence[Asked]) -> list[Predicted]:
+    def _compute_sequentially(self, passes: Sequence[PassRequest]) -> list[Predicted]:
         """Compute one pass after the other. Neighbours that differ by their prompts alone share what comes before the prompt."""
-        groups: list[list[Asked]] = []
-        for asked in passes:
-            if self._is_fused and groups and _begin_alike(groups[-1][0], asked):
-                groups[-1].append(asked)
+        groups: list[list[PassRequest]] = []
+        for request in passes:
+            if self._is_fused and groups and _begin_alike(groups[-1][0], request):
+                groups[-1].append(request)
             else:
-                groups.append([asked])
+                groups.append([request])
         made: list[Predicted] = []
         for group in groups:
             with sharing_first_attention(self.modules[group[0].transformer]) if len(group) > 1 else nullcontext():
                 made += map(self._compute, group)
         return made
 
-    def _compute_in_halves(self, passes: Sequence[Asked], group: dist.ProcessGroup) -> list[Predicted]:
+    def _compute_in_halves(self, passes: Sequence[PassRequest], group: dist.ProcessGroup) -> list[Predicted]:
         """Let each half of the ranks compute one of two passes, or half of the rows of one."""
         half = 2 * group.rank() // group.size()
 
-        def compute(own: Asked) -> tuple[Predicted, Predicted]:
+        def compute(own: PassRequest) -> tuple[Predicted, Predicted]:
             return _exchange(in_half(partial(self._compute, own)), group)
 
-        if all(asked.computed is None for asked in passes):  # a skipped pass leaves nothing to divide
-            if self._family.build.guides_in_rows and all(len(asked.kwargs["hidden_states"]) % 2 == 0 for asked in passes):
-                halves = [asked.with_rows({name: rows.chunk(2)[half] for name, rows in asked.rows.items()}) for asked in passes]
+        if all(request.computed is None for request in passes):  # a skipped pass leaves nothing to divide
+            if self._family.build.guides_in_rows and all(len(request.kwargs["hidden_states"]) % 2 == 0 for request in passes):
+                halves = [request.with_rows({name: rows.chunk(2)[half] for name, rows in request.rows.items()}) for request in passes]
                 return [_as_rows(*compute(own)) for own in halves]
             if len(passes) == 2 and passes[0].number != passes[1].number:
-                return list(compute(replace(passes[half], remembers=any(asked.remembers for asked in passes))))
+                return list(compute(replace(passes[half], remembers=any(request.remembers for request in passes))))
         if self.division.can_split_tokens(group.size()):
-            return self._compute_in_turn(passes)
+            return self._compute_sequentially(passes)
         return in_half(lambda: list(map(self._compute, passes)))
 
-    def _compute(self, asked: Asked) -> Predicted:
-        family, module = self._family, self.modules[asked.transformer]
-        loras = self._loras[asked.transformer]
-        uses = [use for use in asked.loras if family.lora_changes(use.name, asked.transformer)]
+    def _compute(self, request: PassRequest) -> Predicted:
+        family, module = self._family, self.modules[request.transformer]
+        loras = self._loras[request.transformer]
+        uses = [use for use in request.loras if family.lora_changes(use.name, request.transformer)]
         loras.load(uses)
-        shares = self._shares.get(asked.transformer)
-        runner = BlockRunner([asked.computed], threshold=family.options.cache, remembers=asked.remembers, shares=shares)
+        shards = self._shards.get(request.transformer)
+        runner = BlockRunner([request.computed], threshold=family.options.cache, remembers=request.remembers, shares=shards)
         with loras.beside([uses]), running_blocks(runner, module, family.build):
-            sample = module(*asked.args, **asked.kwargs, return_dict=True).sample
+            sample = module(*request.args, **request.kwargs, return_dict=True).sample
         return Predicted(sample, None if runner.is_skipped else runner.computed[0])
 
 
-def _begin_alike(one: Asked, other: Asked) -> bool:
+def _begin_alike(one: PassRequest, other: PassRequest) -> bool:
     """Compare the latents and timesteps of two passes by their values: other ranks get copies, and all must decide alike."""
     if one.number == other.number or (one.transformer, one.loras) != (other.transformer, other.loras):
         return False
     return all(torch.equal(one.kwargs[name], other.kwargs[name]) for name in ("timestep", "hidden_states"))
 
 
-def _join(passes: Sequence[Asked]) -> Asked:
+def _join(passes: Sequence[PassRequest]) -> PassRequest:
     """Return passes as rows of one. A single one is not copied: another memory layout changes the order in which kernels sum."""
     first = passes[0]
     if len(passes) == 1:
@@ -183,14 +183,14 @@ def _join(passes: Sequence[Asked]) -> Asked:
     return replace(joined, computed=_join_computed([each.computed for each in passes]), remembers=any(each.remembers for each in passes))
 
 
-def _divide(made: Predicted, passes: Sequence[Asked]) -> list[Predicted]:
+def _divide(made: Predicted, passes: Sequence[PassRequest]) -> list[Predicted]:
     """Return the rows of each joined pass as copies, so that a request does not keep the others' rows alive."""
     parts = [Predicted(rows.clone()) for rows in made.sample.chunk(len(passes))]
     if made.computed is None:
         return parts
     return [
-        Predicted(part.sample, _as_computed(added.clone())) if asked.remembers else part
-        for asked, part, added in zip(passes, parts, made.computed.added[0].chunk(len(passes)), strict=True)
+        Predicted(part.sample, _as_computed(added.clone())) if request.remembers else part
+        for request, part, added in zip(passes, parts, made.computed.added[0].chunk(len(passes)), strict=True)
     ]
 
 

@@ -36,7 +36,7 @@ OWN = Schedule()  # no overrides: the model's own schedule
 NEVER = 1.001  # a boundary between two transformers that no noise level reaches
 
 
-class Reached(BaseException):
+class StopPipeline(BaseException):
     """Raised to end a pipeline call early, once a stage has its result: `value`."""
 
     def __init__(self, value: Any = None) -> None:
@@ -66,7 +66,7 @@ class PartialPipeline:
     @property
     def is_wan(self) -> bool:
         """Whether the pipeline has Wan's denoising loop, which SkyReels uses too."""
-        return self._family.build.shares_tokens
+        return self._family.build.has_wan_layers
 
     @property
     def pairs_passes(self) -> bool:
@@ -90,8 +90,8 @@ class PartialPipeline:
 
         `processed` has the results of methods of its video processor, which then do not run.
         """
-        assert self._family.kind.with_picture is not None, "requests with a picture are refused"
-        pipeline, made = self._make(self._family.kind.with_picture.name, scale=UNGUIDED), EncodedImage({}, [])
+        assert self._family.kind.image_pipeline is not None, "requests with a picture are refused"
+        pipeline, made = self._make(self._family.kind.image_pipeline.name, scale=UNGUIDED), EncodedImage({}, [])
         _play(pipeline, "encode_prompt", prompt)
         for method, results in processed.items():
             _play(pipeline.video_processor, method, results)
@@ -118,7 +118,7 @@ class PartialPipeline:
     def sampler(self, call: Sample, *, generator: torch.Generator, stand_in: Callable[[str, Any], Any]) -> tuple[Any, Arguments]:
         """Return the pipeline that samples a call, and its arguments. It calls what `stand_in` makes of each transformer and its name."""
         kind, first_frame = self._family.kind, cast(TensorTree | None, call.first_frame)
-        name = (kind.pipeline if first_frame is None or kind.with_picture is None else kind.with_picture).name
+        name = (kind.pipeline if first_frame is None or kind.image_pipeline is None else kind.image_pipeline).name
         transformers = {each: stand_in(each, self._parts[each]) for each in NOISES if each in self._parts}
         pipeline = self._make(name, scale=call.guidance_scale, schedule=call.schedule, steps=call.num_inference_steps, **transformers)
         _play(pipeline, "encode_prompt", cast(TensorTree, call.prompt_embeds).open(self._device))
@@ -181,7 +181,7 @@ class PartialPipeline:
         """Return a pipeline's arguments. What is encoded already, or does not matter to a stage, is a placeholder."""
         kind = self._family.kind
         # FLUX.2 would take an image as a reference.
-        placeholders = {"prompt": "-", "image": kind.with_picture and Image.new("RGB", (video.width, video.height))}
+        placeholders = {"prompt": "-", "image": kind.image_pipeline and Image.new("RGB", (video.width, video.height))}
         return placeholders | {**kind.defaults} | asdict(video) | {kind.scale: scale - (UNGUIDED - kind.unguided)} | more
 
 
@@ -222,7 +222,7 @@ def _play(target: Any, name: str, made: Iterable[Any]) -> None:
 
 
 def stop(value: Any = None, *_: Any, **__: Any) -> Any:
-    raise Reached(value)
+    raise StopPipeline(value)
 
 
 def run(pipeline: Any, arguments: Arguments) -> Any:
@@ -231,6 +231,6 @@ def run(pipeline: Any, arguments: Arguments) -> Any:
         pipeline.video_processor.calculate_default_height_width = lambda *_, **__: (arguments["height"], arguments["width"])
     try:
         pipeline(**{name: value for name, value in arguments.items() if name in takes})
-    except Reached as reached:
+    except StopPipeline as reached:
         return reached.value
     raise AssertionError(f"{type(pipeline).__name__} never came to where it is taken over; this version of diffusers is not supported")

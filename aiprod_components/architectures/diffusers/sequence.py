@@ -14,47 +14,47 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 from aiprod_components.architectures.diffusers.wan_blocks import WanAttention
-from aiprod_components.architectures.hf.token_shards import Shares
+from aiprod_components.architectures.hf.token_shards import Shards
 
 
-class SharedAttention(WanAttention):
+class ShardedAttention(WanAttention):
     """Computes self-attention over the tokens of all ranks."""
 
-    def __init__(self, shares: Shares, *, backend: Any) -> None:
+    def __init__(self, shards: Shards, *, backend: Any) -> None:
         super().__init__(backend=backend)
-        self._shares = shares
+        self._shards = shards
 
     def over_all_tokens(self, attend: Callable[..., Tensor], *parts: Tensor) -> Tensor:
-        return self._shares.over_all_tokens(attend, *parts)
+        return self._shards.over_all_tokens(attend, *parts)
 
 
-def share_tokens(transformer: Any, group: dist.ProcessGroup) -> Shares:
+def shard_tokens(transformer: Any, group: dist.ProcessGroup) -> Shards:
     """Install the hooks that shard a transformer's tokens among the ranks of `group`.
 
     From then on, all computing ranks must call it with the same keyword arguments, and each gets the whole result. The number of ranks must
     divide the number of attention heads.
     """
-    if (known := getattr(transformer, "token_shares", None)) is not None:  # a stage that failed to load has left its hooks
+    if (known := getattr(transformer, "token_shards", None)) is not None:  # a stage that failed to load has left its hooks
         known.group = group
         return known
-    transformer.token_shares = shares = Shares(group)
+    transformer.token_shards = shards = Shards(group)
     patch = transformer.config.patch_size
 
     def divide(_: nn.Module, args: tuple[()], given: dict[str, Any]) -> tuple[tuple[()], dict[str, Any]]:
-        shares.divide(given["hidden_states"].shape[2:].numel() // torch.Size(patch).numel())
+        shards.divide(given["hidden_states"].shape[2:].numel() // torch.Size(patch).numel())
         timestep = given["timestep"]  # Wan 2.2 5B has one for each token
-        return args, given | ({"timestep": shares.of(timestep, dim=1)} if timestep.ndim == 2 else {})
+        return args, given | ({"timestep": shards.of(timestep, dim=1)} if timestep.ndim == 2 else {})
 
     def own_tokens(_: nn.Module, __: Any, grid: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B C s"]:
         tokens = grid.flatten(2)
-        return shares.of(F.pad(tokens, (0, sum(shares.sizes) - tokens.shape[2])), dim=2)  # VACE pads a shorter control video
+        return shards.of(F.pad(tokens, (0, sum(shards.sizes) - tokens.shape[2])), dim=2)  # VACE pads a shorter control video
 
     transformer.register_forward_pre_hook(divide, with_kwargs=True, prepend=True)  # before equal timesteps are grouped
-    transformer.rope.register_forward_hook(lambda _, __, rotation: tuple(shares.of(part, dim=1) for part in rotation))
-    transformer.proj_out.register_forward_hook(lambda _, __, own: shares.all_tokens(own))
+    transformer.rope.register_forward_hook(lambda _, __, rotation: tuple(shards.of(part, dim=1) for part in rotation))
+    transformer.proj_out.register_forward_hook(lambda _, __, own: shards.all_tokens(own))
     for name, module in transformer.named_modules():
         if name.endswith("patch_embedding"):
             module.register_forward_hook(own_tokens)
         if name.endswith(".attn1"):
-            module.set_processor(SharedAttention(shares, backend=module.processor._attention_backend))
-    return shares
+            module.set_processor(ShardedAttention(shards, backend=module.processor._attention_backend))
+    return shards

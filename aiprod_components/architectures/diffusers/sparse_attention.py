@@ -23,7 +23,7 @@ class SparseLinearAttention:
     """SLA: its blocks are consecutive tokens, and its estimate is linear attention over all tokens, followed by a projection."""
 
     def __init__(self, sparsity: float) -> None:
-        self._kept = round(1 - sparsity, 9)  # rounded, since 1 - 0.9 is below 0.1 in floating point, which would lose a block
+        self._density = round(1 - sparsity, 9)  # rounded, since 1 - 0.9 is below 0.1 in floating point, which would lose a block
 
     def begin(self, grid: tuple[int, ...], device: torch.device) -> None:
         pass
@@ -35,7 +35,7 @@ class SparseLinearAttention:
     def attend(self, attn: Any, q: Heads, k: Heads, v: Heads) -> Heads:
         sizes = _count_tokens(k, KEYS)
         means = _average_blocks(q, SLA_QUERIES, _count_tokens(q, SLA_QUERIES)), _average_blocks(k, KEYS, sizes)
-        chosen = choose_blocks(*means, count=int(self._kept * len(sizes)))
+        chosen = choose_blocks(*means, count=int(self._density * len(sizes)))
         estimate = attn.proj_l(_attend_linearly(q, k, v))
         return attend_blocks(q, k, v, chosen, sizes, SLA_QUERIES) + estimate
 

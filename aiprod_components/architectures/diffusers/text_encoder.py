@@ -16,7 +16,7 @@ from aiprod_components.tensors import TensorTree
 
 # Pipelines that encode the negative prompt exactly like the prompt, and return the pair. Their negative prompts can be cached.
 IN_PAIRS = ("WanPipeline", "WanImageToVideoPipeline", "SkyReelsV2Pipeline", "SkyReelsV2ImageToVideoPipeline")
-KEPT_NEGATIVES = 4  # encoded negative prompts to cache; most requests use the model's default
+CACHED_NEGATIVES = 4  # encoded negative prompts to cache; most requests use the model's default
 
 
 class DiffusersPromptEncoder:
@@ -25,7 +25,7 @@ class DiffusersPromptEncoder:
         parts = load_parts(family, "text_encoder", device=device, place=place)
         self._pipeline = PartialPipeline(family, parts, device=device)
         self._in_pairs = (family.kind.text or family.kind.pipeline).name in IN_PAIRS
-        self._negative = lru_cache(KEPT_NEGATIVES)(self._encode_alone)
+        self._negative = lru_cache(CACHED_NEGATIVES)(self._encode_alone)
 
     def run(self, call: EncodePrompt, progress: Progress) -> TensorTree:
         """Encode the prompt, and the negative prompt if there is one. A call without guidance has none."""

@@ -33,7 +33,7 @@ TIMESTEPS = 1000
 # levels would hardly ever be drawn.
 MAX_SHIFT = 5.0
 SAMPLE_STEPS = 20  # steps of the sample videos made during training; fewer than the usual 40 or 50, since they are made repeatedly
-KEPT, KEPT_WITH_TOKEN_LEVELS = 40, 70  # activations that autograd saves for a block, plus half as much for gradients
+ACTIVATIONS, ACTIVATIONS_WITH_TOKEN_LEVELS = 40, 70  # activations that autograd saves for a block, plus half as much for gradients
 PROJECTIONS = r"to_(q|k|v|out\.0)"
 # The layers of each block that a LoRA can target, by group. Other trainers target the first three groups.
 GROUPS = {
@@ -75,7 +75,7 @@ class WanNetwork:
             **({"encoder_hidden_states_image": given[SEEN]} if SEEN in given else {}),
         }
         # Weights in bfloat16 compute as when they are served. Autocast would round the embedding of the timestep, and on a GPU keep
-        # queries and keys in float32, which `KEPT` does not allow for.
+        # queries and keys in float32, which `ACTIVATIONS` does not allow for.
         with nullcontext() if dtype == torch.float32 else torch.autocast(self._device.type, enabled=False):
             (velocity,) = self.module(
                 **{name: tensor.to(self._device, dtype) for name, tensor in inputs.items()},
@@ -127,7 +127,7 @@ TRAINING = Training[DiffusersFamily](
     codec=WanCodec,
     shift=_shift,
     pins_first_frame=lambda family: family.has_token_levels,
-    saved_activations=lambda family: KEPT_WITH_TOKEN_LEVELS if family.has_token_levels else KEPT,
+    saved_activations=lambda family: ACTIVATIONS_WITH_TOKEN_LEVELS if family.has_token_levels else ACTIVATIONS,
     offloads=True,
     file_name=wan_name,
     names_family=False,

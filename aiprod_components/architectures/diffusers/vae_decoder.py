@@ -30,7 +30,7 @@ from aiprod_components.architectures.diffusers.vae_tiles import VAES, Window, ch
 from aiprod_components.architectures.diffusers.wan_decoder import WanDecoder, stream_frames
 from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.architectures.hf.preview import normalize
-from aiprod_components.architectures.hf.vae_ranks import SharedDecoder, gather_tiles
+from aiprod_components.architectures.hf.vae_ranks import MultiRankDecoder, gather_tiles
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.devices.detection import CPU
 from aiprod_components.devices.vae_memory import NO_BUDGET, MemoryBudget
@@ -44,7 +44,7 @@ from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape
 
-ROOMS = {
+FORCED_BUDGETS = {
     "always": NO_BUDGET,
     "never": MemoryBudget(math.inf, math.inf),
 }  # the memory budgets that force these values of the option `tiling`
@@ -52,7 +52,7 @@ ROOMS = {
 SHARED = {name for name, _ in VAES}
 
 
-class DiffusersVAEDecoder(SharedDecoder):
+class DiffusersVAEDecoder(MultiRankDecoder):
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the VAE. With `ranks`, other processes decode some of the tiles. Raises ConfigError if this VAE cannot do that."""
         if ranks is not None and (kind := family.parts["vae"][1]) not in SHARED:
@@ -60,7 +60,7 @@ class DiffusersVAEDecoder(SharedDecoder):
         super().__init__(family, partial(TiledVAE, family), device=device, ranks=ranks)
         self._tiling = family.options.tiling
         self._rank_count = 1 if ranks is None else ranks.count
-        self._room = ROOMS.get(self._tiling) or memory_budget_of(family, device)
+        self._room = FORCED_BUDGETS.get(self._tiling) or memory_budget_of(family, device)
         can_choose = not family.options.reference and kind_of(self._local.vae) is not None
         self._has_fixed_tiles = not can_choose or (self._tiling == "always" and not self._local.streams)
 
@@ -83,7 +83,7 @@ class DiffusersVAEDecoder(SharedDecoder):
             return None
         room = self._room
         if self._has_fixed_tiles:
-            room = ROOMS["always" if self._is_tiled(call.video) else "never"]
+            room = FORCED_BUDGETS["always" if self._is_tiled(call.video) else "never"]
         (latents, *_), _ = cast(TensorTree, call.clips[0]).open(CPU)
         return working_bytes(vae, latents, call.video, room=room, ranks=self._rank_count)
 
@@ -93,7 +93,7 @@ class DiffusersVAEDecoder(SharedDecoder):
 
     def _decode_fixed(self, clip: TensorTree, video: VideoShape, progress: Progress) -> Iterator[Tensor]:
         tiled = self._is_tiled(video)
-        yield self._call_ranks("decode_share", clip) if tiled and self._ranks is not None else self._local.decode(clip, tiled=tiled)
+        yield self._call_ranks("decode_shard", clip) if tiled and self._ranks is not None else self._local.decode(clip, tiled=tiled)
         progress.advance(1, 1)
 
     def _decode_chosen(self, clip: TensorTree, video: VideoShape, progress: Progress) -> Iterator[Tensor]:
@@ -180,7 +180,7 @@ class TiledVAE:
         return decoded if decoded.ndim == 5 else decoded.unsqueeze(2)
 
     @torch.inference_mode()
-    def decode_share(self, latents: TensorTree) -> Float[Tensor, "1 C T H W"] | None:
+    def decode_shard(self, latents: TensorTree) -> Float[Tensor, "1 C T H W"] | None:
         """Decode this rank's tiles. Rank 0 returns the frames."""
         own = _OwnTiles(self.vae.decoder, rank=self._group.rank(), ranks=self._group.size())
         self.decode(latents, tiled=True, decoder=own)

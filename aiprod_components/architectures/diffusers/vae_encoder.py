@@ -136,10 +136,10 @@ def _read_for_vace(
             # VACE follows what lies under the mask as a control, so it would draw again what is to go.
             for frame, mask in zip(frames, masks, strict=True):
                 frame.masked_fill_(mask.bool(), GREY)
-    for place, kept in ((0, first), (-1, last)):
-        if kept is not None:
-            frames[place] = _as_tensor(kept)
-            masks[place] = torch.zeros_like(masks[place])
+    for index, given_frame in ((0, first), (-1, last)):
+        if given_frame is not None:
+            frames[index] = _as_tensor(given_frame)
+            masks[index] = torch.zeros_like(masks[index])
     return frames, masks
 
 

@@ -16,7 +16,7 @@ from aiprod_components.values import VideoShape
 
 MODEST_FRAME = 480 * 832  # with fixed tiles, Wan's VAE tiles any video whose frames have more pixels than this
 MODEST = 81 * MODEST_FRAME  # with fixed tiles, any VAE tiles a video that has more pixels than this in all
-ENCODER_SHARE = 0.6  # an encoder's memory as a fraction of the decoder's: it is narrower, and does not upsample
+ENCODER_FRACTION = 0.6  # an encoder's memory as a fraction of the decoder's: it is narrower, and does not upsample
 
 Window = tuple[slice, slice]  # a tile's rows and columns, in latents
 
@@ -99,7 +99,7 @@ def encoding_bytes(vae: Any, video: VideoShape, *, frames: int) -> float | None:
     if (kind := kind_of(vae)) is None:
         return None
     space = space_of(vae)
-    numbers = ENCODER_SHARE * kind.footprint.numbers((frames, video.height // space, video.width // space), space=space)
+    numbers = ENCODER_FRACTION * kind.footprint.numbers((frames, video.height // space, video.width // space), space=space)
     return WORKSPACE * (next(vae.parameters()).element_size() * numbers + 2 * FRAME_BYTES * video.pixels)  # pipelines copy the video
 
 

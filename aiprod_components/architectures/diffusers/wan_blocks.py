@@ -56,13 +56,13 @@ def _count_padding(prompt: Float[Tensor, "B N W"]) -> int:
 def sharing_first_attention(transformer: Any) -> Iterator[None]:
     """Compute the first self-attention once for the passes made inside, which must differ by their prompts alone."""
     processor: WanAttention = transformer.blocks[0].attn1.processor
-    processor.keeps = True
+    processor.caches = True
     try:
         with eagerly(transformer.blocks[0]):
             yield
     finally:
-        processor.keeps = False
-        processor.kept = None
+        processor.caches = False
+        processor.cached = None
 
 
 class WanBlock(FusedBlock):
@@ -99,20 +99,20 @@ def _learned_norm(layer: Any) -> Norm:
 
 
 class WanAttention:
-    """Replaces diffusers' attention processor. While it `keeps`, it repeats its first result."""
+    """Replaces diffusers' attention processor. While it `caches`, it repeats its first result."""
 
     def __init__(self, *, backend: Any = None) -> None:
         self._attention_backend = backend  # diffusers sets it here
-        self.keeps = False
-        self.kept: Tensor | None = None
+        self.caches = False
+        self.cached: Tensor | None = None
         self.repeats = 0  # tokens that were cut off the prompt, and equal its last one
 
     def __call__(self, attn: Any, tokens: Tensor, prompt: Tensor | None, mask: Tensor | None, rotation: Rotation | None) -> Tensor:
-        if self.kept is not None:
-            return self.kept
+        if self.cached is not None:
+            return self.cached
         made = attn.to_out[0](self._attended(attn, tokens, tokens if prompt is None else prompt, mask, rotation).flatten(2))
-        if self.keeps:
-            self.kept = made
+        if self.caches:
+            self.cached = made
         return made
 
     def _attended(self, attn: Any, tokens: Tensor, seen: Tensor, mask: Tensor | None, rotation: Rotation | None) -> Tensor:

@@ -60,7 +60,7 @@ class WanCodec:
         mask = rearrange(torch.cat([known[:1].expand(time - 1), known]), "(t c) -> 1 c t 1 1", c=time)  # the first latent has one frame
         return torch.cat([mask.expand(-1, -1, -1, *latents.shape[3:]), latents], dim=1)
 
-    def _see(self, images: list[Image.Image]) -> Float[Tensor, "pictures N E"]:
+    def _see(self, images: list[Image.Image]) -> Float[Tensor, "images N E"]:
         processor, encoder = self._clip
         return encoder(**processor(images=images, return_tensors="pt").to(self._device), output_hidden_states=True).hidden_states[-2]
 

@@ -34,11 +34,11 @@ class WanDecoder(nn.Module):
     def dtype(self) -> torch.dtype:
         return self.layers.conv_in.weight.dtype
 
-    def forward(self, x: Tensor, kept: list[Tensor | None]) -> Chunk:
-        """Decode the next latent frame. `kept` caches the last frames of each `causal` convolution, and is updated in place."""
-        past: Past = {layer: frames for layer, frames in zip(self.causal, kept, strict=True) if frames is not None}
+    def forward(self, x: Tensor, frame_cache: list[Tensor | None]) -> Chunk:
+        """Decode the next latent frame. `frame_cache` caches the last frames of each `causal` convolution, and is updated in place."""
+        past: Past = {layer: frames for layer, frames in zip(self.causal, frame_cache, strict=True) if frames is not None}
         is_first = not past
-        kept.clear()  # so that each layer frees its old frames
+        frame_cache.clear()  # so that each layer frees its old frames
         x = wan_layers.run_convolution(self.layers.conv_in, wan_layers.as_chunk(x).to(self.dtype), past)
         x = wan_layers.run_middle(self.layers.mid_block, x, past)
         for level in self.layers.up_blocks:
@@ -53,7 +53,7 @@ class WanDecoder(nn.Module):
             if given is not None:
                 _add_enlarged(x, given, level.avg_shortcut)
         x = wan_layers.run_head(self.layers, x, past)
-        kept.extend(map(past.get, self.causal))
+        frame_cache.extend(map(past.get, self.causal))
         return x
 
 
@@ -102,9 +102,9 @@ def stream_frames(vae: Any, latents: Float[Tensor, "1 C T h w"]) -> Iterator[Flo
 
 def _decode(vae: Any, decoder: WanDecoder, latents: Tensor) -> Generator[Tensor, None, None]:
     patch = vae.config.patch_size or 1
-    kept: list[Tensor | None] = [None] * len(decoder.causal)
+    frame_cache: list[Tensor | None] = [None] * len(decoder.causal)
     for latent in vae.post_quant_conv(latents).split(1, dim=2):
-        yield rearrange(decoder(latent, kept), "t h w (c x y) -> 1 c t (h y) (w x)", x=patch, y=patch).clamp_(-1, 1)
+        yield rearrange(decoder(latent, frame_cache), "t h w (c x y) -> 1 c t (h y) (w x)", x=patch, y=patch).clamp_(-1, 1)
 
 
 def _upsampler_of(level: Any) -> Any:

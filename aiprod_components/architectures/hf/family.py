@@ -24,7 +24,7 @@ from aiprod_components.architectures.hf.folder import (
 )
 from aiprod_components.architectures.hf.hub_folder import fetch_weights
 from aiprod_components.architectures.hf.options import ComputeOptions
-from aiprod_components.architectures.hf.weights.single_header import FileForm, Header, find_kept, select_keys
+from aiprod_components.architectures.hf.weights.single_header import FileForm, Header, find_quantized, select_keys
 from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
@@ -109,7 +109,7 @@ class FolderFamily(Family):
 
     def is_quantized(self, name: str) -> bool:
         """Return whether a part stays in its file's GGUF, int8 or NVFP4, whatever the precision."""
-        return self.is_gguf(name) or bool(find_kept(self._header_of(name), name))
+        return self.is_gguf(name) or bool(find_quantized(self._header_of(name), name))
 
     def _header_of(self, name: str) -> Header:
         """Return the header of a part's single file, if that is safetensors. It is read once, since the file may be overwritten."""
@@ -142,11 +142,13 @@ class FolderFamily(Family):
 
     def quantized_bytes(self, name: str) -> int | None:
         header = self._header_of(name)
-        if header and (kept := find_kept(header, name, self.form_of(name)).values()):  # not the file's size: it may hold other networks
+        if header and (
+            stay_quantized := find_quantized(header, name, self.form_of(name)).values()
+        ):  # not the file's size: it may hold other networks
             whole = sum(weight.nbytes for weight in self.outline(name).parameters())
-            replaced = sum(each.numbers for each in kept) * self.dtype_of(name).itemsize
+            replaced = sum(each.numbers for each in stay_quantized) * self.dtype_of(name).itemsize
             wide = max(whole - replaced, 0)  # a larger model's file is refused only by `load`
-            return wide + sum(each.size for each in kept)
+            return wide + sum(each.size for each in stay_quantized)
         if (file := self.single_file(name)) is None or not self.is_gguf(name):
             return None
         return Path(file).stat().st_size if (named := find_name(file)) is None else named.sizes[""]

@@ -142,17 +142,17 @@ def check_weights(part: Path) -> set[str]:
     files, index = weight_files(part), _index(part)
     if files == [_single_file(part)]:
         return set(read_shapes(files[0]))
-    places = read_index(index)
+    weight_map = read_index(index)
     for file in files:
         if not file.is_file():
             raise CheckpointError(f"{file} is missing, which {index.name} names; fetch it")
     if are_of_two_versions(files):
         raise CheckpointError(f"{part} has shards of two versions, since an update broke off; run `hf download` again to finish it")
     held = {file.name: read_shapes(file) for file in files}
-    for key, name in places.items():
+    for key, name in weight_map.items():
         if key not in held[name]:
             raise CheckpointError(f"{part / name} has no {key}, which {index.name} says it has; fetch both again")
-    return set(places)
+    return set(weight_map)
 
 
 def describe_part(part: Path) -> tuple[Config, dict[str, tuple[int, ...]]]:
@@ -225,15 +225,15 @@ def read_index(index: Path) -> dict[str, str]:
     for key in ("weight_map", "metadata"):
         if not isinstance(read.get(key), dict):
             raise CheckpointError(f"{index} is damaged (it has no {key})", hint=repair_hint(index))
-    places = read["weight_map"]
-    if not places:
+    weight_map = read["weight_map"]
+    if not weight_map:
         raise CheckpointError(f"{index} is damaged (its weight_map is empty)", hint=repair_hint(index))
-    for key, name in places.items():
+    for key, name in weight_map.items():
         if not isinstance(name, str) or Path(name).name != name:
             raise CheckpointError(
                 f"{index} is damaged ({key} is in {repr(name)[:80]}, which is no file beside it)", hint=repair_hint(index)
             )
-    return places
+    return weight_map
 
 
 def config_of(part: Path) -> Path:

@@ -17,7 +17,7 @@ from aiprod_components.devices.matmul_precision import FULL, matmul_precision
 from aiprod_components.kernels.float8 import LARGEST, NARROW, find_scales, narrow_weight, round_stochastically, split_rows, widen_weight
 from aiprod_components.lora.weight_changes import LowRank
 
-ENOUGH_KEPT = 0.9  # round to nearest if that preserves at least this fraction of the LoRA's change
+MIN_PRESERVED = 0.9  # round to nearest if that preserves at least this fraction of the LoRA's change
 PART = 2**18  # values processed at a time, to fit the CPU's cache; also the sample that decides how a layer is rounded
 
 
@@ -62,7 +62,7 @@ def _fuse_if_erased(
     """Return the sum in float8 with its scales, rounded stochastically. None: nearest rounding keeps the change."""
 
     def change_of(rows: slice) -> Tensor:
-        # In float32 the last bits depend on the processor and its threads, and replicas would round some weights differently.
+        # In float32 the rounding errors depend on the processor and its threads, and replicas would round some weights differently.
         return (up[rows].double() @ down).float()
 
     parts = split_rows(weight, numbers=PART)
@@ -70,7 +70,7 @@ def _fuse_if_erased(
     some = weight[sample]
     change = change_of(sample)
     nearest = widen_weight(*narrow_weight(some + change.to(some.dtype)), torch.float32)
-    is_erased = kept_share(some, change, nearest) < ENOUGH_KEPT
+    is_erased = preserved_fraction(some, change, nearest) < MIN_PRESERVED
     if not is_erased or not all(is_on_grid(weight[rows]) for rows in parts):
         return None
     fused = torch.empty(weight.shape, dtype=NARROW)
@@ -97,7 +97,7 @@ def is_on_grid(weight: Float[Tensor, "M K"]) -> bool:
     return bool(fits.all())
 
 
-def kept_share(weight: Float[Tensor, "M K"], change: Float[Tensor, "M K"], fused: Float[Tensor, "M K"]) -> float:
+def preserved_fraction(weight: Float[Tensor, "M K"], change: Float[Tensor, "M K"], fused: Float[Tensor, "M K"]) -> float:
     """Return how far `fused` has moved from `weight` in the direction of `change`: 1 is all the way. A change of zero gives NaN."""
     moved = fused.float() - weight.float()
     return float((moved * change).sum(dtype=torch.float64) / change.square().sum(dtype=torch.float64))

@@ -51,9 +51,9 @@ class LibraryLoraReader:
             return direct
         outline = _outline(file)
         layout = self._converted(file, outline)[0]
-        kept = {*NUMBERS, *(role for layer in layout.layers.values() for role in layer.keys)}
+        used_roles = {*NUMBERS, *(role for layer in layout.layers.values() for role in layer.keys)}
         # Such as DoRA's magnitudes.
-        dropped = [key for key in outline if (found := KEY.fullmatch(key)) and ROLES[found["role"]] not in kept]
+        dropped = [key for key in outline if (found := KEY.fullmatch(key)) and ROLES[found["role"]] not in used_roles]
         return replace(layout, skipped=(*layout.skipped, *dropped))
 
     def load(self, file: Path) -> "Lora":

@@ -22,7 +22,7 @@ from aiprod_components.models.text.tokenizer_files import read_tokenizer
 ATTENTION = "sdpa"
 UNUSED = re.compile(r"\.to_gate_compress\.")  # VSA's gate layers, which are not needed when a model is served with dense attention
 # Our error message for each kind of problem that the libraries only list in their loading report.
-FAULTS = {
+LOAD_ERRORS = {
     "missing_keys": "lacks {name}, which would be random numbers",
     "unexpected_keys": "holds {name}, for which its config.json has no place",
     "mismatched_keys": "holds {name} in another shape than its config.json says",
@@ -60,7 +60,7 @@ def load_network(
         network, report = made.from_pretrained(
             None if given else path, dtype=dtype, local_files_only=True, output_loading_info=True, **options
         )
-    for key, error in FAULTS.items():
+    for key, error in LOAD_ERRORS.items():
         if names := _relevant(report[key], used=used):
             more = f" and {len(names) - 1} more" if len(names) > 1 else ""
             raise CheckpointError(

@@ -12,7 +12,7 @@ from aiprod_components.kernels.graphs import graph_blocks
 
 # A block is compiled for each kind of pass, batch size, form of noise levels and set of LoRAs, then again for varying sizes.
 # Beyond PyTorch's default limit of 8, blocks would silently run uncompiled.
-VARIANTS = 64
+RECOMPILE_LIMIT = 64
 
 
 def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device, moved: bool = True) -> Any:
@@ -36,6 +36,6 @@ def compile_blocks(transformer: nn.Module) -> None:
     `compile_repeated_blocks` does the same, but Mochi and CogVideoX name no blocks for it. `fullgraph` is impossible: LTX-2 branches on a
     tensor, and dropping a prompt's padding makes shapes depend on one.
     """
-    torch.compiler.config.recompile_limit = max(torch.compiler.config.recompile_limit, VARIANTS)
+    torch.compiler.config.recompile_limit = max(torch.compiler.config.recompile_limit, RECOMPILE_LIMIT)
     for block in blocks_of(transformer).values():
         block.compile()

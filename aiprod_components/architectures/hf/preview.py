@@ -29,7 +29,7 @@ IMAGES, SIDE = 8, 128  # the number of noise images, and their side in pixels
 FOR_CHECK = 2  # images held out to validate the fit
 MIN_EXPLAINED = 0.5  # the fraction of their colour variance that the fit must explain
 MAX_FRAMES = 9  # in one preview
-MOST_BYTES = 1 << 15  # size limit of a map, stored as JSON
+MAX_MAP_BYTES = 1 << 15  # size limit of a map, stored as JSON
 
 
 @dataclass(frozen=True)
@@ -69,7 +69,7 @@ def load_colours(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -
     try:
         origin = family.origin_of("vae")
         key = fingerprint_of({"colours": origin}, ())
-        text = start_cache().fetch(key, lambda: [describe()], size=MOST_BYTES) or describe()
+        text = start_cache().fetch(key, lambda: [describe()], size=MAX_MAP_BYTES) or describe()
     except CheckpointError:
         return None
     weights = json.loads(bytes(text))

@@ -25,10 +25,10 @@ SIDE = 4  # a tile's side in tokens, in time, height and width; a tile is one at
 class Tiles(NamedTuple):
     """The tile layout, in which each tile has a fixed number of slots.
 
-    `places` has each token's slot, `members` each slot's token (0 if empty), and `sizes` each tile's number of tokens.
+    `slots` has each token's slot, `members` each slot's token (0 if empty), and `sizes` each tile's number of tokens.
     """
 
-    places: Int[Tensor, " N"]
+    slots: Int[Tensor, " N"]
     members: Int[Tensor, " P"]
     sizes: Int[Tensor, " M"]
 
@@ -54,14 +54,14 @@ class TiledAttention:
     @outside_graphs  # each pass has its own tiles
     def attend(self, attn: Any, q: Heads, k: Heads, v: Heads, gate: Heads) -> Heads:
         assert self._tiles is not None, "each pass is begun"
-        places, members, sizes = self._tiles
+        slots, members, sizes = self._tiles
         dense = self._attend_densely(q, k, v)
         (q, k, v), means = zip(*(gather_tiles(x, members, sizes) for x in (q, k, v)), strict=True)
         exact = attend_blocks(q, k, v, self._choose(*means[:2]), sizes, KEYS)
         if dense is not None:
-            exact.index_copy_(1, places[: dense.shape[1]], dense)
+            exact.index_copy_(1, slots[: dense.shape[1]], dense)
         q, k, v = (each.to(gate.dtype) for each in means)  # which frees the tiles: 3 GB in Wan 14B at 720p
-        return add_coarse(exact, F.scaled_dot_product_attention(q, k, v), gate, places)
+        return add_coarse(exact, F.scaled_dot_product_attention(q, k, v), gate, slots)
 
     def _attend_densely(self, q: Heads, k: Heads, v: Heads) -> Heads | None:
         """Return the result of the tokens before the video's, if there are any."""
@@ -91,13 +91,13 @@ def _lay_tiles(grid: tuple[int, ...], before: tuple[int, ...]) -> Tiles:
     for length in before:
         runs.append(torch.arange(first, first + length, device="cpu"))
         first += math.ceil(length / KEYS) * KEYS
-    places = torch.cat([*runs, first + _places_of_video(grid)])
-    sizes = (places // KEYS).bincount()
-    members = places.new_zeros(KEYS * len(sizes)).index_copy_(0, places, torch.arange(len(places), device="cpu"))
-    return Tiles(places, members, sizes)
+    slots = torch.cat([*runs, first + _slots_of_video(grid)])
+    sizes = (slots // KEYS).bincount()
+    members = slots.new_zeros(KEYS * len(sizes)).index_copy_(0, slots, torch.arange(len(slots), device="cpu"))
+    return Tiles(slots, members, sizes)
 
 
-def _places_of_video(grid: tuple[int, ...]) -> Int[Tensor, " N"]:
+def _slots_of_video(grid: tuple[int, ...]) -> Int[Tensor, " N"]:
     """Tiles at the far edges are smaller."""
     tile = within = torch.zeros((), dtype=torch.long, device="cpu")
     for length in grid:

@@ -21,7 +21,7 @@ Rotation = tuple[Tensor, Tensor]  # cosines and sines
 
 
 @dataclass
-class Shares:
+class Shards:
     """How the current pass's video tokens are sharded among the ranks. `sizes` has each rank's number of tokens."""
 
     group: dist.ProcessGroup

@@ -12,7 +12,7 @@ from aiprod_components.stages.distributed.rank_votes import agree
 from aiprod_components.stages.vae_decoder import VideoDecoder
 
 
-class SharedDecoder(VideoDecoder, RankHolder):
+class MultiRankDecoder(VideoDecoder, RankHolder):
     """The base of decoder stages that can span several ranks. On each rank, `factory` builds the object that holds the VAE."""
 
     def __init__(self, family: Family, factory: Factory, *, device: torch.device, ranks: Ranks | None) -> None:

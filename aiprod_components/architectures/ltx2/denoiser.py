@@ -17,9 +17,9 @@ from aiprod_components.architectures.ltx2.latents import Normalization, audio_gr
 from aiprod_components.architectures.ltx2.network import JointNetwork
 from aiprod_components.architectures.ltx2.state import (
     AUDIO_CHANNELS,
-    Asked,
     Drawn,
     JointState,
+    PassInputs,
     Stream,
     draw_start,
     placeholder_video,
@@ -135,7 +135,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
     def resume(self, state: JointState, kept: TensorTree) -> JointState:
         """Restore a state from a checkpoint. With `cache` or before a skipped pass, this recomputes each cached pass once."""
         resumed, more = resume(state, kept, device=self._device)
-        asked: dict[Pass, Asked] = more.get("asked", {})
+        asked: dict[Pass, PassInputs] = more.get("asked", {})
         passes: dict[Pass, Computed] = {}
         for step in {each[0] for each in asked.values()}:  # in the original batches, since rounding depends on them
             rows = [row_of(state, kind, *given) for kind, (then, *given) in asked.items() if then == step]

@@ -28,11 +28,11 @@ def negative_prompt() -> str:
     file = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "aiprod" / name
     with suppress(OSError, ValueError):  # the file may be missing, or half written by another process
         return json.loads(file.read_bytes())
-    asked = subprocess.run([sys.executable, "-P", "-c", ASK], capture_output=True, text=True, check=False)
-    if asked.returncode:
-        reason = (asked.stderr.strip().splitlines() or ["it ended"])[-1]
+    child = subprocess.run([sys.executable, "-P", "-c", ASK], capture_output=True, text=True, check=False)
+    if child.returncode:
+        reason = (child.stderr.strip().splitlines() or ["it ended"])[-1]
         raise CheckpointError(f"diffusers cannot be imported ({reason}); install it again with: {install_command('diffusers')}")
-    answer = asked.stdout.splitlines()[-1]
+    answer = child.stdout.splitlines()[-1]
     with suppress(OSError):  # the folder may be read-only
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(answer)

@@ -15,11 +15,11 @@ from torch.distributed import ProcessGroup
 from aiprod_components.architectures.hf.fuser import make_fuser
 from aiprod_components.architectures.hf.prepare import prepare_transformer
 from aiprod_components.architectures.hf.routed_blocks import AUDIO, VIDEO, RoutedBlocks, running
-from aiprod_components.architectures.hf.token_shards import Shares
+from aiprod_components.architectures.hf.token_shards import Shards
 from aiprod_components.architectures.ltx2.blocks import fuse_blocks
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.loader import load_transformer
-from aiprod_components.architectures.ltx2.parallel import share_tokens
+from aiprod_components.architectures.ltx2.parallel import shard_tokens
 from aiprod_components.architectures.ltx2.rotations import fit_rotations
 from aiprod_components.architectures.ltx2.shared_blocks import SharedBlocks
 from aiprod_components.architectures.ltx2.state import Pinned
@@ -37,7 +37,7 @@ from aiprod_components.values import VideoShape
 
 TIMESTEPS = 1000  # the timestep at noise level 1
 # For each direction of audio-video attention that a pass can skip: the block argument that keeps the other direction on.
-KEPT = {"sound_to_pictures": "use_v2a_cross_attention", "pictures_to_sound": "use_a2v_cross_attention"}
+OTHER_DIRECTION = {"sound_to_pictures": "use_v2a_cross_attention", "pictures_to_sound": "use_a2v_cross_attention"}
 
 
 @dataclass(frozen=True)
@@ -97,7 +97,7 @@ class JointNetwork:
         self._loaded = load_once(source, partial(_load, family, transformer, device, fused=fused), device=device)
         self._transformer = self._loaded.fuser.model
         self._always = self._loaded.always
-        self._shares: Shares | None = None
+        self._shards: Shards | None = None
         self.token_bytes = count_token_bytes([self._transformer])
         self.loras = StageLoras(family, self._loaded.fuser)
         self.load_loras(())
@@ -107,7 +107,7 @@ class JointNetwork:
 
         Raises ConfigError when the attention heads cannot be divided among them.
         """
-        self._shares = share_tokens(self._transformer, group)
+        self._shards = shard_tokens(self._transformer, group)
 
     def positions(self, video: VideoShape) -> tuple[Float[Tensor, "1 3 S 2"], Float[Tensor, "1 1 L 2"]]:
         """Return the start and end of each video and audio token in seconds and pixels."""
@@ -167,10 +167,10 @@ class JointNetwork:
         )
         options, blocks = self._family.options, self._transformer.transformer_blocks
         remembers = any(row.remembers for row in rows)
-        runner = BlockRunner([row.computed for row in rows], threshold=options.cache, remembers=remembers, shares=self._shares)
+        runner = BlockRunner([row.computed for row in rows], threshold=options.cache, remembers=remembers, shares=self._shards)
         with (
             self.loras.beside([(*self._always, *row.loras) for row in rows]),
-            self._keeping(KEPT.get(rows[0].isolated)),
+            self._keeping(OTHER_DIRECTION.get(rows[0].isolated)),
             plain_forms(options.reference),
             self._sharing(rows, shared) if runner.is_plain else running(runner, [blocks], returns=(VIDEO, AUDIO)),
         ):

@@ -13,32 +13,32 @@ import torch
 import torch.distributed as dist
 from torch import Tensor, nn
 
-from aiprod_components.architectures.hf.token_shards import Shares, check_heads
+from aiprod_components.architectures.hf.token_shards import Shards, check_heads
 from aiprod_components.architectures.ltx2.blocks import LTX2Attention
 
 # The transformer's arguments that have an entry for each video token, with the dimension to shard.
 OF_TOKENS = {"hidden_states": 1, "video_coords": 2, "video_keyframes_mask": 1}
 
 
-class SharedAttention(LTX2Attention):
+class ShardedAttention(LTX2Attention):
     """Attends to the video tokens of all ranks, from this rank's video tokens or from all audio tokens."""
 
-    def __init__(self, shares: Shares, *, backend: Any, from_audio: bool) -> None:
+    def __init__(self, shards: Shards, *, backend: Any, from_audio: bool) -> None:
         super().__init__(backend=backend)
-        self._shares = shares
+        self._shards = shards
         self._from_audio = from_audio
 
     def attend(self, query: Tensor, key: Tensor, value: Tensor, mask: Tensor | None) -> Tensor:
-        if self._shares.ranks == 1:
+        if self._shards.ranks == 1:
             return super().attend(query, key, value, mask)
         if self._from_audio:
-            key, value = self._shares.by_heads(torch.cat([key, value])).chunk(2)
-            return self._shares.all_heads(super().attend(self._shares.heads_of(query), key, value, mask))
-        query, key, value = self._shares.by_heads(torch.cat([query, key, value])).chunk(3)
-        return self._shares.by_tokens(super().attend(query, key, value, mask))
+            key, value = self._shards.by_heads(torch.cat([key, value])).chunk(2)
+            return self._shards.all_heads(super().attend(self._shards.heads_of(query), key, value, mask))
+        query, key, value = self._shards.by_heads(torch.cat([query, key, value])).chunk(3)
+        return self._shards.by_tokens(super().attend(query, key, value, mask))
 
 
-def share_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> Shares:
+def shard_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> Shards:
     """Install the hooks that shard a transformer's video tokens among the ranks of `group`.
 
     From now on every rank must call it with the same keyword arguments, `video_coords` among them, and gets the whole result. Raises
@@ -47,26 +47,26 @@ def share_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> Shares:
     model: Any = transformer
     for heads in (model.config.num_attention_heads, model.config.audio_num_attention_heads):
         check_heads(heads, ranks=group.size())
-    if (known := getattr(model, "token_shares", None)) is not None:  # denoiser and refiner may have one transformer
+    if (known := getattr(model, "token_shards", None)) is not None:  # denoiser and refiner may have one transformer
         known.group = group
         return known
-    model.token_shares = shares = Shares(group)
+    model.token_shards = shards = Shards(group)
     for block in model.transformer_blocks:
         for attention in (block.attn1, block.video_to_audio_attn):
             backend = attention.processor._attention_backend
-            attention.set_processor(SharedAttention(shares, backend=backend, from_audio=attention is not block.attn1))
+            attention.set_processor(ShardedAttention(shards, backend=backend, from_audio=attention is not block.attn1))
     # Before equal timesteps are grouped.
     transformer.register_forward_pre_hook(
-        lambda _module, args, kwargs: (args, _own_arguments(shares, kwargs)), with_kwargs=True, prepend=True
+        lambda _module, args, kwargs: (args, _own_arguments(shards, kwargs)), with_kwargs=True, prepend=True
     )
-    transformer.register_forward_hook(lambda _module, _args, out: (shares.all_tokens(out[0]), *out[1:]))
-    return shares
+    transformer.register_forward_hook(lambda _module, _args, out: (shards.all_tokens(out[0]), *out[1:]))
+    return shards
 
 
-def _own_arguments(shares: Shares, arguments: dict[str, Any]) -> dict[str, Any]:
+def _own_arguments(shards: Shards, arguments: dict[str, Any]) -> dict[str, Any]:
     """Return the transformer's arguments with only this rank's video tokens."""
     tokens = arguments["hidden_states"].shape[1]
-    shares.divide(tokens)
-    own = {name: shares.of(arguments[name], dim=dim) for name, dim in OF_TOKENS.items() if arguments.get(name) is not None}
+    shards.divide(tokens)
+    own = {name: shards.of(arguments[name], dim=dim) for name, dim in OF_TOKENS.items() if arguments.get(name) is not None}
     timestep = arguments["timestep"]
-    return arguments | own | ({"timestep": shares.of(timestep, dim=1)} if timestep.ndim == 2 else {})
+    return arguments | own | ({"timestep": shards.of(timestep, dim=1)} if timestep.ndim == 2 else {})

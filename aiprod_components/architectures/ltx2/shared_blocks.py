@@ -22,7 +22,7 @@ class SharedBlocks:
 
     def __init__(self, starts: Mapping[int, int]) -> None:
         self._starts = starts
-        self._kept: dict[int, Streams] = {}
+        self._saved: dict[int, Streams] = {}
 
     def keeping(self, rows: Mapping[int, int], blocks: Iterator[Block]) -> Iterator[Block]:
         """Run all blocks, and save each request's tokens at its start block. `rows` maps requests to their conditional batch row."""
@@ -32,14 +32,14 @@ class SharedBlocks:
 
     def resuming(self, requests: Sequence[int], blocks: Iterator[Block]) -> Iterator[Block]:
         """Skip the shared blocks for a batch of perturbed passes, which all start at one block."""
-        if not all(request in self._kept for request in requests):
+        if not all(request in self._saved for request in requests):
             yield from blocks
             return
-        kept = tuple(map(torch.cat, zip(*(self._kept[request] for request in requests), strict=True)))
+        saved = tuple(map(torch.cat, zip(*(self._saved[request] for request in requests), strict=True)))
         for number, block in enumerate(blocks):
-            yield block if number >= self._starts[requests[0]] else lambda **_: kept
+            yield block if number >= self._starts[requests[0]] else lambda **_: saved
 
     def _keep(self, rows: Mapping[int, int], block: Block, **given: Any) -> Streams:
         for request, row in rows.items():
-            self._kept[request] = given["hidden_states"][row, None], given["audio_hidden_states"][row, None]
+            self._saved[request] = given["hidden_states"][row, None], given["audio_hidden_states"][row, None]
         return block(**given)

@@ -1,6 +1,7 @@
 """Define the state of an LTX-2 request between two sampler steps, and build its initial state.
 
-Video and audio are sampled together. Noise is drawn exactly as in diffusers' pipelines, because tests compare the results bit for bit.
+Video and audio are sampled together, in the fields `pictures` and `sound`, which are also their keys in sampler checkpoints.
+Noise is drawn exactly as in diffusers' pipelines, because tests compare the results bit for bit.
 Stage 1 from text or a first frame draws it on the latent grid (as `LTX2ImageToVideoPipeline`). Everything else draws it token by token,
 guides included (as `LTX2ConditionPipeline`). Stage 2 continues stage 1's random generator from `noise_state`.
 """
@@ -22,7 +23,7 @@ from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
 
 AUDIO_CHANNELS, AUDIO_BINS = 8, 16  # of audio latents
-Asked = tuple[int, Tensor, Tensor, Tensor]  # the inputs of a cached pass: its step, video tokens, audio tokens and noise level
+PassInputs = tuple[int, Tensor, Tensor, Tensor]  # the inputs of a cached pass: its step, video tokens, audio tokens and noise level
 
 
 @dataclass(frozen=True)
@@ -91,7 +92,7 @@ class JointState:
     loras: tuple[LoraUse, ...]
     noise_state: UInt8[Tensor, "N"]
     block_cache: Mapping[Pass, Computed] = field(default_factory=dict[Pass, Computed])
-    asked: Mapping[Pass, Asked] = field(default_factory=dict[Pass, Asked])
+    asked: Mapping[Pass, PassInputs] = field(default_factory=dict[Pass, PassInputs])
     is_audio_alone: bool = False
     heading: Float[Tensor, "1 S C"] | None = None
 

@@ -7,7 +7,7 @@ from functools import partial
 from torch import Tensor
 
 from aiprod_components.architectures.ltx2.network import Row
-from aiprod_components.architectures.ltx2.state import Asked, JointState, Pinned, Stream
+from aiprod_components.architectures.ltx2.state import JointState, PassInputs, Pinned, Stream
 from aiprod_components.calls import Guidance, Pass
 from aiprod_components.stages.guided_step import GuidedStep, Predicted, StreamStep, Velocities
 
@@ -22,7 +22,7 @@ class RunningStep(GuidedStep):
 
         sampling = state.sampling
         self._state = state
-        self._asked: dict[Pass, Asked] = dict(state.asked)
+        self._asked: dict[Pass, PassInputs] = dict(state.asked)
         self._generator = state.generator
         self._images = start(state.pictures, state.pinned, sampling.guidance)
         self._audio = start(state.sound, state.pinned_audio, sampling.audio_guidance)

@@ -8,7 +8,7 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from aiprod_components.architectures.hf.vae_ranks import SharedDecoder, gather_tiles
+from aiprod_components.architectures.hf.vae_ranks import MultiRankDecoder, gather_tiles
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization
 from aiprod_components.architectures.ltx2.tiles import LATENTS, decode_each, decode_tiled, working_bytes
@@ -21,7 +21,7 @@ from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import Latents
 
 
-class LTX2VAEDecoder(SharedDecoder):
+class LTX2VAEDecoder(MultiRankDecoder):
     def __init__(self, family: LTX2Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the VAE. With `ranks`, other processes decode some of the tiles."""
         super().__init__(family, partial(TileDecoder, family), device=device, ranks=ranks)
@@ -49,7 +49,7 @@ class LTX2VAEDecoder(SharedDecoder):
     def _decode(self, tiles: list[Tensor]) -> Iterable[Tensor]:
         if self._ranks is None or len(tiles) == 1:
             return decode_each(self._local.vae, tiles)
-        return self._call_ranks("decode_share", tiles)
+        return self._call_ranks("decode_shard", tiles)
 
 
 class TileDecoder:
@@ -61,7 +61,7 @@ class TileDecoder:
     def share(self, group: dist.ProcessGroup) -> None:
         self._group = group
 
-    def decode_share(self, tiles: list[Tensor]) -> list[Tensor]:
+    def decode_shard(self, tiles: list[Tensor]) -> list[Tensor]:
         """Decode this rank's tiles, which are all of one size. Rank 0 returns those of all ranks."""
         rank, ranks = self._group.rank(), self._group.size()
         own = list(decode_each(self.vae, tiles[rank::ranks]))

@@ -9,7 +9,7 @@ import torch.distributed as dist
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.architectures.hf.vae_ranks import SharedDecoder, gather_tiles
+from aiprod_components.architectures.hf.vae_ranks import MultiRankDecoder, gather_tiles
 from aiprod_components.architectures.modular.blocks import StageBlocks
 from aiprod_components.architectures.modular.family import ModularFamily
 from aiprod_components.architectures.modular.h3_tiles import TILES_AT_ONCE, decode_in_batches
@@ -35,7 +35,7 @@ class TileDecoder:
     def share(self, group: dist.ProcessGroup) -> None:
         self._group = group
 
-    def decode_share(self, tiles: Float[Tensor, "N C T h w"]) -> list[Tensor]:
+    def decode_shard(self, tiles: Float[Tensor, "N C T h w"]) -> list[Tensor]:
         """Decode this rank's tiles. Rank 0 returns those of all ranks."""
         if (group := self._group) is None:
             return decode_in_batches(self.networks["vae"], tiles, at_once=self._at_once)
@@ -44,7 +44,7 @@ class TileDecoder:
         return gather_tiles(own, owners, like=own[0] if own else tiles, group=group)
 
 
-class ModularVAEDecoder(SharedDecoder):
+class ModularVAEDecoder(MultiRankDecoder):
     def __init__(self, family: ModularFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the VAE. With `ranks`, other processes decode some of each clip's tiles."""
         super().__init__(family, partial(TileDecoder, family), device=device, ranks=ranks)
@@ -64,7 +64,7 @@ class ModularVAEDecoder(SharedDecoder):
         def report() -> None:
             progress.advance(done, call.video.num_frames)
 
-        for piece in self._decoding.frames(self._blocks, latents, report, partial(self._call_ranks, "decode_share")):
+        for piece in self._decoding.frames(self._blocks, latents, report, partial(self._call_ranks, "decode_shard")):
             for part in piece.split(CHUNK, dim=2):
                 yield to_host(to_bytes(part))
             done += piece.shape[2]

@@ -35,7 +35,7 @@ FITTED_LATENTS = 8  # side, in latents, of the images that preview colours are f
 
 
 @dataclass(frozen=True)
-class Begun:
+class LoopSetup:
     """The immutable output of the blocks before the loop, in RAM.
 
     - `values`, `groups`: the values that the remaining blocks read, and diffusers' grouping of their names.
@@ -80,7 +80,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         return super().prepared_bytes(call) + sum(each.data.nbytes for each in encoded if isinstance(each, TensorTree))
 
     @torch.inference_mode()
-    def _draw(self, call: Sample) -> Begun:
+    def _draw(self, call: Sample) -> LoopSetup:
         """Run the blocks before the loop. They change their schedulers, so each call has a pipeline of its own."""
         given, values = cast(TensorTree, call.prompt_embeds).open(CPU)
         if call.first_frame is not None:
@@ -96,12 +96,12 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
 
         read = {each.name for block in blocks[at:] for each in block.inputs}.union(*made.kwargs_mapping.values()) - {"generator"}
         kept = TensorTree.of({name: value for name, value in made.values.items() if name in read})
-        return Begun(blocks[at], blocks[at + 1 :], kept, made.kwargs_mapping, schedulers, generator.get_state())
+        return LoopSetup(blocks[at], blocks[at + 1 :], kept, made.kwargs_mapping, schedulers, generator.get_state())
 
     @torch.inference_mode()
     def start(self, call: Sample | PreparedSampling) -> LoopState:
         prepared = PreparedSampling.of(call)
-        begun: Begun = prepared.drawn or self._draw(prepared.call)
+        begun: LoopSetup = prepared.drawn or self._draw(prepared.call)
         fixed = begun.values.open(self._device)
         latents = {name: fixed.pop(name) for name in self._loop.changes}
         total = len(self._loop.levels(fixed))

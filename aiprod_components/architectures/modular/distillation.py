@@ -46,8 +46,8 @@ def read_contract(file: Path) -> Distillation:
     try:
         return Distillation.model_validate(contract)
     except ValidationError as error:
-        fault = error.errors()[0]
-        raise CheckpointError(f"{file} has {fault['loc'][0]} {shown(fault['input'])}: {fault['msg']}", hint=repair_hint(file)) from error
+        first = error.errors()[0]
+        raise CheckpointError(f"{file} has {first['loc'][0]} {shown(first['input'])}: {first['msg']}", hint=repair_hint(file)) from error
 
 
 def read_name(file: Path) -> Distillation:

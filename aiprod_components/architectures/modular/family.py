@@ -112,7 +112,7 @@ class ModularFamily(FolderFamily):
     @property
     def max_references(self) -> Mapping[str, int]:
         if self.kind.references is not None:
-            return self.kind.references.most
+            return self.kind.references.max_by_field
         return {IMAGES: self.kind.memory_images} if self.kind.memory_images else {}
 
     @property

@@ -11,7 +11,7 @@ from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.fused_blocks import FusedBlock, Residual
 from aiprod_components.architectures.hf.tiled_attention import TiledAttention
-from aiprod_components.architectures.hf.token_shards import Rotation, Shares
+from aiprod_components.architectures.hf.token_shards import Rotation, Shards
 from aiprod_components.architectures.modular.inputs import Values
 from aiprod_components.architectures.modular.passes import Tuning
 from aiprod_components.kernels.tokens import Norm, normalize_heads_and_rotate, swiglu
@@ -40,12 +40,12 @@ class H3Tuning:
         given = len(values["position_ids"]) - text - audio - math.prod(grid)
         sparse.begin(grid, values["position_ids"].device, before=(text, given, audio))
 
-    def share_attention(self, block: Any, shares: Shares) -> None:
-        block.attn.set_processor(H3Attention(shares, backend=block.attn.processor._attention_backend))
+    def shard_attention(self, block: Any, shards: Shards) -> None:
+        block.attn.set_processor(H3Attention(shards, backend=block.attn.processor._attention_backend))
 
-    def own_arguments(self, shares: Shares, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
+    def own_arguments(self, shards: Shards, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
         time, groups, rotation = arguments
-        return time, shares.of(groups, dim=0), tuple(shares.of(part, dim=0) for part in rotation)
+        return time, shards.of(groups, dim=0), tuple(shards.of(part, dim=0) for part in rotation)
 
 
 class H3Block(FusedBlock):
@@ -62,10 +62,10 @@ class H3Block(FusedBlock):
 
 
 class H3Attention:
-    """Replaces diffusers' attention processor. With token shards, it attends to the tokens of all ranks."""
+    """Replaces diffusers' attention processor. With `shards`, it attends to the tokens of all ranks."""
 
-    def __init__(self, shares: Shares | None = None, *, backend: Any = None) -> None:
-        self._shares = shares
+    def __init__(self, shards: Shards | None = None, *, backend: Any = None) -> None:
+        self._shards = shards
         self._attention_backend = backend  # diffusers sets it here
 
     def __call__(self, attn: Any, tokens: Tensor, rotation: Rotation, mask: None = None) -> Tensor:
@@ -81,7 +81,7 @@ class H3Attention:
         if (sparse := getattr(attn, "sparse", None)) is not None:
             parts += sparse.project(attn, tokens)
             attend = partial(sparse.attend, attn)
-        attended = attend(*parts) if self._shares is None else self._shares.over_all_tokens(attend, *parts)
+        attended = attend(*parts) if self._shards is None else self._shards.over_all_tokens(attend, *parts)
         return attn.to_out[0](attended.flatten(2))
 
     def _attend(self, query: Float[Tensor, "B N H D"], key: Tensor, value: Tensor) -> Float[Tensor, "B N H D"]:

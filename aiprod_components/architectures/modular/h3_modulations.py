@@ -17,7 +17,7 @@ from aiprod_components.architectures.modular.inputs import Values
 from aiprod_components.byte_cache import ByteCache
 from aiprod_components.kernels.graphs import outside_graphs
 
-KEPT_BYTES = 4e9  # RAM for cached modulations; the default schedule takes 1 GB
+CACHE_BYTES = 4e9  # RAM for cached modulations; the default schedule takes 1 GB
 
 Modulation = Float[Tensor, "6 G D"]  # shift, scale and gate twice, for each group of tokens
 Table = Sequence[Sequence[Modulation]]  # indexed by block, then by step
@@ -58,7 +58,7 @@ class Modulations:
         for block, projection in zip(blocks, self._projections, strict=True):
             block.adaln_proj = projection
         self._embedding: tuple[Any, Any] = transformer.time_proj, transformer.time_embedder
-        self._tables = ByteCache[Hashable, Table](KEPT_BYTES)
+        self._tables = ByteCache[Hashable, Table](CACHE_BYTES)
 
     @contextmanager
     def given(self, values: Values, *, step: int, loras: Hashable) -> Iterator[None]:

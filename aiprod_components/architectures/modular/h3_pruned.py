@@ -33,9 +33,9 @@ class CurveTable(nn.Module):
 
     def forward(self, times: Float[Tensor, " T"]) -> Float[Tensor, "T R"]:
         last = len(self.table) - 1
-        place = times.clamp(0, 1) * last
-        below = place.long().clamp(max=last - 1)
-        return torch.lerp(self.table[below], self.table[below + 1], (place - below)[:, None])
+        position = times.clamp(0, 1) * last
+        below = position.long().clamp(max=last - 1)
+        return torch.lerp(self.table[below], self.table[below + 1], (position - below)[:, None])
 
 
 class CurveProjection(nn.Linear):

@@ -70,11 +70,11 @@ def _join(tiles: Sequence[Clip], rows: Axis, columns: Axis) -> Clip:
     clip = tiles[0].new_empty(*tiles[0].shape[:3], tops[-1] + rows.size, lefts[-1] + columns.size)
     for number, tile in enumerate(tiles):
         row, column = divmod(number, len(lefts))
-        place = clip[..., tops[row] : tops[row] + rows.size, lefts[column] : lefts[column] + columns.size].copy_(tile)
+        region = clip[..., tops[row] : tops[row] + rows.size, lefts[column] : lefts[column] + columns.size].copy_(tile)
         if row:
-            fade_in(place, tiles[number - len(lefts)], length=rows.overlaps[row - 1], dim=3)
+            fade_in(region, tiles[number - len(lefts)], length=rows.overlaps[row - 1], dim=3)
         if column:
-            fade_in(place, tiles[number - 1], length=columns.overlaps[column - 1], dim=4)
+            fade_in(region, tiles[number - 1], length=columns.overlaps[column - 1], dim=4)
     return clip
 
 

@@ -14,7 +14,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from aiprod_components.architectures.hf.routed_blocks import RoutedBlocks
-from aiprod_components.architectures.hf.token_shards import Shares, check_heads
+from aiprod_components.architectures.hf.token_shards import Shards, check_heads
 from aiprod_components.architectures.modular.inputs import Values
 from aiprod_components.stages.block_cache import BlockRunner
 
@@ -37,11 +37,11 @@ class Tuning(Protocol):
         """Tell the blocks the token layout of the next pass, from the loop's values and the video's frames x height x width."""
         ...
 
-    def share_attention(self, block: Any, shares: Shares) -> None:
+    def shard_attention(self, block: Any, shards: Shards) -> None:
         """Let a block, fused or not, attend to the tokens of all ranks."""
         ...
 
-    def own_arguments(self, shares: Shares, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
+    def own_arguments(self, shards: Shards, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
         """Return a block's other arguments for this rank's tokens."""
         ...
 
@@ -53,7 +53,7 @@ class Passes:
         self._transformer = transformer
         self._tuning = tuning
         self._heads: int = transformer.config.num_attention_heads
-        self._shares: Shares | None = None
+        self._shards: Shards | None = None
         if not isinstance(transformer.transformer_blocks, RoutedBlocks):  # two models may have one transformer
             transformer.transformer_blocks = RoutedBlocks(transformer.transformer_blocks)
         self._blocks: RoutedBlocks = transformer.transformer_blocks
@@ -61,9 +61,9 @@ class Passes:
     def share(self, group: dist.ProcessGroup) -> None:
         """Compute only this rank's shard from now on. Raises ConfigError unless the number of ranks divides the attention heads."""
         check_heads(self._heads, ranks=group.size())
-        self._shares = Shares(group)
+        self._shards = Shards(group)
         for block in self._blocks:
-            self._tuning.share_attention(block, self._shares)
+            self._tuning.shard_attention(block, self._shards)
 
     @contextmanager
     def making(self, runner: BlockRunner, values: Values, *, grid: tuple[int, ...]) -> Iterator[None]:
@@ -78,10 +78,10 @@ class Passes:
         return runner.finish(made)[0]
 
     def _compute(self, blocks: Iterator[Any], tokens: Tensor, arguments: tuple[Any, ...]) -> Tensor:
-        if (shares := self._shares) is not None:
-            shares.divide(tokens.shape[1])
-            tokens = shares.of(tokens, dim=1)
-            arguments = self._tuning.own_arguments(shares, arguments)
+        if (shards := self._shards) is not None:
+            shards.divide(tokens.shape[1])
+            tokens = shards.of(tokens, dim=1)
+            arguments = self._tuning.own_arguments(shards, arguments)
         for block in blocks:
             tokens = block(tokens, *arguments)
-        return tokens if shares is None else shares.all_tokens(tokens)
+        return tokens if shards is None else shards.all_tokens(tokens)

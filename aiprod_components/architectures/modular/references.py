@@ -22,7 +22,7 @@ SEEN_TOGETHER = 2  # consecutive frames that the text encoder merges into one se
 class ReferenceRules:
     """How a model takes references. Its folder's index may override the two `canvas` numbers.
 
-    - `most`, `max_in_all`: how many references a request may have, in each field and in total.
+    - `max_by_field`, `max_in_all`: how many references a request may have, in each field and in total.
     - `widest`: the max ratio between the sides of an image or a video.
     - `image_tokens`: the tokens that each encoder makes of a 16:9 image. Narrower images count as many, and wider ones more.
     - `canvas_short_edge`: a video is scaled to this short side, or to `canvas_max_pixels` if that is smaller.
@@ -30,7 +30,7 @@ class ReferenceRules:
     - `trained_seconds`: the shortest video or audio clip that the model's makers support, and the max total length of each kind.
     """
 
-    most: Mapping[str, int]
+    max_by_field: Mapping[str, int]
     max_in_all: int
     widest: int
     image_tokens: int
@@ -48,21 +48,21 @@ class ReferenceRules:
 class References:
     """The references of one request. Reference videos and audio are cut to the length of the output video."""
 
-    pictures: Images
+    images: Images
     rules: ReferenceRules
     grid: LatentGrid
 
     @property
     def videos(self) -> tuple[Footage, ...]:
-        return self.pictures.videos or ()
+        return self.images.videos or ()
 
     @property
     def sounds(self) -> tuple[InputAudio, ...]:
-        return self.pictures.sounds or ()
+        return self.images.sounds or ()
 
     def shape_of(self, footage: Footage) -> VideoShape:
         """Return the shape at which a video is read."""
-        own, video = probe_footage(footage), self.pictures.video
+        own, video = probe_footage(footage), self.images.video
         frames = min(math.floor(own.seconds * video.frame_rate + 0.5), video.num_frames)
         return VideoShape(frames, *self._canvas(own.height, own.width), video.frame_rate)
 
@@ -79,7 +79,7 @@ class References:
 
     def seconds_of(self, medium: Footage | InputAudio) -> float:
         """Return the seconds of audio that are read; 0 for a silent video."""
-        return min(probe_audio(medium), self.pictures.video.seconds)
+        return min(probe_audio(medium), self.images.video.seconds)
 
     @property
     def audio_seconds(self) -> float:
@@ -107,23 +107,23 @@ class References:
     @property
     def image_tokens(self) -> int:
         """Estimate the tokens that each encoder makes of the images. All get the same short side."""
-        aspects = (each.aspect or 1.0 for each in self.pictures.references)
+        aspects = (each.aspect or 1.0 for each in self.images.references)
         widths = (max(aspect, 1 / aspect, USUAL_ASPECT) / USUAL_ASPECT for aspect in aspects)
         return sum(round(width * self.rules.image_tokens) for width in widths)
 
     def check(self, *, max_tokens: int) -> None:
         """Raise InvalidRequestError for references that the model cannot read, or that are too many."""
-        counts = {IMAGES: len(self.pictures.references), VIDEOS: len(self.videos), AUDIOS: len(self.sounds)}
+        counts = {IMAGES: len(self.images.references), VIDEOS: len(self.videos), AUDIOS: len(self.sounds)}
         if (count := sum(counts.values())) > self.rules.max_in_all:
             message = f"{IMAGES}, {VIDEOS} and {AUDIOS} must be at most {self.rules.max_in_all} together, got {count}; leave some out"
             raise InvalidRequestError(message, field=IMAGES)
-        for index, image in enumerate(self.pictures.references):
+        for index, image in enumerate(self.images.references):
             self._check_aspect(image.aspect, field=IMAGES, index=index)
         for index, footage in enumerate(self.videos):
             own = probe_footage(footage)
             self._check_aspect(own.width / own.height, field=VIDEOS, index=index)
             if self.seen_shape_of(footage).num_frames < SEEN_TOGETHER:
-                minimum = (self.rules.seen_every + 1) / self.pictures.video.frame_rate
+                minimum = (self.rules.seen_every + 1) / self.images.video.frame_rate
                 way_out = f"send a longer video, or one of its frames in {IMAGES}"
                 raise InvalidRequestError(f"{VIDEOS}.{index} must last {minimum:.2f} s, got {own.seconds:.2f} s; {way_out}", field=VIDEOS)
         if (tokens := self.latent_tokens + self.seen_tokens) > max_tokens:
@@ -140,7 +140,7 @@ class References:
             for index, own in enumerate(seconds):
                 if round(own, 1) < shortest:
                     yield f"{field}.{index} lasts {own:.2f} s, and the model is made for {shortest:g} s or more; send a longer one"
-            if (total := sum(min(own, self.pictures.video.seconds) for own in seconds)) > maximum:
+            if (total := sum(min(own, self.images.video.seconds) for own in seconds)) > maximum:
                 yield f"{field}: {total:.1f} s are used in all, and the model is made for {maximum:g} s at most; shorten them"
 
     def _check_aspect(self, aspect: float | None, *, field: str, index: int) -> None:

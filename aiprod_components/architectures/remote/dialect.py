@@ -17,7 +17,7 @@ from aiprod_components.values import VideoShape
 Read = Callable[[RequestVideo], JsonValue]
 Form = dict[str, tuple[None, str] | tuple[str, bytes, str]]
 
-PICTURE = "input_reference"
+IMAGE_FIELD = "input_reference"
 # The aspect ratios that servers know by name. The nearest is sent: 1344x768 is 7:4, but they know it as 16:9.
 RATIOS = ((21, 9), (16, 9), (4, 3), (1, 1), (3, 4), (9, 16))
 
@@ -38,7 +38,7 @@ DERIVED: Mapping[str, Read] = {  # further values that a dialect can use as `$NA
     "aspect_ratio": lambda call: _nearest_ratio(call.video),
     "seconds": lambda call: _rounded(call.video.num_frames / call.video.frame_rate),
 }
-FIELDS = (*FROM_CALL, "model", PICTURE)  # the fields that are sent without a dialect
+FIELDS = (*FROM_CALL, "model", IMAGE_FIELD)  # the fields that are sent without a dialect
 VARIABLES = (*FIELDS, *DERIVED)
 
 
@@ -81,7 +81,7 @@ def write_form(call: RequestVideo, png: bytes | None, *, model: str | None, dial
     """Return a request's fields, with its image as a file. Values other than texts are written as JSON."""
     template = _template(png, dialect, engine)
     files: Form = {}
-    if png is not None and (name := _sent_names(dialect, engine).get(PICTURE)):
+    if png is not None and (name := _sent_names(dialect, engine).get(IMAGE_FIELD)):
         files[name] = ("picture.png", png, "image/png")
     fields = _fill_fields({name: each for name, each in template.items() if name not in files}, call, png, model=model)
     texts: Form = {name: (None, value if isinstance(value, str) else json.dumps(value)) for name, value in fields.items()}
@@ -99,15 +99,15 @@ def _fill_fields(template: dict[str, JsonValue], call: RequestVideo, png: bytes 
     """Fill in a request's values. The image is encoded only if a field names it."""
     values = {name: read(call) for name, read in {**FROM_CALL, **DERIVED}.items()}
     values["model"] = model
-    values[PICTURE] = None
-    if png is not None and PICTURE in _variables_in(template):
-        values[PICTURE] = f"data:image/png;base64,{base64.b64encode(png).decode()}"
+    values[IMAGE_FIELD] = None
+    if png is not None and IMAGE_FIELD in _variables_in(template):
+        values[IMAGE_FIELD] = f"data:image/png;base64,{base64.b64encode(png).decode()}"
     return _fill_object(template, values)
 
 
 def _sent_names(dialect: Dialect, engine: Engine) -> dict[str, str]:
     """Return the server's name for each of AIPROD's fields that it gets."""
-    renamed = {PICTURE: engine.picture, **dialect.rename}
+    renamed = {IMAGE_FIELD: engine.image_field, **dialect.rename}
     return {field: renamed.get(field, field) for field in FIELDS if field not in dialect.omit}
 
 

@@ -18,7 +18,7 @@ from aiprod_components.architectures.remote.deletion import Deleter
 from aiprod_components.architectures.remote.family import RemoteFamily
 from aiprod_components.architectures.remote.made_video import read_made_video
 from aiprod_components.architectures.remote.overlaps import Overlaps
-from aiprod_components.architectures.remote.places import Places
+from aiprod_components.architectures.remote.slots import ServerSlots
 from aiprod_components.calls import RequestVideo
 from aiprod_components.errors import EngineError, UnavailableError
 from aiprod_components.media.images import as_image
@@ -34,7 +34,7 @@ MAX_BEGUN = 5  # how often one call may start its video
 MAX_ENDINGS = 2  # if a server that exits on errors dies this often during one video, that video is taken to be the cause
 
 
-class Spoilt(Enum):
+class RestartReason(Enum):
     """Why a video must be started again."""
 
     LOST = auto()
@@ -61,7 +61,7 @@ class RemoteEngine:
         self._name, self._engine, self._client = family.name, family.engine, EngineClient(family)
         self._overlaps = Overlaps(self._client) if family.engine.swaps_results else None
         self._deleter = Deleter(self._client, self._overlaps)
-        self._places = Places(family.servers, each=family.options.in_flight if self._overlaps is None else 1)
+        self._slots = ServerSlots(family.servers, each=family.options.in_flight if self._overlaps is None else 1)
         if self._overlaps is not None and family.options.in_flight > 1:
             log.warning(
                 "in_flight %d of %s counts as 1: %s makes one video at a time", family.options.in_flight, family.name, family.engine.title
@@ -79,12 +79,12 @@ class RemoteEngine:
             try:
                 data = self._await(job, progress, notes, is_resumed=noted is not None)
             finally:
-                self._places.give_back(job.server)
+                self._slots.give_back(job.server)
                 self._deleter.delete(job, when=notes.is_over)
             if isinstance(data, bytes):
                 image = None if call.picture is None else as_image(call.picture)
-                return read_made_video(data, name=self._name, picture=image, mute=bool(call.mute))
-            losses += data is Spoilt.LOST
+                return read_made_video(data, name=self._name, image=image, mute=bool(call.mute))
+            losses += data is RestartReason.LOST
             if self._engine.ends_on_error and losses == MAX_ENDINGS:
                 raise EngineError(
                     f"{self._name}'s server ended {MAX_ENDINGS} times while it made this video, as {self._engine.title} does when its "
@@ -101,7 +101,7 @@ class RemoteEngine:
         began = time.monotonic()
         while noted := notes.read().split():
             if (job := Job(*noted)).id:
-                self._places.take(job.server)
+                self._slots.take(job.server)
                 return job
             if time.monotonic() - began > ASKING_SECONDS:
                 raise answer_lost(self._name)
@@ -111,15 +111,15 @@ class RemoteEngine:
     def _begin(self, call: RequestVideo, progress: Progress, notes: Notes) -> Job:
         """Create the job on a server with a free slot, waiting for one as long as it takes."""
         while True:
-            if (server := self._places.take()) is not None:
+            if (server := self._slots.take()) is not None:
                 try:
                     job = self._ask(server, call, notes)
                 except BaseException:
-                    self._places.give_back(server)
+                    self._slots.give_back(server)
                     raise
                 if job is not None:
                     return job
-                self._places.give_back(server, is_away=True)
+                self._slots.give_back(server, is_away=True)
                 log.info("%s takes no video for %s now", server, self._name)
             self._pause(progress, 0)
 
@@ -141,7 +141,7 @@ class RemoteEngine:
             log.warning("the id of job %s could not be noted: it is lost if this process ends before the job", job.id)
         return job
 
-    def _await(self, job: Job, progress: Progress, notes: Notes, *, is_resumed: bool) -> bytes | Spoilt:
+    def _await(self, job: Job, progress: Progress, notes: Notes, *, is_resumed: bool) -> bytes | RestartReason:
         """Return the job's file, or why it must be begun again."""
         seen_at, percent, was_away = time.monotonic(), 0, is_resumed
         while True:
@@ -150,7 +150,7 @@ class RemoteEngine:
             elif not status.is_known:
                 if was_away:
                     log.warning("%s was restarted and has lost job %s", job.server, job.id)
-                    return Spoilt.LOST
+                    return RestartReason.LOST
                 raise EngineError(
                     f"{self._name}'s server does not know the video that it had begun: somebody deleted it there, or one address leads to "
                     "several servers, and each needs its own in url"
@@ -161,7 +161,7 @@ class RemoteEngine:
                     seen_at = time.monotonic()
                 elif (ran_alone := self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)) is False:
                     log.warning("%s ran job %s beside another: its result is discarded; restart that server", job.server, job.id)
-                    return Spoilt.OVERLAPPED
+                    return RestartReason.OVERLAPPED
                 elif ran_alone and (data := self._collect(job, status)) is not None:
                     return data
             if time.monotonic() - seen_at > SILENT_SECONDS:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 class Engine:
     """A kind of server.
 
-    - `picture`: the name of the field for the first frame's file.
+    - `image_field`: the name of the field for the first frame's file.
     - `always`: fields that every request must have.
     - `swaps_results`: it can give a job the video of another job that runs at the same time (see `overlaps.py`).
     - `uploads`: it may move a finished file into a bucket, and then reports it as the job's `url`.
@@ -21,7 +21,7 @@ class Engine:
 
     title: str
     version: str
-    picture: str = "input_reference"
+    image_field: str = "input_reference"
     always: Mapping[str, str] = field(default_factory=dict[str, str])
     swaps_results: bool = False
     needs_form: bool = False  # it accepts only form data, not JSON
@@ -35,5 +35,7 @@ ENGINES: dict[str, Engine] = {
     "sglang": Engine("SGLang-Diffusion", "1.0.1", uploads=True, size_multiple=16),
     # FastVideo runs each job in a thread, and all threads read results from one pipe without a lock.
     "fastvideo": Engine("FastVideo", "0.2.1", swaps_results=True, ends_on_error=True, size_multiple=16),
-    "tensorrt-llm": Engine("TensorRT-LLM", "0de3561", picture="image_reference", always={"format": "mp4"}),  # a commit of its main branch
+    "tensorrt-llm": Engine(
+        "TensorRT-LLM", "0de3561", image_field="image_reference", always={"format": "mp4"}
+    ),  # a commit of its main branch
 }

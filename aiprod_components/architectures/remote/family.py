@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from aiprod_components.architectures.remote import ARCHITECTURE
-from aiprod_components.architectures.remote.dialect import PICTURE, check_dialect, is_sent
+from aiprod_components.architectures.remote.dialect import IMAGE_FIELD, check_dialect, is_sent
 from aiprod_components.architectures.remote.engines import ENGINES, Engine
 from aiprod_components.architectures.remote.options import Dialect, RemoteOptions, VideoDefaults
 from aiprod_components.calls import USUAL_STEPS, Guidance
@@ -26,8 +26,8 @@ SENT_IN = {
     "negative_prompt": "negative_prompt",
     "num_inference_steps": "num_inference_steps",
     "guidance_scale": "guidance_scale",
-    "image": PICTURE,
-    "first_frame_model": PICTURE,
+    "image": IMAGE_FIELD,
+    "first_frame_model": IMAGE_FIELD,
 }
 
 

@@ -17,7 +17,7 @@ from aiprod_components.media.readers.video_probe import ANY_METADATA
 from aiprod_components.values import InputImage, Video, VideoShape
 
 
-def read_made_video(data: bytes, *, name: str, picture: InputImage | None = None, mute: bool = False) -> Video:
+def read_made_video(data: bytes, *, name: str, image: InputImage | None = None, mute: bool = False) -> Video:
     """Return the video with its shape, its frames' digest and the technical check's findings. Raises EngineError if it is no video.
 
     The check compares its first frame with the requested image, if there is one. With `mute`, the audio track is removed.
@@ -39,7 +39,7 @@ def read_made_video(data: bytes, *, name: str, picture: InputImage | None = None
             data = _without_audio(data)
     except (FFmpegError, IndexError) as error:
         raise EngineError(f"{name}'s server sent {len(data)} bytes that are no video; see that its url leads to its API") from error
-    first = None if picture is None else cells_of(torch.from_numpy(read_image(picture, height=shape.height, width=shape.width))[0])[0]
+    first = None if image is None else cells_of(torch.from_numpy(read_image(image, height=shape.height, width=shape.width))[0])[0]
     return Video(data, shape, digest.hexdigest(), findings=check.findings(picture=first))
 
 

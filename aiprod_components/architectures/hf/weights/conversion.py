@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from aiprod_components.architectures.hf.fusion import Fusion
 from aiprod_components.architectures.hf.placement import layers_to_narrow, narrow_layers
 from aiprod_components.architectures.hf.weights.quantized_weights import QuantizedWeight
-from aiprod_components.architectures.hf.weights.weight_sources import Unread
+from aiprod_components.architectures.hf.weights.weight_sources import LazyNetwork
 from aiprod_components.devices.vae_memory import total_bytes
 from aiprod_components.families.fingerprint import fingerprint_of
 from aiprod_components.kernels.float8 import NARROW, narrow_weight
@@ -69,7 +69,7 @@ class _Recipe:
         return self.fusion.fuse_in_float8(layer, weight) if self.is_narrowed else (self.fusion.fuse(layer, weight),)
 
 
-def read_weights(unread: Unread, conversion: Conversion | None, *, origin: Callable[[], str]) -> nn.Module:
+def read_weights(unread: LazyNetwork, conversion: Conversion | None, *, origin: Callable[[], str]) -> nn.Module:
     """Load a network's weights into RAM. `origin` returns a hash of their source, for the cache key."""
     if conversion is not None:
         unread = _keep_quantized(unread, conversion.fusion)
@@ -90,7 +90,7 @@ def read_weights(unread: Unread, conversion: Conversion | None, *, origin: Calla
     return unread.network
 
 
-def _keep_quantized(unread: Unread, fusion: Fusion | None) -> Unread:
+def _keep_quantized(unread: LazyNetwork, fusion: Fusion | None) -> LazyNetwork:
     """Give a network quantized layers for the weights that are stored so, unless a LoRA is fused into them."""
     tensors = dict(unread.tensors)
     for name, weight in unread.tensors.items():
@@ -100,20 +100,20 @@ def _keep_quantized(unread: Unread, fusion: Fusion | None) -> Unread:
         if isinstance(weight, QuantizedWeight) and type(layer) is nn.Linear and not is_fused:
             unread.network.set_submodule(path, weight.format.make_layer(layer, weight.parts))
             tensors |= {f"{path}.{own}": part for own, part in weight.parts.items()}
-    return Unread(unread.network, tensors)
+    return LazyNetwork(unread.network, tensors)
 
 
-def _plan(unread: Unread, conversion: Conversion) -> list[_Recipe]:
+def _plan(unread: LazyNetwork, conversion: Conversion) -> list[_Recipe]:
     """Return a recipe for each weight. The largest come first, while memory is still empty."""
     dtypes = {name: weight.dtype for name, weight in unread.network.state_dict().items()}
-    narrowed = _narrow_unread(unread, conversion.precision)
+    narrowed = _narrow_lazy_network(unread, conversion.precision)
     fusion = conversion.fusion
     fused = {} if fusion is None else {f"{layer}.weight": fusion for layer in fusion.layers}
     recipes = [_Recipe(name, source, dtypes[name], fused.get(name), name in narrowed) for name, source in unread.tensors.items()]
     return sorted(recipes, key=lambda each: (-each.source.numel(), each.name))
 
 
-def _narrow_unread(unread: Unread, precision: str | None) -> set[str]:
+def _narrow_lazy_network(unread: LazyNetwork, precision: str | None) -> set[str]:
     """Give a network the layers of a precision, and return the names of the unread weights in float8."""
     names = {f"{path}.weight" for path in layers_to_narrow(unread.network, precision)} & unread.tensors.keys()
     for name in names:  # their placeholders would be narrowed for nothing

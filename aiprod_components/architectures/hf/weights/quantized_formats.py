@@ -124,8 +124,8 @@ class QuantizedReader:
             text = self._file.read(key).flatten().view(torch.uint8).numpy().tobytes()
             return _Mark.model_validate_json(text)
         except ValidationError as error:
-            fault = f"a damaged comfy_quant or _quantization_metadata for {layer} ({error.errors()[0]['msg']})"
-            raise CheckpointError(f"{self._file.path} has {fault}", hint=repair_hint(self._file.path)) from error
+            problem = f"a damaged comfy_quant or _quantization_metadata for {layer} ({error.errors()[0]['msg']})"
+            raise CheckpointError(f"{self._file.path} has {problem}", hint=repair_hint(self._file.path)) from error
 
     @cached_property
     def _header_marks(self) -> dict[str, _Mark]:

@@ -17,8 +17,8 @@ from aiprod_components.architectures.hf.folder import GGUF, open_weights, read_j
 from aiprod_components.architectures.hf.networks import UNUSED, network_class
 from aiprod_components.architectures.hf.weights.gguf_file import read_gguf
 from aiprod_components.architectures.hf.weights.quantized_formats import QuantizedReader
-from aiprod_components.architectures.hf.weights.single_header import WHOLE, FileForm, find_kept, select_keys
-from aiprod_components.architectures.hf.weights.weight_sources import Extension, Unread, build_empty, open_encoder
+from aiprod_components.architectures.hf.weights.single_header import WHOLE, FileForm, find_quantized, select_keys
+from aiprod_components.architectures.hf.weights.weight_sources import Extension, LazyNetwork, build_empty, open_encoder
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lazy_tensors import LazyTensor, open_lazily
 
@@ -53,7 +53,7 @@ def open_single_file(
     used: str | None = None,
     extension: Extension | None = None,
     form: FileForm | None = None,
-) -> Unread:
+) -> LazyNetwork:
     """Open a safetensors file, as `open_network` does a folder. Raises CheckpointError unless it fits the config in `part`."""
     tensors: dict[str, Any] = _open_scaled(file, part.name, form, dtype=dtype)
     for pattern, error in UNREAD.items():
@@ -65,7 +65,7 @@ def open_single_file(
     if form is not None:
         form.reshape(network, {key: tuple(tensor.shape) for key, tensor in tensors.items()})
         tensors = form.rename(network, tensors, file)
-    return Unread(network, _fitted(tensors, network, file, part, extension))
+    return LazyNetwork(network, _fitted(tensors, network, file, part, extension))
 
 
 def _nest_language_model(tensors: dict[str, T], used: str | None) -> dict[str, T]:
@@ -132,12 +132,12 @@ def _open_scaled(file: Path, part: str, form: FileForm | None, *, dtype: torch.d
     opened = open_weights(file)
     stored = open_lazily(opened)
     keys = select_keys(opened.entries, part, form)
-    kept = find_kept(opened.entries, part, form)
+    stay_quantized = find_quantized(opened.entries, part, form)
     reader = QuantizedReader(opened, dtype=dtype)
     for key in keys.values():
         if key.endswith(".weight") and not stored[key].is_floating_point():
             quantized: Any = reader.open(key, stored)
-            stored[key] = quantized if key in kept else quantized.to(dtype)  # which drops the codes
+            stored[key] = quantized if key in stay_quantized else quantized.to(dtype)  # which drops the codes
     tensors: dict[str, Any] = {name: stored[key] for name, key in keys.items() if key in stored}
     for key in [key for key in tensors if key.endswith(".weight")]:
         weight = tensors[key]

@@ -45,7 +45,7 @@ class FileForm:
 
 
 @dataclass(frozen=True)
-class Kept:
+class QuantizedSize:
     """A weight that stays quantized: its number of elements, and its size in bytes including scales."""
 
     numbers: int
@@ -62,7 +62,7 @@ def select_keys(header: Header, part: str, form: FileForm | None = None) -> dict
     return {name: key for name, key in named.items() if not (unused and re.search(unused, name))}
 
 
-def find_kept(header: Header, part: str, form: FileForm | None = None) -> dict[str, Kept]:
+def find_quantized(header: Header, part: str, form: FileForm | None = None) -> dict[str, QuantizedSize]:
     """Return the weights that stay in int8 or NVFP4, by their keys.
 
     They are the matrices in the blocks of a transformer or a text encoder. The few other layers are
@@ -73,12 +73,12 @@ def find_kept(header: Header, part: str, form: FileForm | None = None) -> dict[s
     return {key: _count(header, key) for key in keys if header[key].dtype in ("I8", "U8") and len(header[key].shape) == 2}
 
 
-def _count(header: Header, key: str) -> Kept:
+def _count(header: Header, key: str) -> QuantizedSize:
     rows, width = header[key].shape
     size = rows * (width + SCALE_BYTES)
     if header[key].dtype == "I8":
-        return Kept(rows * width, size)
+        return QuantizedSize(rows * width, size)
     numbers = 2 * rows * width
     of_inputs = header.get(f"{key.removesuffix('weight')}pre_quant_scale")
     column_scales = 0 if of_inputs is None else math.prod(of_inputs.shape)
-    return Kept(numbers, size + numbers // NVFP4_BLOCK + SCALE_BYTES * column_scales)
+    return QuantizedSize(numbers, size + numbers // NVFP4_BLOCK + SCALE_BYTES * column_scales)

@@ -37,7 +37,7 @@ class Extension(Protocol):
 
 
 @dataclass(frozen=True)
-class Unread:
+class LazyNetwork:
     """A network whose weights are not read yet. `tensors` has the lazy source of each, by name."""
 
     network: nn.Module
@@ -46,7 +46,7 @@ class Unread:
 
 def open_network(
     part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None, extension: Extension | None = None
-) -> Unread:
+) -> LazyNetwork:
     """Open the network in a part's folder; the arguments are those of `load_network`. Raises CheckpointError."""
     tensors = {key: tensor for file in weight_files(part) for key, tensor in open_lazily(open_weights(file)).items()}
     if kind[0] == "transformers":
@@ -54,12 +54,12 @@ def open_network(
     network = build_empty(part, kind, dtype=dtype)
     if extension is not None:
         tensors = extension.fit(network, tensors)
-    return _match_by_names(tensors, network, dtype=dtype) or as_unread(load_network(part, kind, dtype=dtype, used=used))
+    return _match_by_names(tensors, network, dtype=dtype) or as_lazy_network(load_network(part, kind, dtype=dtype, used=used))
 
 
-def as_unread(network: nn.Module) -> Unread:
+def as_lazy_network(network: nn.Module) -> LazyNetwork:
     """Wrap a network that a library has loaded, so that it is converted like the others."""
-    return Unread(network, {name: as_lazy(weight.detach()) for name, weight in network.named_parameters()})
+    return LazyNetwork(network, {name: as_lazy(weight.detach()) for name, weight in network.named_parameters()})
 
 
 def build_empty(part: Path, kind: tuple[str, str], *, dtype: torch.dtype) -> Any:
@@ -73,7 +73,7 @@ def build_empty(part: Path, kind: tuple[str, str], *, dtype: torch.dtype) -> Any
 
 def open_encoder(
     tensors: Mapping[str, LazyTensor], part: Path, kind: tuple[str, str], *, path: Path, dtype: torch.dtype, used: str | None
-) -> Unread:
+) -> LazyNetwork:
     """Open a network of transformers with the config in `part`. `path` is named in errors. Raises CheckpointError."""
     if unread := _match_encoder(tensors, part, kind, path=path, dtype=dtype, used=used):
         return unread
@@ -85,12 +85,12 @@ def open_encoder(
     for key, tensor in tensors.items():
         is_cast = tensor.ndim > 1 and tensor.is_floating_point() and not any(name in key for name in wide)
         whole[key] = tensor.load(dtype if is_cast else tensor.dtype)
-    return as_unread(load_network(path, kind, dtype=dtype, used=used, given=(part, whole)))
+    return as_lazy_network(load_network(path, kind, dtype=dtype, used=used, given=(part, whole)))
 
 
 def _match_encoder(
     tensors: Mapping[str, LazyTensor], part: Path, kind: tuple[str, str], *, path: Path, dtype: torch.dtype, used: str | None
-) -> Unread | None:
+) -> LazyNetwork | None:
     """Have transformers load placeholders, and see under which names they arrive. None: not all did.
 
     Placeholders are never written, so they take no memory.
@@ -111,14 +111,14 @@ def _match_encoder(
     arrived = {name: _identity(weight) for name, weight in network.named_parameters()}
     if waiting.keys() - arrived.values():
         return None
-    return Unread(network, {name: waiting[each] for name, each in arrived.items() if each in waiting})
+    return LazyNetwork(network, {name: waiting[each] for name, each in arrived.items() if each in waiting})
 
 
 def _identity(tensor: Tensor) -> object:
     return tensor.data_ptr(), tensor.shape, tensor.stride()
 
 
-def _match_by_names(tensors: Mapping[str, LazyTensor], network: Any, *, dtype: torch.dtype) -> Unread | None:
+def _match_by_names(tensors: Mapping[str, LazyTensor], network: Any, *, dtype: torch.dtype) -> LazyNetwork | None:
     """Pair a network of diffusers with its tensors. None: they have other names or shapes."""
     expected = network.state_dict(keep_vars=True)
     ignored = (UNUSED, *(network._keys_to_ignore_on_load_unexpected or ()))  # the declarations have no public names
@@ -130,4 +130,4 @@ def _match_by_names(tensors: Mapping[str, LazyTensor], network: Any, *, dtype: t
         if tensors[key].is_floating_point():  # as diffusers loads them, whichever dtype their class gave them
             is_wide = not set(key.split(".")).isdisjoint(network._keep_in_fp32_modules or ())
             weight.data = weight.data.to(torch.float32 if is_wide else dtype)
-    return Unread(network, {key: tensors[key] for key in expected})
+    return LazyNetwork(network, {key: tensors[key] for key in expected})

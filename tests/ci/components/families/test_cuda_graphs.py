@@ -73,7 +73,7 @@ def check(family_of, name, *, fields=None, ranks=None, **args):
             # Without graphs Wan projects a prompt's padding once, and Mochi has diffusers' attention.
             assert distances(made, expected)[name] <= (ROUNDING if ranks or name.startswith(("wan", "skyreels", "mochi")) else 0)
     assert graphs and all(each.replays for each in graphs)
-    assert not any(each.faults for each in graphs)
+    assert not any(each.errors for each in graphs)
 
 
 @pytest.mark.parametrize("name", slow_but(FOLDERS, "aiprod", "ltx2", "h3", "echo", WAN))

@@ -73,7 +73,7 @@ def test_a_block_whose_replay_differs_falls_back(caplog):
     block = Block(lambda tokens: tokens + block.runs)
     own = graphs_of(block)
     assert [call(block, 1.0), call(block, 1.0)] == [[4.0], [6.0]]  # the capture was the second run
-    assert own.faults == {"Block": "its replay differs from the eager call"}
+    assert own.errors == {"Block": "its replay differs from the eager call"}
     assert "CUDA graphs of Block fall back to eager calls" in caplog.text
 
 
@@ -81,7 +81,7 @@ def test_a_block_that_cannot_be_captured_falls_back():
     block = Block(lambda tokens: tokens / tokens.max().item())
     own = graphs_of(block)
     assert [call(block, 1.0, 2.0), call(block, 4.0, 1.0)] == [[1.5, 2.0], [2.0, 1.25]]
-    assert "not permitted when stream is capturing" in own.faults["Block"]
+    assert "not permitted when stream is capturing" in own.errors["Block"]
 
 
 def test_a_function_outside_of_graphs_runs_once_in_each_call():
@@ -153,7 +153,7 @@ def test_graphs_pause_when_memory_has_run_out():
     call(block, 1.0)
     assert pause_graphs()
     assert [call(block, 2.0), call(block, 3.0)] == [[5.0], [7.0]]
-    assert (own.replays, own.faults) == (0, {})
+    assert (own.replays, own.errors) == (0, {})
 
 
 def test_a_capture_without_memory_costs_no_call(monkeypatch):
@@ -165,7 +165,7 @@ def test_a_capture_without_memory_costs_no_call(monkeypatch):
     block = Block()
     own = graphs_of(block)
     assert [call(block, 1.0), call(block, 2.0)] == [[3.0], [5.0]]
-    assert not own.faults
+    assert not own.errors
 
 
 def test_the_memory_of_a_capture_that_cuda_has_invalidated_stays_counted(monkeypatch):

@@ -9,7 +9,7 @@ import pytest
 import torch
 import torch.distributed as dist
 
-from aiprod_components.architectures.hf.token_shards import Shares
+from aiprod_components.architectures.hf.token_shards import Shards
 from aiprod_components.errors import InvalidRequestError, RankRefusalError, UnavailableError
 from aiprod_components.stages.distributed.rank_group import RankGroup, Ranks
 from aiprod_components.stages.distributed.rank_votes import in_half
@@ -39,7 +39,7 @@ class Mixer:
 
     def share(self, group):
         self._rank = group.rank()
-        self._shares = Shares(group)
+        self._shards = Shards(group)
 
     def mix(self, tokens, *, blocks, faults):
         def fail(block):
@@ -51,10 +51,10 @@ class Mixer:
                 case "dies":
                     os.kill(os.getpid(), signal.SIGKILL)
 
-        shares = self._shares
-        shares.divide(tokens.shape[1])
-        made = blocks_of(shares.of(tokens, dim=1), lambda own: shares.over_all_tokens(running_sum, own), blocks=blocks, fail=fail)
-        return shares.all_tokens(made.flatten(2))
+        shards = self._shards
+        shards.divide(tokens.shape[1])
+        made = blocks_of(shards.of(tokens, dim=1), lambda own: shards.over_all_tokens(running_sum, own), blocks=blocks, fail=fail)
+        return shards.all_tokens(made.flatten(2))
 
     def mix_and_halve(self, tokens, *, blocks, faults):
         self.mix(tokens, blocks=blocks, faults=faults)

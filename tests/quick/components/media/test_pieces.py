@@ -108,4 +108,4 @@ def test_the_limits_admit_the_largest_and_the_longest_video_of_every_model():
         assert limits.max_side <= video_probe.MAX_SIDE
         assert min(limits.max_frames, limits.max_seconds) <= video_probe.MAX_SECONDS  # at one frame a second
     for kind in KINDS:
-        assert kind.max_frames <= video_probe.MAX_SECONDS and kind.most_pixels <= video_probe.MAX_PIXELS
+        assert kind.max_frames <= video_probe.MAX_SECONDS and kind.max_pixels <= video_probe.MAX_PIXELS

@@ -46,7 +46,7 @@ def compile_for(capability):
 
 def interpreted_faults():
     interpret()
-    return {name: kernel.fault(CPU, torch.float32) for name, kernel in all_kernels().items()}
+    return {name: kernel.find_error(CPU, torch.float32) for name, kernel in all_kernels().items()}
 
 
 def variants_compiled(capability, dtype):

@@ -7,7 +7,7 @@ import pytest
 
 from aiprod_components.architectures.diffusers.kinds import KINDS
 
-PIPELINES = {each.name: each for kind in KINDS for each in (kind.pipeline, kind.with_picture, kind.text) if each is not None}
+PIPELINES = {each.name: each for kind in KINDS for each in (kind.pipeline, kind.image_pipeline, kind.text) if each is not None}
 
 
 @pytest.mark.parametrize("name", PIPELINES)

@@ -22,7 +22,7 @@ def requests_for(apart: Apart, *, is_square: bool) -> Iterator[Request]:
     """Two that differ in everything, as small as the model makes them; the first with a picture, where it takes one."""
     family = apart.family
     side, minimum, maximum = family.limits.min_side, family.limits.min_frames, family.limits.max_frames
-    takes_image, needs_image = family.kind.with_picture is not None, bool(family.required_fields)
+    takes_image, needs_image = family.kind.image_pipeline is not None, bool(family.required_fields)
     yield Request(side, side, min(max(family.grid.frames_in(2), minimum), maximum), 7, 4.0, 3, with_picture=takes_image)
     wider = side if is_square else side + family.grid.space
     yield Request(

@@ -87,7 +87,7 @@ def test_the_latents_are_those_of_a_plain_loop_in_the_planned_passes(letters, a1
 def test_every_wan_follows_its_own_pipeline_with_the_second_passes_replaced(name, folder_of):
     served = Served(folder_of(name))
     kind = served.family.kind
-    pipeline = shifted(served.whole(getattr(diffusers, (kind.with_picture or kind.pipeline).name)), 3)
+    pipeline = shifted(served.whole(getattr(diffusers, (kind.image_pipeline or kind.pipeline).name)), 3)
     letters = "-ccrr-" if served.family.can_split else "-crrr-"  # the folder's boundary comes after two steps
     predictions = []
 
@@ -104,7 +104,7 @@ def test_every_wan_follows_its_own_pipeline_with_the_second_passes_replaced(name
     fields = GUIDED | BOTH | {"sampler": "unipc"}
     arguments = {"height": served.side, "width": served.side, "num_frames": served.frames, "output_type": "latent"}
     arguments |= {key: value for key, value in GUIDED.items() if key != "flow_shift"}
-    if kind.with_picture is not None and name != "wan-vace":
+    if kind.image_pipeline is not None and name != "wan-vace":
         arguments["image"] = pattern(served.side)
         fields["input_reference"] = sent(arguments["image"])
     if "last_frame" in kind.needs:

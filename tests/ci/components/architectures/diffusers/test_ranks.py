@@ -5,7 +5,7 @@ import pytest
 import torch
 
 from aiprod_components.architectures.diffusers import network
-from aiprod_components.architectures.diffusers.sequence import share_tokens
+from aiprod_components.architectures.diffusers.sequence import shard_tokens
 from aiprod_components.errors import ConfigError
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.replica.execution.task import Task
@@ -35,7 +35,7 @@ def test_two_ranks_draw_what_one_process_draws(name, parallel, folder_of):
 
 
 def test_a_transformer_that_a_failed_load_has_left_can_be_shared_again(folder_of, monkeypatch):
-    monkeypatch.setattr(network, "share_tokens", lambda *given: [share_tokens(*given), share_tokens(*given)][-1])
+    monkeypatch.setattr(network, "shard_tokens", lambda *given: [shard_tokens(*given), shard_tokens(*given)][-1])
     served = Served(folder_of("wan-2.2-5b"), parallel="sequence")
     call = draft_of(served, steps=2)
     with on_ranks(served.family) as shared:

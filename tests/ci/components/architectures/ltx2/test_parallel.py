@@ -12,7 +12,7 @@ from diffusers.models.transformers.transformer_ltx2 import LTX2VideoTransformer3
 from torch import Tensor
 
 from aiprod_components.architectures.ltx2.blocks import fuse_blocks
-from aiprod_components.architectures.ltx2.parallel import share_tokens
+from aiprod_components.architectures.ltx2.parallel import shard_tokens
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.stages import make_stage
@@ -37,7 +37,7 @@ class PlannedRequest:
         self._transformer.transformer_blocks[0].ff.register_forward_pre_hook(self._count)
 
     def share(self, group: dist.ProcessGroup) -> None:
-        share_tokens(self._transformer, group)
+        shard_tokens(self._transformer, group)
 
     def ask(self, arguments: dict[str, Any]) -> tuple[Tensor, Tensor]:
         return self._transformer(**arguments, return_dict=False)

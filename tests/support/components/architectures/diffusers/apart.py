@@ -81,8 +81,8 @@ class Apart:
         """Return the digest of the frames that diffusers' own pipeline makes. `scale` is the argument for the scale of guidance."""
         pipeline = self.whole
         if request.with_picture:
-            assert self.family.kind.with_picture is not None
-            pipeline = getattr(diffusers, self.family.kind.with_picture.name).from_pipe(self.whole)
+            assert self.family.kind.image_pipeline is not None
+            pipeline = getattr(diffusers, self.family.kind.image_pipeline.name).from_pipe(self.whole)
         if hasattr(pipeline, "guider"):
             pipeline.guider = pipeline.guider.new(guidance_scale=request.guidance_scale)
         arguments = {
@@ -92,7 +92,7 @@ class Apart:
             **more,
         }
         arguments["generator"] = torch.Generator().manual_seed(request.seed)
-        if self.family.kind.with_picture is None:
+        if self.family.kind.image_pipeline is None:
             del arguments["image"]  # FLUX.2 would take it as a reference
         takes = signature(pipeline.__call__).parameters
         made = pipeline(**{name: value for name, value in arguments.items() if name in takes}, output_type="np")[0][0]

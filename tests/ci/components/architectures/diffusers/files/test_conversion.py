@@ -57,7 +57,7 @@ def entries(cache):
 
 @pytest.mark.parametrize("model", ["wan-2.1", *(pytest.param(each, marks=pytest.mark.slow) for each in MODELS if each != "wan-2.1")])
 def test_every_part_has_the_bits_of_one_that_is_loaded_whole(model, folder_of, monkeypatch):
-    monkeypatch.setattr(weight_sources, "as_unread", lambda network: pytest.fail(f"{type(network)} was loaded whole"))
+    monkeypatch.setattr(weight_sources, "as_lazy_network", lambda network: pytest.fail(f"{type(network)} was loaded whole"))
     for precision in PRECISIONS:
         family = make_family("it", weights=str(folder_of(model)), precision=precision)
         for name in filter(family.has_weights, family.parts):
@@ -77,7 +77,7 @@ def test_a_second_start_finds_the_weights_of_its_precision(name, folder_of, cach
 
 @pytest.mark.parametrize("precision", PRECISIONS[1:])
 def test_layers_are_narrow_before_they_are_placed(precision, cache, tmp_path, monkeypatch):
-    monkeypatch.delattr(weight_sources, "as_unread")  # which takes a network that was loaded whole
+    monkeypatch.delattr(weight_sources, "as_lazy_network")  # which takes a network that was loaded whole
     family = make_family("ltx2", weights=str(make_folder(tmp_path / "model", "2.3")), precision=precision)
     for name in ("transformer", "text_encoder"):
         network = family.load(name, conversion=conversion.Conversion(precision))

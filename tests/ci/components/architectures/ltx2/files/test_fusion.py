@@ -12,7 +12,7 @@ from torch import Tensor
 
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.hf import fusion
-from aiprod_components.architectures.hf.fusion import kept_share
+from aiprod_components.architectures.hf.fusion import preserved_fraction
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.network import JointNetwork
 from aiprod_components.kernels.float8 import narrow_weight, widen_weight
@@ -61,9 +61,9 @@ def test_a_small_lora_survives_in_the_mean_where_nearest_rounding_erases_it(part
     monkeypatch.setattr(fusion, "PART", part)
     weight, change = write(SMALL, on_grid=True)
     assert weight.numel() > 3 * 600
-    assert kept_share(weight, change, rounded(fused_weight(tmp_path, "bfloat16"))) < 0.3
+    assert preserved_fraction(weight, change, rounded(fused_weight(tmp_path, "bfloat16"))) < 0.3
     # The layer is small and few of its weights move, so the share scatters.
-    assert kept_share(weight, change, fused_weight(tmp_path, "float8")) == pytest.approx(1, abs=0.2)
+    assert preserved_fraction(weight, change, fused_weight(tmp_path, "float8")) == pytest.approx(1, abs=0.2)
 
 
 def test_every_start_has_the_same_bits_whatever_its_random_state_and_threads(write: Write, tmp_path: Path):

@@ -7,7 +7,7 @@ from threading import Lock
 AWAY_SECONDS = 5.0  # how long an unreachable server gets no new videos
 
 
-class Places:
+class ServerSlots:
     """Counts the free slots of the servers, which have `each` slots each. All threads of a replica share one instance."""
 
     def __init__(self, servers: Sequence[str], *, each: int) -> None:
