@@ -10,7 +10,7 @@ from statistics import mean
 import torch
 
 from aiprod_components.architectures import make_family
-from aiprod_components.architectures.diffusers.wan_magnitudes import FOLDER
+from aiprod_components.architectures.diffusers.family import MAGNITUDES_FOLDER
 from aiprod_components.families.magnitudes import Magnitudes, format_tables, shipped_tables
 from aiprod_components.models.tiny_decoder import TinyDecoder, write_tiny_decoder
 from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
@@ -51,7 +51,7 @@ def write_table(folder: Path, model: Model) -> Path | None:
 
 
 def _published_table(model: Model) -> Magnitudes:
-    (table,) = shipped_tables(FOLDER / f"{model.magnitudes}.json")
+    (table,) = shipped_tables(MAGNITUDES_FOLDER / f"{model.magnitudes}.json")
     return table
 
 

@@ -13,6 +13,7 @@ from aiprod_components.architectures.diffusers.builds import BUILDS, Build
 from aiprod_components.architectures.diffusers.kinds import (
     EDITING,
     KINDS,
+    LARGE,
     PARTIAL_GUIDANCE,
     RARE_FIELDS,
     WAN,
@@ -25,7 +26,6 @@ from aiprod_components.architectures.diffusers.loras import LoraReader, make_lor
 from aiprod_components.architectures.diffusers.options import DiffusersOptions
 from aiprod_components.architectures.diffusers.schedule import noise_levels
 from aiprod_components.architectures.diffusers.sparsity import VSA, Sparse
-from aiprod_components.architectures.diffusers.wan_magnitudes import published_tables
 from aiprod_components.architectures.hf.family import FolderFamily, check_packages, check_single_files
 from aiprod_components.architectures.hf.folder import (
     GGUF,
@@ -46,7 +46,7 @@ from aiprod_components.errors import CheckpointError, ConfigError, checkpoint_er
 from aiprod_components.families.base import Family, Limits, SamplingDefaults
 from aiprod_components.families.components import Description
 from aiprod_components.families.division import GUIDANCE, Division
-from aiprod_components.families.magnitudes import Magnitudes
+from aiprod_components.families.magnitudes import Magnitudes, shipped_tables
 from aiprod_components.families.options import AUTO
 from aiprod_components.hub.repositories import is_named
 from aiprod_components.lora.description import LoraFile
@@ -97,6 +97,8 @@ WAN_LATENTS = {
 Part = tuple[str, str]  # library and class
 NOTHING: Mapping[str, Part] = {}
 DEFAULTS = DiffusersOptions()
+MAGNITUDES_FOLDER = Path(__file__).with_name("magnitudes")  # MagCache's calibration tables; each file names its source
+BLOCKS_OF_14B = 40
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -189,7 +191,7 @@ class DiffusersFamily(FolderFamily):
 
     def shipped_magnitudes(self, call: Denoise | Sample) -> tuple[Magnitudes, ...]:
         is_vace_2_2 = self.always_encodes and self.has_two_transformers
-        return () if is_vace_2_2 or isinstance(call, Denoise) else published_tables(self.kind.title, call, blocks=self.blocks)
+        return () if is_vace_2_2 or isinstance(call, Denoise) else _published_tables(self.kind.title, call, blocks=self.blocks)
 
     def _steps_above_boundary(self, schedule: Schedule, *, steps: int) -> int:
         if self.boundary is None or not self.can_split:
@@ -491,3 +493,22 @@ def describe_model(
         options=options,
         parts=parts,
     )
+
+
+def _published_tables(title: str, call: Sample, *, blocks: int) -> tuple[Magnitudes, ...]:
+    """Return MagCache's published tables for a call to a Wan with this `Kind.title` and this number of transformer blocks.
+
+    For Wan 2.2 A14B text-to-video, the authors' code retains one more pass of the second transformer than their fraction of 0.4,
+    so that file says 0.43.
+    """
+    size = "14b" if blocks >= BLOCKS_OF_14B else "1.3b"
+    is_720p = call.video.height * call.video.width > LARGE
+    names = {
+        "Wan 2.1": f"wan2.1-t2v-{size}",
+        "Wan 2.1, from pictures": "wan2.1-i2v-720p" if is_720p else "wan2.1-i2v-480p",
+        "Wan VACE": f"wan2.1-vace-{size}",
+        "Wan 2.2 5B": "wan2.2-t2v-5b" if call.first_frame is None else "wan2.2-i2v-5b",
+        "Wan 2.2 A14B": "wan2.2-t2v-a14b",
+        "Wan 2.2 A14B, from pictures": "wan2.2-i2v-a14b",
+    }
+    return shipped_tables(MAGNITUDES_FOLDER / f"{names[title]}.json") if title in names else ()

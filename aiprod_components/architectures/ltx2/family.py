@@ -29,7 +29,6 @@ from aiprod_components.architectures.ltx2.folder import (
     skippable_blocks,
     variant_warning,
 )
-from aiprod_components.architectures.ltx2.loras import layer_names
 from aiprod_components.architectures.ltx2.negative_prompt import negative_prompt
 from aiprod_components.architectures.ltx2.options import VARIANTS, LTX2Options
 from aiprod_components.calls import Guidance
@@ -38,8 +37,8 @@ from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Chaining, Family, Limits, SamplingDefaults
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.hub.repositories import fetch_headers, find_name
-from aiprod_components.lora.description import LoraFile, Shapes
-from aiprod_components.lora.layers import LayerNames
+from aiprod_components.lora.description import LoraFile, Shapes, layers_in
+from aiprod_components.lora.layers import LayerNames, rename
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -65,6 +64,16 @@ UPSAMPLER = "latent_upsampler"
 DEFAULT_VERSION = "2.3"  # assumed for a folder that is not on this machine, unless its name says otherwise
 # The folder of each network, by the name that pipelines use for it.
 COMPONENT_FOLDERS = {"denoiser": "transformer", "refiner": "transformer", "upsampler": UPSAMPLER, "temporal_upsampler": TEMPORAL}
+# Regex replacements that turn a layer's name in diffusers into its original name. LoRAs use either.
+LTX2_NAMES = {
+    r"^(audio_)?proj_in": r"\1patchify_proj",
+    r"^(audio_)?time_embed": r"\1adaln_single",
+    r"^(audio_)?prompt_adaln": r"\1prompt_adaln_single",
+    r"^av_cross_attn_(video|audio)_scale_shift": r"av_ca_\1_scale_shift_adaln_single",
+    r"^av_cross_attn_(video|audio)_(a2v|v2a)_gate": r"av_ca_\2_gate_adaln_single",
+    r"(video|audio)_a2v_cross_attn_scale_shift_table": r"scale_shift_table_a2v_ca_\1",
+    r"norm_([qk])$": r"\1_norm",
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -304,3 +313,11 @@ def _guidance(version: Version, *, blocks: int, is_distilled: bool) -> Guidance:
         return Guidance()
     guidance = Guidance(scale=3.0, rescale=0.7, modality_scale=3.0)
     return replace(guidance, stg_scale=1.0, stg_blocks=(min(version.skipped_block, blocks - 1),)) if blocks else guidance
+
+
+def layer_names(weights: Shapes) -> LayerNames:
+    """Return the layer names of a transformer with these weights. LoRAs cannot change its norms and tables, which a batch shares."""
+    known = layers_in(weights)
+    every = {key.removesuffix(".weight"): shape for key, shape in weights.items() if not key.endswith(".bias")}
+    fixed = {name: shape for name, shape in every.items() if name not in known}
+    return LayerNames(known, aliases={rename(name, LTX2_NAMES): name for name in every}, fixed=fixed)

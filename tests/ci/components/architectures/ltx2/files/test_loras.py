@@ -14,8 +14,7 @@ from safetensors.torch import save_file
 from torch import Tensor
 
 from aiprod_components.architectures import make_family
-from aiprod_components.architectures.ltx2.family import LTX2Family
-from aiprod_components.architectures.ltx2.loras import layer_names
+from aiprod_components.architectures.ltx2.family import LTX2Family, layer_names
 from aiprod_components.architectures.ltx2.network import JointNetwork
 from aiprod_components.calls import LoraUse, Pin
 from aiprod_components.errors import InvalidRequestError
