@@ -131,8 +131,8 @@ class FlowStage(PreparesSampling):
         """Keep the block cache too: without it the request would go on to another video."""
         return make_checkpoint(state, block_cache={kind: (each.changed, each.added) for kind, each in state.block_cache.items()})
 
-    def resume(self, state: FlowState, kept: TensorTree) -> FlowState:
-        resumed, more = resume(state, kept, device=self._device)
+    def resume(self, state: FlowState, checkpoint: TensorTree) -> FlowState:
+        resumed, more = resume(state, checkpoint, device=self._device)
         return replace(resumed, block_cache={kind: Computed(*each) for kind, each in more["block_cache"].items()})
 
     @torch.inference_mode()

@@ -106,7 +106,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
     def finish(self, state: LoopState) -> TensorTree:
         """Return the input of the VAE decoder, or of `denoiser_2`. Raises NumericalError after an overflow, which gives a black video."""
         if state.call.high_steps is not None and not isinstance(state.call, SampleRest):
-            return _kept(state)
+            return _as_checkpoint(state)
         return _to_decode(state)
 
     @torch.inference_mode()
@@ -119,12 +119,12 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
 
     def save_checkpoint(self, state: LoopState) -> TensorTree:
         """Return a sampler checkpoint. Of the cached passes it holds only the arguments, since their results take gigabytes."""
-        return _kept(state, asked=list(state.asked.items()))
+        return _as_checkpoint(state, asked=list(state.asked.items()))
 
     @torch.inference_mode()
-    def resume(self, state: LoopState, kept: TensorTree) -> LoopState:
+    def resume(self, state: LoopState, checkpoint: TensorTree) -> LoopState:
         """Restore a state from a checkpoint. With `cache` or before a skipped pass, recomputing the cached passes takes up to one step."""
-        values = kept.open(self._device)
+        values = checkpoint.open(self._device)
         asked = dict(values.pop("asked", ()))
         passes = [
             PassRequest(name, number, args, kwargs, state.call.loras, remembers=True) for (name, number), (args, kwargs) in asked.items()
@@ -187,7 +187,7 @@ def _to_decode(state: LoopState) -> TensorTree:
     return TensorTree.of(state.result)
 
 
-def _kept(state: LoopState, **more: Any) -> TensorTree:
+def _as_checkpoint(state: LoopState, **more: Any) -> TensorTree:
     return TensorTree.of({"taken": state.taken, "carried": state.carried, "result": state.result, **more})
 
 

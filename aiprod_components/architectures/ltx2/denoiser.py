@@ -132,9 +132,9 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         return make_checkpoint(state, noise=state.noise_state, asked=state.asked)
 
     @torch.inference_mode()
-    def resume(self, state: JointState, kept: TensorTree) -> JointState:
+    def resume(self, state: JointState, checkpoint: TensorTree) -> JointState:
         """Restore a state from a checkpoint. With `cache` or before a skipped pass, this recomputes each cached pass once."""
-        resumed, more = resume(state, kept, device=self._device)
+        resumed, more = resume(state, checkpoint, device=self._device)
         asked: dict[Pass, PassInputs] = more.get("asked", {})
         passes: dict[Pass, Computed] = {}
         for step in {each[0] for each in asked.values()}:  # in the original batches, since rounding depends on them

@@ -95,8 +95,8 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         made = on_host.run_some(blocks[:at], values | {"generator": generator})
 
         read = {each.name for block in blocks[at:] for each in block.inputs}.union(*made.kwargs_mapping.values()) - {"generator"}
-        kept = TensorTree.of({name: value for name, value in made.values.items() if name in read})
-        return LoopSetup(blocks[at], blocks[at + 1 :], kept, made.kwargs_mapping, schedulers, generator.get_state())
+        needed = TensorTree.of({name: value for name, value in made.values.items() if name in read})
+        return LoopSetup(blocks[at], blocks[at + 1 :], needed, made.kwargs_mapping, schedulers, generator.get_state())
 
     @torch.inference_mode()
     def start(self, call: Sample | PreparedSampling) -> LoopState:
@@ -124,12 +124,12 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
 
     def save_checkpoint(self, state: LoopState) -> TensorTree:
         """Return a sampler checkpoint. Of a cached pass it holds the input, not the result, which is many times as large."""
-        kept = vars(state.point)
-        return TensorTree.of(kept if state.added_at is None else kept | {"added_at": vars(state.added_at)})
+        point = vars(state.point)
+        return TensorTree.of(point if state.added_at is None else point | {"added_at": vars(state.added_at)})
 
-    def resume(self, state: LoopState, kept: TensorTree) -> LoopState:
+    def resume(self, state: LoopState, checkpoint: TensorTree) -> LoopState:
         """Restore a state from a checkpoint. With `cache` or before a skipped pass, recomputing the cached pass takes one step."""
-        values = kept.open(CPU)
+        values = checkpoint.open(CPU)
         if "added_at" in values:
             (state,) = self.step([replace(state, point=self._open_point(values["added_at"]))])
         return replace(state, point=self._open_point(values), heading=None)
@@ -141,8 +141,8 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
             return self._tiny.preview(self._unpack(after, after.heading)["latents"])
         return None if self._colours is None else self._colours.frames(self._unpack(after, after.heading)["latents"])
 
-    def _open_point(self, kept: Values) -> Point:
-        return Point(kept["done"], {name: each.to(self._device) for name, each in kept["latents"].items()}, kept["generator"])
+    def _open_point(self, saved: Values) -> Point:
+        return Point(saved["done"], {name: each.to(self._device) for name, each in saved["latents"].items()}, saved["generator"])
 
     def _to_decode(self, state: LoopState, latents: Latents) -> TensorTree:
         if not all(each.isfinite().all() for each in latents.values()):
