@@ -63,3 +63,10 @@ def test_links_between_pages_lead_to_files() -> None:
     links = [(page, target) for page in pages for target in re.findall(r"\]\(([^)#: ]+)(?:#[^)]*)?\)", page.read_text(encoding="utf-8"))]
     assert len(links) > 40
     assert [f"{page.name}: {target}" for page, target in links if not (page.parent / target).exists()] == []
+
+
+@pytest.mark.parametrize("page", ["ARCHITECTURE.md", "docs/internals/extending.md"])
+def test_the_source_files_that_a_guide_to_the_code_names_exist(page) -> None:
+    named = set(re.findall(r"`([a-z_0-9/]+\.py)`", (ROOT / page).read_text(encoding="utf-8")))
+    assert len(named) > 20
+    assert {name for name in named if not any(path.match(name) for path in SOURCES)} == set()

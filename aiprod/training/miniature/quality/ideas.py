@@ -1,6 +1,6 @@
 """Find example prompts that the miniature renders well, in each language. The playground and the warnings recommend them.
 
-Usage: python -m aiprod_components.lab.quality.ideas [LANGUAGE ...]
+Usage: python -m aiprod.training.miniature.quality.ideas [LANGUAGE ...]
 
 The phrasings of each example scene are ranked by how well the denoiser's cross-attention understands them. The first one whose
 video passes the judge is written to ideas.json.

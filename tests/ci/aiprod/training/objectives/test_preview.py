@@ -55,7 +55,7 @@ def test_the_recipe_writes_a_preview_that_the_family_loads(tmp_path: Path):
 def test_the_fit_ends_with_all_cores(tmp_path: Path) -> None:
     """MKL can hang with several threads, which the tests' own process never has."""
     objective_of(tmp_path)  # puts the VAE there
-    script = "import aiprod.training.__main__"
+    script = "import aiprod.training.miniature.__main__"
     places = ("--output", tmp_path, "--folder", tmp_path / "run")
     run_fresh(script, RECIPE, *places, f"threads={usable_cores()}", "clips=[{size: 32, num_frames: 9, count: 2}]")
     assert (tmp_path / "preview.safetensors").is_file()
