@@ -29,7 +29,7 @@ class VAEDecoder(VideoDecoder):
         super().__init__(family, device=device)
         self._grid = family.grid
         self._vae: Any = load_shared(family, "vae_decoder", "vae", device=device)
-        self._room = NO_BUDGET if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
+        self._budget = NO_BUDGET if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
 
     @overload
     def run(self, call: DecodeVideo, progress: Progress) -> Video: ...
@@ -55,7 +55,7 @@ class VAEDecoder(VideoDecoder):
     def decoding_bytes(self, call: DecodeVideo | DecodeClip) -> float:
         if isinstance(call, DecodeVideo) and len(call.decoded) == len(call.clips):  # all clips are decoded already; only encoding is left
             return 0.0
-        return working_bytes(self._room, self._vae, self._grid.shape_of(call.video)[1:])
+        return working_bytes(self._budget, self._vae, self._grid.shape_of(call.video)[1:])
 
     def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
         yield from (cast(DecodedClip, clip).pixels for clip in call.decoded)
@@ -68,7 +68,7 @@ class VAEDecoder(VideoDecoder):
     ) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         """Yield the frames of clips piece by piece, without the `repeated` first of the first clip and the `overlap` of each later one."""
         clips = [clip.video for clip in latents]
-        tilings = [tiling_in(self._room, self._vae, clip.shape[3], clip.shape[4]) for clip in clips]
+        tilings = [tiling_in(self._budget, self._vae, clip.shape[3], clip.shape[4]) for clip in clips]
         total = sum(count_chunks(clip.shape[2], tiling=tiling) for clip, tiling in zip(clips, tilings, strict=True))
         done = 0
         for clip, tiling in zip(clips, tilings, strict=True):

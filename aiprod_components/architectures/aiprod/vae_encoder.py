@@ -46,7 +46,7 @@ _Call = EncodeImage | FramesCall | _Prepared
 class VAEEncoder:
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._vae = cast(VideoVAE, load_shared(family, "vae_encoder", "vae", device=device))
-        self._room = NO_BUDGET if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
+        self._budget = NO_BUDGET if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
         self._family, self._grid, self._device = family, family.grid, device
         self._images = ImageCache()
 
@@ -56,7 +56,7 @@ class VAEEncoder:
         return count_frame_bytes(call) if isinstance(call, FramesCall) else 0
 
     def working_bytes(self, call: Any) -> float:
-        return working_bytes(self._room, self._vae, self._grid.shape_of(video_of(call))[1:])
+        return working_bytes(self._budget, self._vae, self._grid.shape_of(video_of(call))[1:])
 
     def prepare(self, call: _Call, progress: Progress) -> _Prepared:
         if isinstance(call, EncodeImage):
@@ -86,7 +86,7 @@ class VAEEncoder:
     def _tail(self, call: EncodeTail) -> Tensor:
         """Decode the last frames of a clip, and encode them as a clip of their own."""
         latents = cast(Latents, call.latents).video.to(self._device)
-        count, tiling = self._grid.frames_in(call.latent_frames), tiling_in(self._room, self._vae, latents.shape[3], latents.shape[4])
+        count, tiling = self._grid.frames_in(call.latent_frames), tiling_in(self._budget, self._vae, latents.shape[3], latents.shape[4])
         return self._compress(decode_last(self._vae, latents, count=count, tiling=tiling))
 
     def _encode(self, pixels: UInt8[Tensor, "1 T H W 3"], *, watch: Callable[[], None]) -> Tensor:
@@ -99,5 +99,5 @@ class VAEEncoder:
         return self._compress(rearrange(pixels, "b t h w c -> b c t h w"), load)
 
     def _compress(self, frames: Shaped[Tensor, "1 3 T H W"], load: Callable[[Tensor], Tensor] = lambda chunk: chunk) -> Tensor:
-        tiling = tiling_in(self._room, self._vae, frames.shape[3] // self._grid.space, frames.shape[4] // self._grid.space)
+        tiling = tiling_in(self._budget, self._vae, frames.shape[3] // self._grid.space, frames.shape[4] // self._grid.space)
         return torch.cat(list(encode_stream(self._vae, frames, tiling=tiling, load=load)), dim=2)

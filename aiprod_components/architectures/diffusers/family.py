@@ -128,13 +128,13 @@ class DiffusersFamily(FolderFamily):
 
         That is two blocks of a Wan; one of a stage's two transformers, since only one computes at a time; and UMT5's large embeddings.
         """
-        shares = dict(super().offload_fractions)
+        fractions = dict(super().offload_fractions)
         if self.blocks and self.build.has_wan_layers:
-            shares |= {stage: min(BLOCKS_ON_GPU / self.blocks + AROUND_BLOCKS, shares[stage]) for stage in POOLS}
-        shares["denoiser"] /= max(len(self.networks_of("denoiser")), 1)
+            fractions |= {stage: min(BLOCKS_ON_GPU / self.blocks + AROUND_BLOCKS, fractions[stage]) for stage in POOLS}
+        fractions["denoiser"] /= max(len(self.networks_of("denoiser")), 1)
         if self.parts["text_encoder"][1] == "UMT5EncoderModel":
-            shares["text_encoder"] = UMT5_EMBEDDINGS
-        return shares
+            fractions["text_encoder"] = UMT5_EMBEDDINGS
+        return fractions
 
     @property
     def absent_fields(self) -> Mapping[str, str]:

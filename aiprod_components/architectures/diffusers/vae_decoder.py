@@ -60,7 +60,7 @@ class DiffusersVAEDecoder(MultiRankDecoder):
         super().__init__(family, partial(TiledVAE, family), device=device, ranks=ranks)
         self._tiling = family.options.tiling
         self._rank_count = 1 if ranks is None else ranks.count
-        self._room = FORCED_BUDGETS.get(self._tiling) or memory_budget_of(family, device)
+        self._budget = FORCED_BUDGETS.get(self._tiling) or memory_budget_of(family, device)
         can_choose = not family.options.reference and kind_of(self._local.vae) is not None
         self._has_fixed_tiles = not can_choose or (self._tiling == "always" and not self._local.streams)
 
@@ -81,11 +81,11 @@ class DiffusersVAEDecoder(MultiRankDecoder):
         vae = self._local.vae
         if kind_of(vae) is None:
             return None
-        room = self._room
+        budget = self._budget
         if self._has_fixed_tiles:
-            room = FORCED_BUDGETS["always" if self._is_tiled(call.video) else "never"]
+            budget = FORCED_BUDGETS["always" if self._is_tiled(call.video) else "never"]
         (latents, *_), _ = cast(TensorTree, call.clips[0]).open(CPU)
-        return working_bytes(vae, latents, call.video, room=room, ranks=self._rank_count)
+        return working_bytes(vae, latents, call.video, budget=budget, ranks=self._rank_count)
 
     def _is_tiled(self, video: VideoShape) -> bool:
         """Return whether a video gets fixed tiles, or stays whole."""
@@ -98,7 +98,7 @@ class DiffusersVAEDecoder(MultiRankDecoder):
 
     def _decode_chosen(self, clip: TensorTree, video: VideoShape, progress: Progress) -> Iterator[Tensor]:
         (latents, *_), _ = clip.open(CPU)
-        mosaic = choose_mosaic(self._local.vae, latents, video, room=self._room, ranks=self._rank_count)
+        mosaic = choose_mosaic(self._local.vae, latents, video, budget=self._budget, ranks=self._rank_count)
         pieces = latents.shape[2] if self._local.streams else 1
         rounds = range(0, len(mosaic.windows), self._rank_count)
         blended: dict[int, Tensor] = {}

@@ -88,9 +88,9 @@ class Mosaic:
         return frames
 
 
-def working_bytes(vae: Any, latents: Tensor, video: VideoShape, *, room: MemoryBudget, ranks: int) -> float:
+def working_bytes(vae: Any, latents: Tensor, video: VideoShape, *, budget: MemoryBudget, ranks: int) -> float:
     """Estimate the memory that a VAE whose kind is known takes, in the tiles that it gets."""
-    rows, columns = choose_mosaic(vae, latents, video, room=room, ranks=ranks).windows[0]
+    rows, columns = choose_mosaic(vae, latents, video, budget=budget, ranks=ranks).windows[0]
     return WORKSPACE * _count_bytes(vae, video, (_count_frames(latents), rows.stop, columns.stop))
 
 
@@ -113,7 +113,7 @@ def _count_frames(latents: Tensor) -> int:
     return latents.shape[2] if latents.ndim == 5 else 1
 
 
-def choose_mosaic(vae: Any, latents: Tensor, video: VideoShape, *, room: MemoryBudget, ranks: int) -> Mosaic:
+def choose_mosaic(vae: Any, latents: Tensor, video: VideoShape, *, budget: MemoryBudget, ranks: int) -> Mosaic:
     """Choose the tiles for a VAE whose kind is known."""
     space = space_of(vae)
     kind = VAES[type(vae).__name__, space]
@@ -121,5 +121,5 @@ def choose_mosaic(vae: Any, latents: Tensor, video: VideoShape, *, room: MemoryB
     sides = latents.shape[-2:]
     in_time = [Cut(1, _count_frames(latents))]
     cuts = [in_time, *(find_cuts(side, small=kind.small // space, overlap=overlap) for side in sides)]
-    _, *sizes = choose_size(cuts, partial(_count_bytes, vae, video), room, is_modest=is_modest(vae, video), ranks=ranks)
+    _, *sizes = choose_size(cuts, partial(_count_bytes, vae, video), budget, is_modest=is_modest(vae, video), ranks=ranks)
     return Mosaic(*(tiles_along(side, tile=max(size, overlap + 1), overlap=overlap) for side, size in zip(sides, sizes, strict=True)))

@@ -204,7 +204,9 @@ class LTX2Family(FolderFamily):
 
     @property
     def float8_fractions(self) -> Mapping[str, float]:
-        return {stage: share for stage, share in super().float8_fractions.items() if not self.is_quantized(self.networks_of(stage)[0])}
+        return {
+            stage: fraction for stage, fraction in super().float8_fractions.items() if not self.is_quantized(self.networks_of(stage)[0])
+        }
 
     @property
     def offload_fractions(self) -> Mapping[str, float]:

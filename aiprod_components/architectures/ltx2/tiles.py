@@ -53,10 +53,10 @@ FOOTPRINT = Footprint(100, 345)  # memory needed by the encoder, and by the deco
 
 
 def decode_tiled(
-    decode: RunAll, latents: Float[Tensor, "B C T H W"], *, tiling: str, room: MemoryBudget | None = None, ranks: int = 1
+    decode: RunAll, latents: Float[Tensor, "B C T H W"], *, tiling: str, budget: MemoryBudget | None = None, ranks: int = 1
 ) -> Iterator[Float[Tensor, "B 3 t h w"]]:
     """Decode latents. Large videos come a few frames at a time."""
-    size = fit_tile(latents, LATENTS, tiling=tiling, room=room, ranks=ranks)
+    size = fit_tile(latents, LATENTS, tiling=tiling, budget=budget, ranks=ranks)
     return run_tiled(decode, latents, size=size, given=LATENTS, made=PIXELS)
 
 
@@ -70,7 +70,7 @@ def encode_tiled(
     frames: Shaped[Tensor, "1 3 T H W"],
     *,
     tiling: str,
-    room: MemoryBudget | None = None,
+    budget: MemoryBudget | None = None,
     watch: Callable[[], None] = lambda: None,
 ) -> Float[Tensor, "1 C t h w"]:
     """Encode values from -1 to 1 on the VAE's device, or bytes in RAM.
@@ -92,15 +92,15 @@ def encode_tiled(
 
     # Bytes get the tiles that their values would get, and so the same latents.
     as_values = torch.empty((), dtype=vae.dtype).expand(frames.shape)
-    size = fit_tile(as_values, PIXELS, tiling=tiling, room=room)
+    size = fit_tile(as_values, PIXELS, tiling=tiling, budget=budget)
     latents = run_tiled(partial(map, encode), frames, size=size, given=PIXELS, made=LATENTS, load=load)
     return torch.cat(list(latents), dim=2)
 
 
-def fit_tile(x: Tensor, unit: Unit, *, tiling: str, room: MemoryBudget | None, ranks: int = 1) -> TileSize:
+def fit_tile(x: Tensor, unit: Unit, *, tiling: str, budget: MemoryBudget | None, ranks: int = 1) -> TileSize:
     """Choose the tiles for a video: with `auto` the largest that fit the memory budget, and without a budget fixed ones."""
     frames, *sides = whole = count_latents(x, unit)
-    if room is None or tiling != "auto":
+    if budget is None or tiling != "auto":
         return choose_tile(tiling, math.prod(whole))
 
     def need(tile: Size) -> float:
@@ -108,16 +108,16 @@ def fit_tile(x: Tensor, unit: Unit, *, tiling: str, room: MemoryBudget | None, r
 
     cuts = [find_cuts(frames, small=TILE.frames, overlap=TILE.shared_frames)]
     cuts += [find_cuts(side, small=TILE.side, overlap=TILE.shared_side) for side in sides]
-    frames, height, width = choose_size(cuts, need, room, is_modest=math.prod(whole) <= LARGE, ranks=ranks)
+    frames, height, width = choose_size(cuts, need, budget, is_modest=math.prod(whole) <= LARGE, ranks=ranks)
     return replace(TILE, frames=frames, side=height, width=width)
 
 
-def working_bytes(latents: Size, unit: Unit, *, dtype: torch.dtype, tiling: str, room: MemoryBudget | None, ranks: int = 1) -> float:
+def working_bytes(latents: Size, unit: Unit, *, dtype: torch.dtype, tiling: str, budget: MemoryBudget | None, ranks: int = 1) -> float:
     """Estimate the memory for a video with so many latents, in the tiles that it gets. `unit` is that of the VAE's input."""
     frames, height, width = latents
     shape = (1, CHANNELS[unit], (frames - 1) * unit.frames + 1, height * unit.side, width * unit.side)
     x = torch.empty((), dtype=dtype).expand(shape)
-    size = fit_tile(x, unit, tiling=tiling, room=room, ranks=ranks)
+    size = fit_tile(x, unit, tiling=tiling, budget=budget, ranks=ranks)
     tile = (min(size.frames, frames), min(size.side, height), min(size.width or size.side, width))
     return WORKSPACE * _count_bytes(tile, x, unit)
 

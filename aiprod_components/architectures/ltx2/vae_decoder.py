@@ -27,7 +27,7 @@ class LTX2VAEDecoder(MultiRankDecoder):
         super().__init__(family, partial(TileDecoder, family), device=device, ranks=ranks)
         self._normalization = Normalization.of_video(family, device=device)
         self._dtype, self._tiling = family.dtype, family.options.tiling
-        self._room = None if family.options.reference else memory_budget_of(family, device)
+        self._budget = None if family.options.reference else memory_budget_of(family, device)
         self._rank_count = 1 if ranks is None else ranks.count
 
     def vae_frames(self, call: DecodeVideo, progress: Progress) -> Iterator[Pixels]:
@@ -36,7 +36,7 @@ class LTX2VAEDecoder(MultiRankDecoder):
             repeated = call.overlap if number > 1 else 0  # frames that overlap the previous clip, and are dropped
             latents = self._normalization.denormalize(cast(Latents, clip).video.to(self._device, self._dtype))
             latents = latents.to(self._local.vae.dtype)
-            for part in decode_tiled(self._decode, latents, tiling=self._tiling, room=self._room, ranks=self._rank_count):
+            for part in decode_tiled(self._decode, latents, tiling=self._tiling, budget=self._budget, ranks=self._rank_count):
                 yield from in_bytes(part[:, :, repeated:])
                 repeated = max(repeated - part.shape[2], 0)
             progress.advance(number, len(call.clips))
@@ -44,7 +44,9 @@ class LTX2VAEDecoder(MultiRankDecoder):
     def decoding_bytes(self, call: DecodeVideo) -> float:
         frames, height, width = max(cast(Latents, clip).video.shape[2:] for clip in call.clips)
         dtype = self._local.vae.dtype
-        return working_bytes((frames, height, width), LATENTS, dtype=dtype, tiling=self._tiling, room=self._room, ranks=self._rank_count)
+        return working_bytes(
+            (frames, height, width), LATENTS, dtype=dtype, tiling=self._tiling, budget=self._budget, ranks=self._rank_count
+        )
 
     def _decode(self, tiles: list[Tensor]) -> Iterable[Tensor]:
         if self._ranks is None or len(tiles) == 1:

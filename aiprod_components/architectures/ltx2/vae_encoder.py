@@ -60,7 +60,7 @@ class LTX2VAEEncoder:
         self._normalization = Normalization.of_video(family, device=device)
         self._family, self._device = family, device
         self._tiling = family.options.tiling
-        self._room = None if family.options.reference else memory_budget_of(family, device)
+        self._budget = None if family.options.reference else memory_budget_of(family, device)
         self._images = ImageCache()
 
     def prepared_bytes(self, call: _Call) -> int:
@@ -71,7 +71,7 @@ class LTX2VAEEncoder:
     def working_bytes(self, call: Any) -> float:
         _, frames, height, width = self._family.grid.shape_of(video_of(call))
         unit = LATENTS if isinstance(call, EncodeTail) else PIXELS
-        return working_bytes((frames, height, width), unit, dtype=self._vae.dtype, tiling=self._tiling, room=self._room)
+        return working_bytes((frames, height, width), unit, dtype=self._vae.dtype, tiling=self._tiling, budget=self._budget)
 
     def prepare(self, call: _Call, progress: Progress) -> _Prepared:
         if isinstance(call, EncodeImage):
@@ -94,7 +94,7 @@ class LTX2VAEEncoder:
                 frames = rearrange(pixels, "b t h w c -> b c t h w")
             case EncodeTail():
                 frames = self._tail(prepared)
-        latents = encode_tiled(self._vae, frames, tiling=self._tiling, room=self._room, watch=lambda: progress.advance(0, 1))
+        latents = encode_tiled(self._vae, frames, tiling=self._tiling, budget=self._budget, watch=lambda: progress.advance(0, 1))
         progress.advance(1, 1)
         return Latents(self._normalization.normalize(latents.float()).cpu(), picture=seen)
 
@@ -121,7 +121,7 @@ class LTX2VAEEncoder:
     def _tail(self, call: EncodeTail) -> Float[Tensor, "1 3 T H W"]:
         """Decode the whole clip, because the decoder is causal, and return its last frames."""
         latents = self._normalization.denormalize(cast(Latents, call.latents).video.to(self._device)).to(self._vae.dtype)
-        frames = torch.cat(list(decode_tiled(partial(decode_each, self._vae), latents, tiling=self._tiling, room=self._room)), dim=2)
+        frames = torch.cat(list(decode_tiled(partial(decode_each, self._vae), latents, tiling=self._tiling, budget=self._budget)), dim=2)
         return frames[:, :, -self._family.grid.frames_in(call.latent_frames) :].clamp(-1, 1)
 
 

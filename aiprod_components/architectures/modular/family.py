@@ -172,8 +172,8 @@ class ModularFamily(FolderFamily):
 
     @property
     def float8_fractions(self) -> Mapping[str, float]:
-        shares = self.kind.float8_fractions.items()
-        return {stage: share for stage, share in shares if not any(map(self.is_quantized, self.networks_of(stage)))}
+        fractions = self.kind.float8_fractions.items()
+        return {stage: fraction for stage, fraction in fractions if not any(map(self.is_quantized, self.networks_of(stage)))}
 
     @property
     def offload_fractions(self) -> Mapping[str, float]:

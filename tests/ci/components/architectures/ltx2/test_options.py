@@ -309,7 +309,7 @@ def test_large_videos_are_tiled_unless_told_otherwise(tiling: str, latents: int,
 def test_tiles_that_fit_the_room_need_not_be_square(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(tiles, "TILE", TIGHT)
     x = torch.randn(1, 3, 10, 6, 8, generator=torch.Generator().manual_seed(0))
-    size = tiles.fit_tile(x, LATENTS, tiling="auto", room=NO_BUDGET)
+    size = tiles.fit_tile(x, LATENTS, tiling="auto", budget=NO_BUDGET)
     assert (size.frames, size.side, size.width) == (7, 4, 5)
     torch.testing.assert_close(torch.cat([*run_tiled(partial(map, spread), x, size=size, given=LATENTS, made=PIXELS)], dim=2), spread(x))
 
