@@ -156,7 +156,7 @@ def changed(value: Any) -> Iterator[Any]:
 
 
 def test_every_kind_of_call_has_a_sample_with_something_in_every_field():
-    offered = vars(calls) | vars(calls.pictures)
+    offered = vars(calls) | vars(calls.images)
     kinds = {kind for kind in offered.values() if isinstance(kind, type) and issubclass(kind, Call) and is_dataclass(kind)}
     assert {type(sample) for sample in SAMPLES} == kinds
     assert all(getattr(sample, field.name) not in (None, ()) for sample in SAMPLES for field in fields(sample))  # type: ignore[arg-type]
