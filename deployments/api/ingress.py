@@ -12,7 +12,7 @@ from ray.serve.exceptions import RayServeException
 from ray.serve.handle import DeploymentHandle
 
 from deployments.api.cluster_drain import ClusterDrain
-from deployments.api.cluster_report import ClusterReport, Known
+from deployments.api.cluster_report import ClusterReport, HeadReport
 from deployments.api.front_calls import FrontCalls
 from deployments.api.grpc.serve_methods import add_grpc_methods
 from deployments.api.grpc.servicer import GrpcService
@@ -124,7 +124,7 @@ class Ingress(Stoppable):
             # The job's row is cancelled already; the dispatcher sees it at its next heartbeat.
             log.warning("telling the dispatcher to cancel %s failed: %s", job_id, type(error).__name__)
 
-    def _health_of(self, known: Known) -> dict[str, Any]:
+    def _health_of(self, known: HeadReport) -> dict[str, Any]:
         return health_of(self._report.states(known), weakened=known.survey.weakened)
 
     async def _health(self) -> dict[str, Any]:
