@@ -115,7 +115,7 @@ class WaitingInSteps(Waiting):
     def save_checkpoint(self, state: State) -> None:
         return None
 
-    def resume(self, state: State, kept: object) -> State:
+    def resume(self, state: State, checkpoint: object) -> State:
         return state
 
     def preview(self, before: State, after: State) -> None:

@@ -93,8 +93,8 @@ class SamplerStandIn:
     def save_checkpoint(self, state):
         return TensorTree.of((asdict(state.trace), torch.tensor([state.done])))
 
-    def resume(self, state, kept):
-        return replace(state, trace=Trace.of(kept), done=int(kept.open(torch.device("cpu"))[1]))
+    def resume(self, state, checkpoint):
+        return replace(state, trace=Trace.of(checkpoint), done=int(checkpoint.open(torch.device("cpu"))[1]))
 
     def preview(self, before, after):
         return torch.zeros(1, 8, 8, 3, dtype=torch.uint8)

@@ -53,8 +53,8 @@ class Counter:
     def save_checkpoint(self, state):
         return TensorTree.of(state.done)
 
-    def resume(self, state, kept):
-        return replace(state, done=kept.open(torch.device("cpu")))
+    def resume(self, state, checkpoint):
+        return replace(state, done=checkpoint.open(torch.device("cpu")))
 
 
 class Whole:
