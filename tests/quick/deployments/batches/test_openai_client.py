@@ -130,7 +130,7 @@ def test_what_is_beyond_a_limit_is_refused_with_the_way_out(make_world, monkeypa
         world.send([line("a")])
     with pytest.raises(openai.RateLimitError, match="200000 bytes; delete some"):
         world.send(["{}"] * 50_000)
-    monkeypatch.setattr(batch_routes, "MOST_BYTES", 10)
+    monkeypatch.setattr(batch_routes, "MAX_FILE_BYTES", 10)
     with pytest.raises(openai.APIStatusError, match="at most 10 bytes"):
         world.send(["{}"] * 5000)
     assert len(world.storage.artifacts.keys_under("files")) == len(list(world.openai.files.list()))
