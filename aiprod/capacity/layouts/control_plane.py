@@ -9,7 +9,7 @@ from limits import parse
 from aiprod.capacity.layouts.layout import Layout
 from deployments.api.http.poll_hint import poll_after
 from deployments.config.settings import ApiArgs, QueueArgs
-from deployments.replica.progress import MAX_SECONDS, REPORT_SECONDS, SHARE
+from deployments.replica.progress import MAX_SECONDS, REPORT_FRACTION, REPORT_SECONDS
 from deployments.service.documents.videos import Video
 
 # CPU seconds on a 2 GHz Xeon with PostgreSQL; benchmarks/control-plane.md has the measurements.
@@ -70,7 +70,7 @@ def count_reports(seconds: float) -> int:
     """Return the most reports of a call that works so long while nobody watches."""
     reports, worked = 0, 0.0
     while worked < seconds:
-        worked += min(max(REPORT_SECONDS, SHARE * worked), MAX_SECONDS)
+        worked += min(max(REPORT_SECONDS, REPORT_FRACTION * worked), MAX_SECONDS)
         reports += 1
     return reports
 
