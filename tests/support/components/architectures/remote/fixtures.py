@@ -2,7 +2,7 @@
 
 import pytest
 
-from aiprod_components.architectures.remote import deletion, engine, overlaps, places
+from aiprod_components.architectures.remote import deletion, engine, overlaps, slots
 from tests.support.components.architectures.remote.engines import SECOND
 
 
@@ -10,5 +10,5 @@ from tests.support.components.architectures.remote.engines import SECOND
 def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(engine, "POLL_SECONDS", 0.01)
     monkeypatch.setattr(deletion, "FIRST_PAUSE", 0.01)
-    monkeypatch.setattr(places, "AWAY_SECONDS", 0.02)
+    monkeypatch.setattr(slots, "AWAY_SECONDS", 0.02)
     monkeypatch.setattr(overlaps, "CLOCK_SECONDS", SECOND)
