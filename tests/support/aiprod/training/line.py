@@ -39,7 +39,7 @@ class Line(Objective):
 
 
 def unreadable(loss):
-    raise InvalidMediaError("torn.mp4 is damaged; send it again", field="torn.mp4")
+    raise InvalidMediaError("torn.mp4 is damaged", field="torn.mp4", hint="send it again")
 
 
 def not_finite(loss):
