@@ -1,7 +1,7 @@
-"""Measure stage times, hops, overhead and contention from finished videos.
+"""Derive stage times (times.yaml) from the timings of finished videos, so that simulations match a real server.
 
-Videos that ran alone give the times of their steps, which had all cores and never waited. The others give the contention: the exponent with
-which the simulated stages are as busy as the measured ones.
+Videos that ran alone had all cores and never waited. They give the time of each step, of each hop (sending a call to its stage), and
+the job's overhead. Videos that overlapped give the contention: how much stages slow down when they share cores.
 """
 
 from collections import defaultdict
@@ -31,14 +31,14 @@ from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 
 COMPLETED = "completed"
-# How a job's overhead is split: before it can be claimed, and in its slot. The rest comes after its end.
+# Fractions of a job's overhead: before a dispatcher can claim it, and while it holds a slot. The rest comes after its end.
 BEFORE, HELD = 0.25, 0.4
-STEEPEST, HALVINGS = 4.0, 12
-MET = 1.05  # if the steepest exponent changes less than this, too few steps overlapped to fit one
+STEEPEST, HALVINGS = 4.0, 12  # the search for the contention exponent: its upper bound, and its bisection steps
+MET = 1.05  # if even the largest exponent slows steps by less than this factor, too few overlapped to fit one
 
 
 class Receipt(BaseModel):
-    """What a step took, as the API shows it."""
+    """The timings of one step of a job, as the API returns them."""
 
     step: str
     stage: str
@@ -60,7 +60,7 @@ class Row(BaseModel):
 
 
 class LoadTest(BaseModel):
-    """The JSON of a load test, as far as it is needed here."""
+    """The fields of a load test's JSON result that calibration needs."""
 
     rows: list[Row] = Field(min_length=1)
 
@@ -95,7 +95,7 @@ class FinishedVideo:
 
     @property
     def unaccounted(self) -> float:
-        """Seconds besides its steps and hops."""
+        """The seconds of its latency that neither steps nor hops explain."""
         seconds = {receipt.step: receipt.queued_seconds + receipt.run_seconds + receipt.host_seconds for receipt in self.receipts}
         ends: list[float] = []
         for task in self.graph.tasks:

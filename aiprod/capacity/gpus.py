@@ -1,4 +1,4 @@
-"""GPUs by the figures of their data sheets, or by those that `aiprod doctor --gpu` has measured."""
+"""List the known GPUs with their memory and speed, and look one up by name, by memory size or from an `aiprod doctor --gpu` report."""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -13,14 +13,14 @@ from aiprod_components.errors import InvalidRequestError
 
 @dataclass(frozen=True)
 class GPUKind:
-    """A kind of GPU: gigabytes of memory and, where known, gigabytes per second and dense TFLOP/s.
+    """A GPU model: its memory and, where known, its memory bandwidth in GB/s and its dense TFLOP/s.
 
-    `memory_gb` is what CUDA can use, in 10⁹ bytes. A known card is `sold_as` another number, which counts GiB and reserved memory.
-    `tflops` holds for bfloat16 and float16. Other numbers without a figure count as float32.
-    `sustained` is the share of it that large products reach at the card's power limit; above 1 if it exceeds its rated clock.
-    A `measured` card has its own speeds instead, and `report` is the file that they come from.
+    `memory_gb` is what CUDA can use, in 10⁹ bytes. `sold_as` is the advertised size, which counts GiB and includes reserved memory.
+    `tflops` is for BF16 and FP16; `tf32`, `float32` and `float8` are for those precisions. A missing one counts as float32.
+    `sustained` is the fraction of the peak that large matmuls reach at the power limit; above 1 if the GPU exceeds its rated clock.
+    `measured` speeds replace those of the data sheet, and `report` is the file that they come from.
     `price` is an example in dollars an hour, for pools that name none.
-    `nvlink` is the gigabytes per second that it can send to the other cards of its machine, if it has that link.
+    `nvlink` is the GB/s that it can send to the other GPUs of its machine, if it has NVLink.
     """
 
     name: str
@@ -41,19 +41,22 @@ class GPUKind:
 
     @property
     def nominal_gb(self) -> float:
-        """The memory by which people know it."""
+        """The advertised memory size."""
         return self.sold_as or self.memory_gb
 
     @cached_property
     def sheet(self) -> str:
-        """The key of its seconds: its report, the known card with its speed or, if there is none, with the nearest memory."""
+        """The key under which timings for this GPU are stored.
+
+        It is the path of its report, else the name of the known GPU with the same speed, else of the one with the nearest memory.
+        """
         if self.measured is not None:
             return self.report or self.name
         same = [each for each in GPUS if (each.tflops, each.bandwidth) == (self.tflops, self.bandwidth)]
         return min(same or GPUS, key=lambda each: abs(each.memory_gb - self.memory_gb)).name
 
     def fits(self, peak: float, *, processes: int = 1) -> bool:
-        """Return whether so many processes have room that need `peak` bytes together."""
+        """Return whether this many processes fit on the GPU, if together they need `peak` bytes."""
         return peak * MARGIN / 1e9 + processes * PROCESS_GB <= self.memory_gb
 
     def exchange_bytes(self, groups: Iterable[int]) -> float:
@@ -62,7 +65,7 @@ class GPUKind:
 
     @cached_property
     def speeds(self) -> Speeds | None:
-        """What its large kernels reach; None where that is not known."""
+        """The speeds that large kernels reach on it, or None if they are unknown."""
         if (own := self.measured) is not None:
             return Speeds(own.products, own.attention, own.convolution, own.bandwidth, own.copy_speed, own.launch_seconds)
         if self.tflops is None or self.bandwidth is None or self.generation is None:
@@ -72,17 +75,17 @@ class GPUKind:
         return speeds_of_sheet(peaks, bandwidth=self.bandwidth, sustained=self.sustained, generation=self.generation)
 
     def seconds(self, *, flops: float, moved: float, numbers: Numbers = "16 bits") -> float:
-        """Return how long a product takes, or a kernel without any; nan where the card's speed is not known."""
+        """Return how long a kernel with these FLOPs and moved bytes takes, or nan if the GPU's speed is unknown."""
         if self.speeds is None:
             return float("nan")
         return self.speeds.on_gpu("product" if flops else "memory", flops=flops, moved=moved, numbers=numbers, backend=DEFAULT)
 
     def copy_seconds(self, size: float) -> float:
-        """Return how long so many bytes take from main memory to the card."""
+        """Return how long this many bytes take from RAM to the GPU."""
         return size / (COPY_SPEED if self.speeds is None else 1e9 * self.speeds.copy_speed)
 
 
-# By memory, which is what CUDA reports, rounded down. Of several that are sold with the same, the first stands for them.
+# Sorted by memory, as CUDA reports it, rounded down. A lookup by advertised size returns the first GPU that has it.
 GPUS = (
     GPUKind("L4", 23.6, 121, 300, 60, 30.3, 242, price=0.80, generation="Ada", sustained=0.47, sold_as=24),
     GPUKind("RTX 4090", 25.2, 165.2, 1008, 82.6, 82.6, 330.3, price=0.70, generation="Ada", sustained=0.96, sold_as=24),
@@ -99,7 +102,7 @@ OLDER_GPUS = (
     GPUKind("GTX 1070", 8, 6.5, 256, float32=6.5, has_bfloat16=False),
     GPUKind("T4", 16, 65, 320, float32=8.1, has_bfloat16=False),
 )
-SIZE = re.compile(r"(?<![a-z\d,.])(\d+(?:\.\d+)?)\s*g(?:(i?)b)?\b", re.IGNORECASE)  # an A10G is no card of 10 GB
+SIZE = re.compile(r"(?<![a-z\d,.])(\d+(?:\.\d+)?)\s*g(?:(i?)b)?\b", re.IGNORECASE)  # an A10G is no GPU of 10 GB
 BARE_SIZE = re.compile(r"\s*\d{1,3}(\.\d+)?\s*")  # longer numbers are names, such as 4090
 
 
@@ -108,7 +111,7 @@ def format_bytes(size: float) -> str:
 
 
 def card_of(measured: MeasuredGPU, *, report: str | None = None) -> GPUKind:
-    """Return the kind of a measured card. Its price and its link are those of the known card with its name."""
+    """Return the kind of a measured GPU. Its price and its link are those of the known GPU with its name."""
     known = _named_in(measured.name, GPUS)
     return GPUKind(
         measured.name,
@@ -124,7 +127,7 @@ def card_of(measured: MeasuredGPU, *, report: str | None = None) -> GPUKind:
 
 
 def link_of(name: str) -> float | None:
-    """Return the `nvlink` of the known card with this name."""
+    """Return the `nvlink` of the known GPU with this name."""
     known = _named_in(name, GPUS)
     return None if known is None else known.nvlink
 
@@ -138,9 +141,9 @@ def _named_in(text: str, gpus: Sequence[GPUKind]) -> GPUKind | None:
 
 
 def find_gpu(text: str, *, also: Sequence[GPUKind] = ()) -> GPUKind:
-    """Return the card of this name, with this memory, such as 80GB, or with both. Raises InvalidRequestError for another text.
+    """Return the GPU of this name, with this memory, such as 80GB, or with both. Raises InvalidRequestError for another text.
 
-    The memory that a known card is sold with stands for its true one. The cards in `also` are known by their names too.
+    The memory that a known GPU is sold with stands for its true one. The GPUs in `also` are known by their names too.
     A path that ends in .json is a report of `aiprod doctor --gpu`.
     """
     if is_report(text):
@@ -156,6 +159,6 @@ def find_gpu(text: str, *, also: Sequence[GPUKind] = ()) -> GPUKind:
         way_out = f"it is one of {names}, or its memory, such as 80GB, or the .json report of `aiprod doctor --gpu`"
         raise InvalidRequestError(f"card {text!r} is unknown; {way_out}", field="card")
     if not (SIZE.fullmatch(text.strip()) or BARE_SIZE.fullmatch(text)):
-        # Its speed is not that of a known card with the same memory.
+        # Its speed is not that of a known GPU with the same memory.
         return GPUKind(text.strip(), sizes[-1], has_bfloat16=_named_in(text, OLDER_GPUS) is None)
     return next((gpu for gpu in GPUS if gpu.sold_as == sizes[0]), GPUKind(f"a card of {sizes[0]:g} GB", sizes[0]))

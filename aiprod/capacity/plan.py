@@ -1,6 +1,7 @@
-"""Find the fewest replicas that meet an SLO, and what breaks it first; and plan monoliths for comparison.
+"""Find the fewest replicas that meet an SLO, and what breaks first as traffic grows. Plan monoliths for comparison.
 
-Replicas are added where late videos waited longest, until the SLO holds. Then every stage gives up what it does not need.
+The search simulates the traffic, and adds replicas where late videos waited longest until the SLO holds. Then it removes every replica
+that is not needed. A "line" is one stage's queue with its replicas; a monolith runs all stages on one GPU.
 """
 
 import math
@@ -18,17 +19,17 @@ from aiprod.capacity.slo import Slo
 from aiprod.capacity.traffic import Columns
 from aiprod_components.errors import InvalidRequestError, with_hint
 
-EXCERPT = 30_000  # arrivals that the search simulates; its result is checked with all of them
-FACTORS = (1.05, 1.1, 1.25, 1.5, 2.0, 3.0, 4.0, 8.0, 16.0)
+EXCERPT = 30_000  # the search simulates only this many arrivals; its result is checked with all of them
+FACTORS = (1.05, 1.1, 1.25, 1.5, 2.0, 3.0, 4.0, 8.0, 16.0)  # multiples of the traffic that are tried until the SLO breaks
 CLOSE = 1.01  # relative precision of the factor at which the SLO breaks
 FULL = 1 + 1e-9  # highest utilisation, plus rounding errors
-NEVER = 2**31
-SLOTS = "the dispatcher's slots"
+NEVER = 2**31  # a replica count that stands for no limit
+SLOTS = "the dispatcher's slots"  # names the bottleneck when jobs wait for a slot, not for a stage
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """The outcome for these replicas, why it breaks the SLO, and the line at fault: overloaded, or with the longest wait."""
+    """A simulation's outcome, how it violates the SLO, and the stage to blame: one that is overloaded, or has the longest wait."""
 
     outcome: Outcome
     faults: tuple[str, ...]
@@ -41,7 +42,7 @@ class Verdict:
 
 @dataclass(frozen=True)
 class Break:
-    """The factor of traffic at which the SLO breaks (None: not up to `tried`), the line at fault, and why."""
+    """The multiple of the traffic at which the SLO breaks (None if it holds up to `tried`), the stage to blame, and the violations."""
 
     factor: float | None
     tried: float
@@ -111,7 +112,7 @@ def make_plan(setting: Setting, slo: Slo) -> Plan:
 
 @dataclass(frozen=True)
 class Search:
-    """Searches for the fewest replicas that meet an SLO, for the arrivals of so many seconds; `most` limits those of each line."""
+    """Searches for the fewest replicas that meet an SLO, for the arrivals of this many seconds; `most` limits those of each line."""
 
     model: Model
     slo: Slo
@@ -178,7 +179,7 @@ class Search:
         return found if enough == found else self._remove_replicas(enough, found, self.columns, prices)
 
     def _errors_without_waiting(self, columns: Columns) -> list[str]:
-        """Return the faults that remain when no job waits for another."""
+        """Return the SLO violations that remain when no job waits for another."""
         lines = tuple(replace(line, machine=None) for line in self.model.lines)
         outcome = simulate(replace(self.model, machines=(), lines=lines, slots=UNLIMITED), columns)
         return self.slo.faults(outcome.quantiles(self.slo.latency))

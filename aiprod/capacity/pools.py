@@ -1,7 +1,7 @@
-"""Pools (pools.yaml): the hardware and its price, for the planner and for Kubernetes.
+"""Read pools.yaml, which describes the available hardware and its price, for the planner and for Kubernetes.
 
-A pool is a set of equal nodes with the same label `aiprod-pool`. Replicas that take a share of a GPU are packed as Ray does it: onto the
-fullest GPU that has room.
+A pool is a set of equal nodes with the same label `aiprod-pool`. Replicas that take a fraction of a GPU are packed as Ray packs them:
+onto the fullest GPU that can take them.
 """
 
 import math
@@ -17,9 +17,9 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.written_values import Strict, matching
 
 LABEL = "aiprod-pool"
-EDGE = 1e-9  # rounding errors in sums of shares
-GPUS = re.compile(r"(?P<card>.+\.json|[^:@;+]+)(:(?P<count>[1-9]\d{0,3}))?(@(?P<price>\d{1,9}(\.\d+)?))?")
-# A count without its colon would pass for a part of the card's name, or for its memory.
+EDGE = 1e-9  # tolerance for rounding errors in sums of GPU fractions
+GPUS = re.compile(r"(?P<card>.+\.json|[^:@;+]+)(:(?P<count>[1-9]\d{0,3}))?(@(?P<price>\d{1,9}(\.\d+)?))?")  # such as H100:8@2.50
+# Matches a count written without its colon, such as "8x H100". It would pass for a part of the GPU's name, or for its memory.
 STRAY_COUNT = re.compile(r"^\d+\s*[x×* ]\s*(?!g)[a-z]|(^|[\s=x×*])\d{1,3}$", re.IGNORECASE)
 Price = Annotated[float, Field(ge=0, allow_inf_nan=False)]
 
@@ -97,12 +97,12 @@ class Pool(Strict):
 
     @property
     def cards(self) -> int:
-        """The most GPUs that it has. An accelerator without `gpus` means one for each node."""
+        """Its maximum number of GPUs. An accelerator without `gpus` means one for each node."""
         return self.max * (self.gpus or int(self.accelerator is not None))
 
     @property
     def gibibytes_a_gpu(self) -> int:
-        """The main memory beside each GPU; 0 where none is given."""
+        """The RAM beside each GPU; 0 where none is given."""
         return int((self.memory or "0").removesuffix("Gi")) // (self.gpus or 1)
 
     @property
@@ -215,7 +215,7 @@ def _pools_named(named: Sequence[tuple[str, int, float | None]]) -> tuple[Pool, 
 
 
 def pools_of(gpus: Sequence[GPUKind]) -> tuple[Pool, ...]:
-    """Return a pool for each kind among a machine's cards, in the order of their first ones."""
+    """Return a pool for each kind among a machine's GPUs, in the order of their first ones."""
     named: list[tuple[str, int, float | None]] = []
     for gpu, count in Counter(gpus).items():
         name = re.sub("[,:@]", " ", gpu.name)
@@ -232,10 +232,10 @@ def with_gpus(pools: Sequence[Pool]) -> list[Pool]:
 
 
 def count_gpus(shares: Sequence[float]) -> int:
-    """Return how many GPUs these shares fill, packing the largest first. Shares of one or more whole GPUs share nothing."""
+    """Return how many GPUs these fractions fill, packing the largest first. Requests for whole GPUs share nothing."""
     whole = sum(round(share) for share in shares if share >= 1)
     parts = sorted((share for share in shares if share < 1), reverse=True)
-    rooms: dict[float, int] = {}  # free share of a GPU -> number of such GPUs
+    rooms: dict[float, int] = {}  # the number of GPUs by their free fraction
     for share in parts:
         fullest = min((room for room in rooms if room >= share - EDGE), default=None)
         if fullest is not None:

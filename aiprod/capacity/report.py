@@ -1,4 +1,4 @@
-"""Describe a plan: as JSON, and as the sizes for a serve config."""
+"""Turn a capacity plan into its JSON report, and into the replica counts for a serve config."""
 
 from typing import Any
 
@@ -9,6 +9,7 @@ from aiprod.capacity.slo import QUANTILES, quantile_name
 
 
 def report_of(plan: Plan, served: Served) -> dict[str, Any]:
+    """Return the JSON report of a plan."""
     setting, outcome = plan.setting, plan.verdict.outcome
     return {
         "traffic": setting.traffic.name,

@@ -1,4 +1,4 @@
-"""The requests that are rehearsed. Models that need pictures get grey ones."""
+"""Build the sample requests from which a family's memory is estimated. Models that require images get grey ones."""
 
 import io
 from collections.abc import Mapping
@@ -12,11 +12,12 @@ from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.values import InputImage
 
 PROMPT, ONE_STAGE = "waves break on black rocks", "ti2vid_one_stage"
+# Request fields that turn off all guidance.
 UNGUIDED: Mapping[str, Any] = {"guidance_scale": 1.0, "modality_guidance_scale": 1.0, "skip_guidance": None, "audio_guidance": {}}
 
 
 def default_request(family: Family) -> VideoRequest:
-    """Return the request that says no more than it must."""
+    """Return the family's default request, with only the required fields set."""
     return parse_request(_min_fields(family, default_pipeline(family)), family=family)
 
 

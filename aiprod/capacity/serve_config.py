@@ -23,15 +23,16 @@ from deployments.config.settings import FamilyArgs
 from deployments.config.view import ServeConfig
 from deployments.replica.gpu import choice
 
-MAX_SLOTS = 1000  # per dispatcher
-ROOM = 1.25  # planned slots for each slot that the simulation used
+MAX_SLOTS = 1000  # jobs in progress per dispatcher
+ROOM = 1.25  # safety factor on the job slots that the simulation used
 
 
 @dataclass(frozen=True)
 class Served:
-    """What a config serves. `absent` says for each family whose files are not all here how it was planned.
+    """The model families that a config serves, and their job slots.
 
-    `slots` is the number of jobs of a family in progress on all dispatchers; UNLIMITED when the number of dispatchers is automatic.
+    `absent` has a note for each family whose files are not all on this machine, which says how it was planned. `slots` is the max
+    number of a family's jobs in progress on all dispatchers; UNLIMITED if the dispatchers autoscale.
     """
 
     config: ServeConfig
@@ -41,7 +42,7 @@ class Served:
 
     @property
     def limits(self) -> dict[Deployment, ReplicaLimits]:
-        """What the config says of the calls in each stage's replicas."""
+        """The configured limits on concurrent calls and batch size, by family and stage."""
         return {
             (application.args.name, each.name): ReplicaLimits(each.max_ongoing_requests, each.stage_config.batch)
             for application in self.config.pools

@@ -1,7 +1,7 @@
-"""Plan for the catalogue's models without the hub, from configs that come with AIPROD.
+"""Provide the configs of the catalogue's models from a file inside AIPROD, so that planning works without the Hugging Face hub.
 
-They have each network's published size, stand-in tokenizers and no weights, so they can only be
-rehearsed. `python -m testbed.instruments.shipped_configs` writes their file.
+The configs have each network's published size, stand-in tokenizers and no weights, so they serve only to estimate memory and time.
+`python -m testbed.instruments.shipped_configs` writes the file.
 """
 
 import json
@@ -15,7 +15,7 @@ from typing import Any
 from aiprod_components.files.digests import only_planning
 from aiprod_components.hub.repositories import FALLBACK, WEIGHTS, HubName, cache_of
 
-# Each line has a file's content, and by repository the paths that have it.
+# Each line holds one file's content, and the paths at which each repository has that file.
 FILE = Path(__file__).with_suffix(".jsonl")
 NO_COMMIT = "0" * 40
 
@@ -40,12 +40,14 @@ class ShippedName(HubName):
 
 @dataclass
 class ShippedConfigs:
+    """Unpacks shipped configs into `folder` on demand, and warns at the first use."""
+
     folder: Path
     warn: Callable[[str], None]
     is_used: bool = False
 
     def find(self, repository: str, path: str) -> HubName | None:
-        """Unpack a repository's configs, and return its name. None: they are not shipped."""
+        """Unpack a repository's configs and return its name, or None if they are not shipped."""
         name = ShippedName(repository, NO_COMMIT, path, folder=self.folder)
         if not name.root.is_dir():
             for entry in map(json.loads, FILE.read_text(encoding="utf-8").splitlines()):

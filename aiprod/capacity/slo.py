@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from aiprod_components.errors import InvalidRequestError
 
-QUANTILES = (0.5, 0.95, 0.99)  # that every report shows
+QUANTILES = (0.5, 0.95, 0.99)  # the latency quantiles that every report shows
 UNITS = {"ms": 0.001, "s": 1.0, "": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0}
 QUANTILE = re.compile(r"p(\d{1,2}(?:\.\d{1,2})?)")
 AMOUNT = re.compile(r"(\d{1,9}(?:\.\d{1,9})?)\s*([a-z%]*)")
@@ -16,7 +16,7 @@ SYNTAX = "write p95=60s (ms, s, min, h) and errors=0.01 or errors=1%, separated 
 
 @dataclass(frozen=True)
 class Slo:
-    """Highest latency in seconds by quantile (0.95), and the highest share of failed videos (None for no limit)."""
+    """A service-level objective: the max latency in seconds by quantile (such as 0.95), and the max fraction of failed videos."""
 
     latency: Mapping[float, float]
     errors: float | None = None

@@ -11,7 +11,7 @@ from aiprod.capacity.timing.times import StageTime
 ALIKE = 1.1  # largest ratio of amounts of work that count as equal
 APART = 1.5  # smallest ratio of amounts of work from which a constant part can be fitted
 MINIMUM = 1e-6  # seconds
-ROUNDS = 5  # of reweighting, after which the fit no longer changes
+ROUNDS = 5  # reweighting rounds; after these the fit no longer changes
 
 
 @dataclass(frozen=True)
@@ -23,7 +23,7 @@ class Sample:
 
 
 def line_through(samples: Sequence[Sample]) -> tuple[float, float]:
-    """Fit a line with the smallest relative error; returns seconds at no work, and seconds per unit."""
+    """Fit a line with the smallest relative error. Return its intercept in seconds, and its slope in seconds per unit of work."""
     amounts, seconds = _columns(samples)
     if amounts.max() <= APART * amounts.min() or not amounts.min() + amounts.max():
         return (0.0, float(seconds.mean() / amounts.mean())) if amounts.max() > 0 else (float(seconds.mean()), 0.0)

@@ -1,4 +1,4 @@
-"""Read traffic files, and draw the same arrivals for simulations and load tests.
+"""Read traffic files, and generate their request arrivals identically for simulations and load tests.
 
 Requests arrive at fixed times, whatever became of earlier ones (open loop). Each class has random numbers of its own, so changing one
 class leaves the arrivals of the others as they are.
@@ -74,7 +74,7 @@ class At(Strict):
 class TrafficClass(Strict):
     """Requests of one kind: `request` is the body of POST /v1/videos without prompt and seed.
 
-    A share `cancels` of them is cancelled `cancel_after` seconds after arrival.
+    A fraction `cancels` of them is cancelled `cancel_after` seconds after arrival.
     """
 
     name: str = Field(min_length=1)

@@ -1,9 +1,9 @@
-"""a layout -> the Serve applications of its models, for one machine or for a cluster
+"""Turn a planned layout into the applications of a Ray Serve config, for one machine or for a cluster.
 
-Ray puts a fraction of a GPU on the fullest one that has room, so fractions alone cannot say which
-stages meet on a card. In a cluster each node has one card, and at most one replica of a deployment.
-On one machine a deployment names its cards (`deployments/replica/gpu/choice.py`).
-Ray chooses the cards of a group of ranks, and gives it all of each. So a stage beside ranks asks for no GPU, and names its cards.
+Ray puts a fractional GPU request on the fullest GPU that can take it, so fractions alone cannot say which stages share a GPU. In a
+cluster, each node therefore has one GPU and at most one replica of a deployment. On one machine, a deployment names its GPUs
+(`deployments/replica/gpu/choice.py`).
+Ray chooses the GPUs of a multi-GPU replica, and reserves them whole. So a stage that shares those GPUs requests none, and names them.
 """
 
 import json
@@ -21,11 +21,11 @@ from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, VAE_MEMORY
 
 Options = dict[str, Any]
 
-CPUS = 0.02  # that a replica asks for; they do not limit it, and so it starts on any node
-BOOKING = 0.9  # of a GPU, which one replica asks for on behalf of all on its card
-MIN_RANKS = 1  # of a video; the memory is planned for a whole one on each card
-HORIZON_SECONDS = 300  # a new replica needs a node and its weights
-START_SECONDS = 60  # assumed for a replica without its weights
+CPUS = 0.02  # `num_cpus` of a replica; Ray does not enforce it, and so little lets the replica start on any node
+BOOKING = 0.9  # the fraction of a GPU that one replica reserves on behalf of all replicas on that GPU
+MIN_RANKS = 1  # the fewest GPUs that a video gets; memory is planned for a whole video on each GPU
+HORIZON_SECONDS = 300  # the autoscaler's horizon; long, since a new replica needs a node and its weights
+START_SECONDS = 60  # assumed start time of a replica, before loading its weights
 READ_SPEED = 250e6  # bytes a second, assumed for weights on a network volume
 DELAYS = {"upscale_delay_s": 10, "downscale_delay_s": 600}
 NO_DELAYS = dict.fromkeys(DELAYS, 0)
@@ -38,7 +38,7 @@ def cpu_application(args: Mapping[str, Any], stages: Sequence[str], *, threads: 
 
 
 def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -> list[Options]:
-    """Return applications with fixed replicas. `cards` has the machine's number for each given card."""
+    """Return applications with fixed replica counts. `gpus` maps the layout's GPU indices to the machine's."""
     placed = [each for each in layout.deployments if each.replicas]
     are_whole = all(each.gpus == 1 for each in placed)
     are_alike = len(layout.pools) == 1 and layout.pools[0].cards == len(gpus)
@@ -60,9 +60,9 @@ def _name_gpus(options: Options, numbers: Sequence[int]) -> None:
 
 
 def _booked_shares(placed: Sequence[Deployment]) -> dict[str, float]:
-    """Return shares that Ray can grant in any order, and that leave it no used card to give away.
+    """Return GPU fractions that Ray can grant in any order, and that leave it no occupied GPU to give away.
 
-    As many replicas as there are cards ask for nearly a whole one. All others fit into one rest.
+    One replica for each GPU requests nearly a whole GPU. All other replicas together fit into the remainder of one.
     """
     sharing = sorted((each for each in placed if each.gpus < 1), key=lambda each: -each.count)
     left = len({gpu for each in sharing for gpu in each.cards})
@@ -85,7 +85,7 @@ def cluster_applications(
 ) -> list[Options]:
     """Return applications for nodes that are labelled as the layout's pools.
 
-    With `scales`, and unless the layout is fixed, replicas follow the work, and models that take turns in a pool exchange its cards.
+    With `scales`, and unless the layout is fixed, replicas follow the work, and the GPUs of a pool move between its models.
     What needs no GPU runs in `cpu_pool`, or anywhere.
     """
     scales = scales and not layout.is_fixed
@@ -121,7 +121,7 @@ def cluster_applications(
 
 
 def _exchanged_gpus(layout: Layout) -> dict[str, Options]:
-    """Return the policy's `cards` for each pool in which several models take turns. Pools may have the same."""
+    """Return the autoscaling policy's `cards` option for each pool whose GPUs move between models. Pools may have the same."""
     exchanged: dict[str, Options] = {}
     for pool in layout.pools:
         in_turn = [each for each in layout.deployments if each.takes_turns and pool.name in each.replicas]
@@ -138,7 +138,7 @@ def _exchanged_gpus(layout: Layout) -> dict[str, Options]:
 
 
 def _scaling(deployment: Deployment, layout: Layout, *, is_held: bool) -> Options:
-    """Return the `autoscaling_config`. `is_held`: its pool keeps all cards, also without work.
+    """Return the `autoscaling_config`. `is_held`: its pool keeps all GPUs, also without work.
 
     Each deployment starts with one replica at most. KubeRay serves nobody until all first replicas run.
     """
@@ -259,5 +259,5 @@ def _variables(options: Options) -> dict[str, str]:
 
 
 def _unshared(applications: list[Options]) -> list[Options]:
-    """Return a copy in which no part stands twice, for which YAML would write anchors."""
+    """Return a deep copy in which no object occurs twice, so that YAML writes no anchors."""
     return json.loads(json.dumps(applications))

@@ -1,8 +1,8 @@
-"""processes and cards -> the arrangements that are worth comparing
+"""Generate the assignments of stage processes to GPUs (arrangements) that the planner compares.
 
-A card that has every process is never idle, whatever their seconds. Where memory forbids that, some
-processes ride on every card that has room for them. The others form groups, which divide the cards
-by their seconds. Or the samplers divide all cards, and the other stages divide the room beside them.
+A GPU that runs every process is never idle, however long each takes. Where memory forbids that, some processes (riders) go on every GPU
+that they fit on. The others form groups, which get GPUs in proportion to their work.
+Alternatively, the samplers (denoising stages) divide all GPUs, and the other stages divide the memory left beside them.
 """
 
 import math
@@ -15,15 +15,15 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.processes import Process, fit_together
 from aiprod.capacity.layouts.throughput import MIN_SECONDS, Flow, Load, Supply, find_flow
 
-Group = tuple[Process, ...]
-Allows = Callable[[Group, Supply], bool]
+Group = tuple[Process, ...]  # processes that share a GPU
+Allows = Callable[[Group, Supply], bool]  # whether a group may run on this kind of GPU
 
-LIGHT = 0.25  # of its card's time; a busier replica beside others makes its calls queue
-HARMLESS = 1.002  # times the period, which fewer replicas of light stages may cost
+LIGHT = 0.25  # max fraction of a GPU's time for a light replica; a busier one that shares its GPU makes calls queue
+HARMLESS = 1.002  # removing replicas of light stages may lengthen the time per video by at most this factor
 
 
 def arrangements(processes: Sequence[Process], supplies: Sequence[Supply]) -> Iterator[list[Load]]:
-    """Yield arrangements in which every process has a card. Some leave the slowest cards out."""
+    """Yield arrangements in which every process has a GPU. Some leave the slowest GPUs out."""
     by_speed = sorted(supplies, key=lambda each: -each.speed)
 
     def fits(group: Group, supply: Supply) -> bool:
@@ -46,10 +46,10 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[Supply]) -> It
 
 
 def _beside_samplers(processes: Sequence[Process], supply: Supply, allows: Allows) -> list[Load]:
-    """Give every card a sampler, and one of the groups that fit beside the largest sampler.
+    """Give every GPU a sampler, and one of the groups that fit beside the largest sampler.
 
-    Each group has a pool. Samplers take turns in all of these, so every pair has a load, even
-    without cards.
+    Each group has a pool. The GPUs of all these pools can move between samplers, so every pair of sampler and group gets a `Load`, even
+    without GPUs.
     """
     busiest = sorted(processes, key=lambda each: -each.work)
     samplers = [each for each in busiest if each.samples]
@@ -93,7 +93,7 @@ def _divisions(processes: Sequence[Process], gpu: GPUKind) -> Iterator[tuple[Gro
 
 
 def pack(processes: Sequence[Process], riders: Group, gpu: GPUKind) -> list[Group]:
-    """Put each process into the first group that has room for it beside the riders."""
+    """Put each process into the first group in which it fits beside the riders."""
     groups: list[Group] = []
     for process in processes:
         for number, group in enumerate(groups):
@@ -106,7 +106,7 @@ def pack(processes: Sequence[Process], riders: Group, gpu: GPUKind) -> list[Grou
 
 
 def apportion(groups: Sequence[Group], supplies: Sequence[Supply], allows: Allows) -> list[Load]:
-    """Give each group the slowest card that holds it, and each further card to the slowest group."""
+    """Give each group the slowest GPU that holds it, and each further GPU to the slowest group."""
     gains: dict[tuple[Supply, Group], float] = {}
     for supply, group in product(supplies, groups):
         if allows(group, supply):
@@ -151,8 +151,8 @@ def _with_riders(loads: Sequence[Load], riders: Group, allows: Allows) -> list[L
 def _with_pools(loads: Sequence[Load]) -> list[Load]:
     """Name the pool of each load.
 
-    Loads have one pool if they differ only in one process each, which is nowhere else. Those
-    processes then take turns: any card of the pool can pass from one to another.
+    Loads get the same pool if they differ only in one process each, which runs nowhere else. Any GPU of the pool can then move from one
+    of those processes to another.
     """
     homes = Counter(each for load in loads for each in load.processes)
     names: dict[tuple[Supply, frozenset[Process], bool], str] = {}
@@ -174,7 +174,7 @@ def thin_out(flow: Flow) -> Flow:
     """Return the flow with no more replicas of light stages than their seconds ask for."""
     longest = HARMLESS * flow.period
     for process in sorted(flow.seconds, key=flow.seconds.__getitem__):
-        # A sampler keeps its cards, which it needs when the traffic turns to its model.
+        # A sampler keeps its GPUs, which it needs when the traffic turns to its model.
         if process.samples:
             continue
         for loads in _with_fewer(process, flow):
@@ -190,7 +190,7 @@ def thin_out(flow: Flow) -> Flow:
 def _with_fewer(process: Process, flow: Flow) -> Iterator[list[Load]]:
     """Yield the loads with ever more replicas of a process, all in one pool.
 
-    Ray chooses the cards within a pool, so the busiest ones are assumed.
+    Ray chooses the GPUs within a pool, so the busiest ones are assumed.
     """
     loads = sorted(flow.loads, key=lambda load: -sum(flow.seconds[each] for each in load.processes))
     pools = dict.fromkeys(load.pool for load in reversed(loads) if process in load.processes)

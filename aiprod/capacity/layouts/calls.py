@@ -1,4 +1,7 @@
-"""the rehearsal of a request -> the seconds of each of its calls: alone, in a batch, and on several ranks"""
+"""Compute how long each call of a request takes: alone, in a batch, and on several GPUs.
+
+The input is a rehearsal: a run of the request without weights, which counts its kernels (`capacity/rehearsal`).
+"""
 
 from collections.abc import Sequence
 
@@ -13,17 +16,17 @@ from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from deployments.jobs.work import graph_of
 
-ENCODING_CORES = 2  # assumed for each file
+ENCODING_CORES = 2  # CPU cores assumed to encode one video file
 
 
 def queued_seconds(family: Family, stage: str, needs: StageNeeds, gpu: GPUKind) -> float:
-    """Return what a stage takes for each request while others wait: a sampler's batch shares its launches."""
+    """Return a stage's seconds per request under load, when the requests in a sampler's batch share its kernel launches."""
     together = USUAL_BATCH if stage in SAMPLING and family.architecture.stages[stage].batches else 1
     return max(needs.card_seconds(gpu), needs.launch_seconds(gpu) / together)
 
 
 def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], sharing: Sharing) -> tuple[CallCost, ...]:
-    """Return the calls of a rehearsed plan on cards of known speed, and on each subgroup that its ranks can have."""
+    """Return the cost of each call of a rehearsed plan, on each of these GPUs and for each possible number of ranks."""
     plan = rehearsal.plan
     sizes = sorted({size for count in sharing.sizes for size in subgroup_sizes(count)} - {1})
     calls: list[CallCost] = []

@@ -1,4 +1,4 @@
-"""a layout's throughput -> the ingresses, dispatchers and limits that its jobs need, with their polls and reports"""
+"""Size the control plane for a layout's throughput: the number of ingresses and dispatchers, and the API's limits."""
 
 import math
 from dataclasses import dataclass
@@ -12,15 +12,15 @@ from deployments.config.settings import ApiArgs, QueueArgs
 from deployments.replica.progress import MAX_SECONDS, REPORT_FRACTION, REPORT_SECONDS
 from deployments.service.documents.videos import Video
 
-# CPU seconds on a 2 GHz Xeon with PostgreSQL; benchmarks/control-plane.md has the measurements.
+# CPU seconds per job, progress report and poll, on a 2 GHz Xeon with PostgreSQL (benchmarks/control-plane.md).
 DISPATCHER_JOB, DISPATCHER_REPORT = 0.103, 0.008
 INGRESS_JOB, INGRESS_POLL = 0.069, 0.007
-BUSY = 0.5  # the share of its one core that each process is planned to use
+BUSY = 0.5  # planned utilization of each process's one core
 MIN_REPLICAS = 2  # so that the API outlives the loss of one
-GPUS_A_REPLICA = 2  # at least: a tiny model's computed throughput would ask for dozens of pods beside one GPU
-HEADROOM = 2  # of the limits, over the planned throughput
-QUEUED_SECONDS = 60  # of that throughput, which one tenant may queue
-CONNECTIONS = 16  # to PostgreSQL, of each ingress and each dispatcher
+GPUS_A_REPLICA = 2  # at most one replica per this many GPUs, or a tiny model's throughput would ask for dozens of pods beside one GPU
+HEADROOM = 2  # the API's limits allow this multiple of the planned throughput
+QUEUED_SECONDS = 60  # one tenant may queue this many seconds' worth of jobs
+CONNECTIONS = 16  # PostgreSQL connections of each ingress and each dispatcher
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class ControlPlane:
 
     @property
     def pods(self) -> int:
-        """Each pod has at most one of either."""
+        """The number of API pods. Each runs at most one ingress and one dispatcher."""
         return max(self.ingresses, self.dispatchers)
 
 
@@ -67,7 +67,7 @@ def count_polls(seconds: float) -> int:
 
 
 def count_reports(seconds: float) -> int:
-    """Return the most reports of a call that works so long while nobody watches."""
+    """Return the maximum number of progress reports from a call that runs this long while no client watches."""
     reports, worked = 0, 0.0
     while worked < seconds:
         worked += min(max(REPORT_SECONDS, REPORT_FRACTION * worked), MAX_SECONDS)

@@ -1,7 +1,7 @@
-"""What the planner knows of models: the memory and the seconds of their stages.
+"""Define the layout planner's input: the memory and time that each stage of each model takes.
 
-Seconds and streamed bytes are those of an average video of the whole traffic. So a model that gets
-a third of the requests counts a third of its own.
+Seconds and streamed bytes are averaged over all videos of the traffic. So a model that gets a third of the requests counts a third of
+its own time per video.
 """
 
 from collections.abc import Iterable, Mapping
@@ -14,18 +14,18 @@ from aiprod_components.families.options import FLOAT8, GROUP, PRODUCTS
 from aiprod_components.files.written_values import Strict
 from aiprod_components.models.tile_choice import WORKSPACE
 
-USUAL_BATCH = 4  # requests that share the host's launches where a full queue lets a sampler batch them
+USUAL_BATCH = 4  # assumed batch size of a sampler under a full queue; the requests of a batch share its kernel launches
 COMPUTED = "computed from the GPUs' data sheets, not measured"
 
 
 def computed_from(gpus: Iterable[GPUKind]) -> str:
-    """Say where the computed seconds of these cards come from."""
+    """Say where the computed seconds of these GPUs come from."""
     sources = {f"the speeds in {gpu.report}" if gpu.report else "the GPUs' data sheets": None for gpu in gpus}
     return f"computed from {' and '.join(sources)}, not measured"
 
 
 class Way(Strict):
-    """A way to do a stage's work: the bytes beside its weights, and the seconds by each card's `sheet`."""
+    """One way to run a stage, such as one tile size: its working memory beyond the weights, and its seconds by `GPUKind.sheet`."""
 
     working: float
     seconds: Mapping[str, float]
@@ -34,12 +34,12 @@ class Way(Strict):
 class StageCost(Strict):
     """What a stage takes.
 
-    networks      the bytes of each on the card; equal networks have the same key
+    networks      the bytes of each on the GPU; equal networks have the same key
     ways          by falling memory; a VAE has several, with smaller and smaller tiles
-    host_seconds  CPU seconds beside the card
-    offloaded     bytes of main memory for weights that are `streamed` to the card in each pass
-    buffers       bytes of main memory for frames and uploads
-    loras         bytes of LoRAs that stay on the card between calls, and `host_loras` in main memory
+    host_seconds  CPU seconds beside the GPU
+    offloaded     bytes of RAM for weights that are `streamed` to the GPU in each pass
+    buffers       bytes of RAM for frames and uploads
+    loras         bytes of LoRAs that stay on the GPU between calls, and `host_loras` in RAM
     """
 
     networks: Mapping[str, float]
@@ -57,11 +57,11 @@ class StageCost(Strict):
 
     @property
     def least(self) -> float:
-        """The least bytes that it needs of a card."""
+        """The minimum GPU memory that it needs, in bytes."""
         return self.weights + self.ways[-1].working
 
     def way_in(self, room: float) -> Way:
-        """Return the way that the stage takes in so many bytes."""
+        """Return the way that the stage runs with this much working memory."""
         return next((way for way in self.ways if WORKSPACE * way.working <= room), self.ways[-1])
 
 
@@ -73,7 +73,7 @@ def stage_cost(
     resident: float,
     **more: float,
 ) -> StageCost:
-    """Return the cost of a stage that has the `resident` share of its `stored` networks on the card."""
+    """Return the cost of a stage that keeps the `resident` fraction of its `stored` networks on the GPU."""
     return StageCost(
         networks={name: resident * size for name, size in stored.items()},
         ways=tuple(ways),
@@ -94,17 +94,17 @@ class Variant(Strict):
 
     @property
     def sacrifice(self) -> int:
-        """What it gives up: 0 nothing, 1 the exact frames for float8, 2 speed for offloading in every pass."""
+        """What it gives up to save memory: 0 nothing, 1 exact frames (FP8), 2 speed (offloading in every pass)."""
         return 2 if self.offloads_blocks else int("precision" in self.options)
 
 
 class CallCost(Strict):
-    """A call of a request, after its `inputs`, which are positions among the calls. Seconds are by each card's `sheet`.
+    """A call of a request, after its `inputs`, which are positions among the calls. Seconds are by each GPU's `sheet`.
 
-    seconds   on a card of its own, in the stage's first way
+    seconds   on a GPU of its own, in the stage's first way
     batched   for each request of a `USUAL_BATCH`, where that is less
-    on_ranks  the share of its seconds that it takes on so many ranks
-    host      seconds after those on the card, and `hop` before them
+    on_ranks  the fraction of its seconds that it takes on this many ranks
+    host      seconds after those on the GPU, and `hop` before them
     """
 
     stage: str
@@ -136,8 +136,8 @@ class ModelCost(Strict):
     """A model's args and its variants, the plain one first. `unloaded` stages lack their weights.
 
     `video` is the largest one that the memory is for, as WIDTHxHEIGHTxFRAMES.
-    `requests` are those of the plain variant; `split` moves the share `second` of their sampling.
-    Its samplers can have groups of so many `ranks`. In the `halved` ones, each half takes a pass of guidance.
+    `requests` are those of the plain variant; `split` moves the fraction `second` of their sampling.
+    Its samplers can have groups of this many `ranks`. In the `halved` ones, each half takes a pass of guidance.
     """
 
     args: Mapping[str, Any]

@@ -1,4 +1,4 @@
-"""layouts and arrivals -> their simulated latencies -> the layout that keeps a latency goal for the most videos"""
+"""Simulate the latencies of layouts, and choose the one that meets a latency goal (SLO) at the highest request rate."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -16,15 +16,15 @@ from aiprod.capacity.slo import QUANTILES, Slo
 from aiprod.capacity.traffic import Columns, Traffic
 from aiprod_components.errors import InvalidRequestError
 
-SHOWN_LOADS = (0.3, 0.6, 0.9)  # shares of the throughput at which latencies are given without a traffic
-TRIED_LOADS = tuple(each / 20 for each in range(1, 20))
-ARRIVALS = 1000  # that are simulated at a load, and at least so many for each card:
-ARRIVALS_A_GPU = 30
-EQUAL = 0.02  # of the throughput; among layouts that differ by less, smaller groups are taken
+SHOWN_LOADS = (0.3, 0.6, 0.9)  # without a traffic file, latencies are reported at these fractions of the max throughput
+TRIED_LOADS = tuple(each / 20 for each in range(1, 20))  # the fractions of the max throughput at which a goal is tested
+ARRIVALS = 1000  # minimum number of requests in one simulation
+ARRIVALS_A_GPU = 30  # and the minimum for each GPU
+EQUAL = 0.02  # throughputs within this fraction count as equal; the layout with fewer GPUs per replica then wins
 
 
 def with_latencies(choice: Choice, costs: Costs, traffic: Traffic | None = None) -> Choice:
-    """Return the choice with the latencies of a traffic, or of random arrivals at some loads, if its seconds are known."""
+    """Add simulated latencies to a choice whose stage times are known: for the traffic, or for random arrivals at `SHOWN_LOADS`."""
     if choice.source is None or not requests_of(costs):
         return choice
     slo = None if choice.goal is None else choice.goal.slo
@@ -138,7 +138,7 @@ def _keeping_most(costs: Costs, layouts: Sequence[Layout], slo: Slo) -> tuple[La
     """Return the layout that keeps the goal at the highest rate of arrivals; of equal ones the first."""
     rates = [load * layouts[0].videos_per_hour for load in TRIED_LOADS]
     best: Layout | None = None
-    held = 0  # of the rates
+    held = 0  # how many of the rates meet the goal
     tried: list[tuple[Layout, Latency]] = []
     for layout in layouts:
 

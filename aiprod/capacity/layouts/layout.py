@@ -1,4 +1,4 @@
-"""What the planner returns: which deployments run on which cards, and what that yields."""
+"""Define the layout planner's result: which deployments run on which GPUs, and the throughput and latency that this gives."""
 
 import math
 from collections.abc import Mapping
@@ -10,21 +10,21 @@ from aiprod.capacity.pools import Pool
 from aiprod.capacity.slo import Slo
 
 Form = Literal["shared", "pools"]  # all stages in one process, or a deployment for each
-HOST = "host"  # the bottleneck when the cards wait for the encoding of files
-GOAL = 0.95  # of the cards; a layout that uses less says why
-MAX_THREADS = 8  # of a replica beside a card
+HOST = "host"  # names the bottleneck when the GPUs wait for the CPUs to encode video files
+GOAL = 0.95  # target GPU utilization; a layout that stays below it says why
+MAX_THREADS = 8  # CPU threads of a replica that has a GPU
 
 
 @dataclass(frozen=True)
 class Machine:
-    """The one machine that has all cards: its cores, and its bytes of main memory for weights."""
+    """The single machine that has all GPUs: its cores, and the bytes of RAM available for weights."""
 
     cores: float = math.inf
     main_memory: float = math.inf
 
 
 class Place(NamedTuple):
-    """A stage of a family."""
+    """Identifies one stage of one model family, such as `wan.denoiser`."""
 
     family: str
     stage: str
@@ -35,20 +35,20 @@ class Place(NamedTuple):
 
 @dataclass(frozen=True)
 class Deployment:
-    """Equal processes, at most one on a card.
+    """A planned Serve deployment, with at most one replica on each GPU.
 
     places       what it serves: equal stages of some families, or the stages of a shared process
     replicas     how many there are in each pool that it may use; none for a stage that lacks its weights
-    gpus         what each asks of a card; nothing beside a rank, which has asked for all of it
-    busy         the share of its card's time that a replica takes
-    cards        the numbers of its cards, counted through the given pools
-    takes_turns  whether its pool's cards can pass between it and other deployments
+    gpus         what each asks of a GPU; nothing beside a rank, which has asked for all of it
+    busy         the fraction of its GPU's time that a replica takes
+    cards        the numbers of its GPUs, counted through the given pools
+    takes_turns  whether its pool's GPUs can pass between it and other deployments
     room         bytes that a VAE's tiles may take
     batch        the most requests in a sampler step that leave its neighbours their memory
     loaded       bytes of weights that a replica reads when it starts
-    ranks        the cards of a replica, which its videos divide at each step
-    positions    the cards that it may take beside the ranks of a node
-    is_shared    whether its process has several stages of a model, which take turns
+    ranks        the GPUs of a replica, which its videos divide at each step
+    positions    the GPUs that it may take beside the ranks of a node
+    is_shared    whether its process has several stages of a model, which compute one at a time
     """
 
     name: str
@@ -72,18 +72,18 @@ class Deployment:
 
 @dataclass(frozen=True)
 class Layout:
-    """Deployments on cards. All figures are computed for a queue that is never empty.
+    """Deployments on GPUs. All figures are computed for a queue that is never empty.
 
     families  the args of each family, with the `options` that the planner has added
     videos    the largest video that the memory is planned for, of each rehearsed family
-    pools     nodes of one card or one group of ranks, with the CPUs and the main memory that their stages need
-    cards     the kind of each given card, by its number
-    unused    how many cards of each given pool it leaves out
-    use       the share of all given cards that computes, weighted by their speed
+    pools     nodes of one GPU or one group of ranks, with the CPUs and the RAM that their stages need
+    cards     the kind of each given GPU, by its number
+    unused    how many GPUs of each given pool it leaves out
+    use       the fraction of all given GPUs that computes, weighted by their speed
     limit     what keeps that below the goal, if anything does
-    moves     whether weights take turns on a card
+    moves     whether weights are swapped between a GPU and RAM
     cores     that encode the files
-    slots     the jobs at once that keep the cards busy
+    slots     the jobs at once that keep the GPUs busy
     is_fixed  whether all replicas run always: on one machine, and for a latency goal
     """
 
@@ -114,7 +114,7 @@ class Layout:
 
     @property
     def cost_per_hour(self) -> float | None:
-        """The price of the cards that it takes; None unless all have one."""
+        """The price of the GPUs that it takes; None unless all have one."""
         is_known = all(pool.price or pool.price_per_hour == 0 for pool in self.pools)
         return sum(pool.price * pool.cards for pool in self.pools) if is_known else None
 
@@ -125,7 +125,7 @@ class Layout:
 
 @dataclass(frozen=True)
 class Latency:
-    """The simulated seconds by quantile, for so many `arrivals` at a rate of `videos_per_hour`."""
+    """Simulated latencies by quantile, for this many `arrivals` at a rate of `videos_per_hour`."""
 
     videos_per_hour: float
     arrivals: int
@@ -134,7 +134,7 @@ class Latency:
 
 @dataclass(frozen=True)
 class Goal:
-    """A latency goal, and the `faults` for which the layout misses it. Without a traffic it holds `up_to` so many videos an hour."""
+    """A latency goal, and the `faults` by which the layout misses it. Without a traffic file, it holds `up_to` this hourly rate."""
 
     slo: Slo
     faults: tuple[str, ...]

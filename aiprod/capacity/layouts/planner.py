@@ -1,7 +1,7 @@
-"""the costs of stages, and cards -> the layout that makes the most videos
+"""Choose the layout with the highest throughput, given the costs of the models' stages and the available GPUs.
 
-Both forms are planned: shared processes, and a deployment for each stage. Float8 changes the frames
-and offloading slows every step, so a model gets them only where nothing fits without.
+Two forms are compared: "shared" (all stages in one process on each GPU) and "pools" (a deployment for each stage). FP8 changes the
+frames and offloading slows every step, so a model gets them only if nothing fits without.
 """
 
 import math
@@ -21,13 +21,13 @@ from aiprod.capacity.pools import Pool, with_gpus
 from aiprod_components.errors import ConfigError
 
 FORMS: tuple[Form, ...] = ("shared", "pools")
-TIE = 0.995  # of the most videos; among layouts that reach it, the cheapest and simplest is taken
-FOR_SHIFTS = 0.85  # of the most videos, which is enough if the models can then exchange their cards
+TIE = 0.995  # layouts with this fraction of the best throughput count as tied; the cheapest and simplest wins
+FOR_SHIFTS = 0.85  # this fraction of the best throughput is enough if it lets GPUs move between models as traffic shifts
 
 
 @dataclass(frozen=True)
 class Candidate:
-    """An arrangement, with the variant of each model."""
+    """One assignment of processes to GPUs, with the memory-saving options (variant) chosen for each model."""
 
     variants: Sequence[Variant]
     flow: Flow
@@ -40,9 +40,9 @@ def plan_layout(
     form: Form | None = None,
     machine: Machine | None = None,
 ) -> Choice:
-    """Choose a layout of this `form`, or of the better one, for the cards of a `machine` or a cluster.
+    """Choose a layout for the GPUs of a `machine` or a cluster, in the given `form` or else in the better one.
 
-    Raises ConfigError, which names the memory that is lacking, if there is none.
+    Raises ConfigError if nothing fits; the message names the memory that is lacking.
     """
     supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]
     found: dict[Form, Layout | str] = {}
@@ -75,7 +75,7 @@ def plan_groups(
     A cluster's machines have `node_gpus`; by default the `gpus` of their pool. The precision is that of the best pools.
     """
     supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]
-    if machine is not None and len(supplies) > 1:  # Ray would give a rank any kind of card
+    if machine is not None and len(supplies) > 1:  # Ray would give a rank any kind of GPU
         return []
     gpus = node_gpus or max(supplies, key=lambda each: each.speed).pool.gpus or 1
     main_memory = math.inf if machine is None else machine.main_memory
@@ -134,7 +134,7 @@ def _better_form(
         return "pools"
     if sacrifices["shared"] != sacrifices["pools"]:
         return min(FORMS, key=sacrifices.__getitem__)
-    # Shared processes that keep their cards busy do so for other requests too, which pools may not.
+    # Shared processes that keep their GPUs busy do so for other requests too, which pools may not.
     enough = GOAL if shared.use >= GOAL else 1.0
     is_slower = shared.videos_per_hour < enough * pools.videos_per_hour
     return "pools" if is_timed and is_slower else "shared"
@@ -146,7 +146,7 @@ def _best_within_main_memory(
     form: Form,
     machine: Machine | None,
 ) -> Candidate | None:
-    """Return the best candidate. Where a machine cannot feed all of its cards, the slowest stay idle."""
+    """Return the best candidate. Where a machine cannot feed all of its GPUs, the slowest stay idle."""
     main_memory = math.inf if machine is None else machine.main_memory
     left = sorted(supplies, key=lambda each: -each.speed)
     while left:
@@ -164,9 +164,9 @@ def _best_within_main_memory(
 
 
 def _beside(candidate: Candidate) -> float:
-    """Return the bytes of weights in main memory.
+    """Return the bytes of weights in RAM.
 
-    Offloading all blocks on a single card is the last resort, which only the check at the start refuses.
+    Offloading all blocks on a single GPU is the last resort, which only the check at the start refuses.
     """
     loads = candidate.flow.loads
     is_chosen = any("offload" in each.options and not each.offloads_blocks for each in candidate.variants)
@@ -249,7 +249,7 @@ def _choose(candidates: Sequence[Candidate], *, shifts: bool) -> Candidate:
 
     if shifts:
         candidates = list(filter(can_shift, _reaching(FOR_SHIFTS, candidates))) or candidates
-    # A video that is sampled on a much slower card takes many times as long, for little gain.
+    # A video that is sampled on a much slower GPU takes many times as long, for little gain.
     candidates = list(filter(has_one_speed, _reaching(GOAL, candidates))) or candidates
     return min(_reaching(TIE, candidates), key=expense)
 

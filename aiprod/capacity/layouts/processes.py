@@ -1,6 +1,6 @@
-"""the costs of stages -> the processes that serve them, with their memory and seconds on a card
+"""Model the GPU memory, RAM and time of a replica process that serves one or more stages.
 
-This is the one model of memory: for layouts, pods, `aiprod fit` and the check before a start.
+Layouts, pod sizes, `aiprod fit` and the memory check before a start all use this one model.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -16,11 +16,11 @@ from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.stage_table import SAMPLING, WITH_VAE
 from deployments.scheduling.policy import TIMEOUT_SECONDS
 
-JOBS_A_GPU = 3  # one computes; with fewer beside it, Serve's random routing leaves cards without work
+JOBS_A_GPU = 3  # jobs in flight per GPU; one computes, and with fewer waiting, Serve's random routing leaves GPUs idle
 
 
 class Time(NamedTuple):
-    """The seconds for which a card computes, and for which it waits for weights."""
+    """The seconds for which a GPU computes, and for which it waits for weights."""
 
     computing: float
     waiting: float
@@ -32,10 +32,10 @@ class Time(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class Process:
-    """A replica: of one stage, which several models may have, or with all stages of some models.
+    """A replica process. It serves one stage, which several models may have in common, or all stages of some models (`is_shared`).
 
-    With several `ranks` it stands for one of them. Under a full queue each has a video of its own.
-    `exchange` are the bytes of NCCL's buffers on each rank.
+    With several `ranks` (GPUs), it describes one rank; under a full queue each rank works on its own video. `exchange` is the size of
+    NCCL's buffers on each rank, in bytes.
     """
 
     name: str
@@ -50,12 +50,12 @@ class Process:
 
     @cached_property
     def working(self) -> float:
-        """The least bytes that it needs beside its weights."""
+        """The minimum working memory that it needs beyond its weights, in bytes."""
         return max(cost.ways[-1].working for cost in self.stages.values())
 
     @cached_property
     def least(self) -> float:
-        """The least bytes that it needs of a card. One stage computes at a time."""
+        """The minimum GPU memory that it needs, in bytes. Only one stage computes at a time."""
         return self.exchange + max(cost.least for cost in self.stages.values())
 
     @cached_property
@@ -65,7 +65,7 @@ class Process:
 
     @cached_property
     def work(self) -> float:
-        """A measure of its work that depends on no card: the seconds on the fastest known one."""
+        """A measure of its work that depends on no GPU: the seconds on the fastest known one."""
         return sum(min(cost.ways[0].seconds.values()) for cost in self.stages.values())
 
     @cached_property
@@ -93,7 +93,7 @@ class Process:
         return any(place.stage in WITH_VAE for place in self.stages)
 
     def time_on(self, gpu: GPUKind, room: float) -> Time:
-        """Return what an average video takes while others wait. A shared process finds its own `room` for each stage."""
+        """Return the time of an average video under load, with `room` bytes of working memory. A shared process computes its own."""
         computing = 0.0
         waiting = 0.0
         for cost in self.stages.values():
@@ -101,7 +101,7 @@ class Process:
             computing += seconds
             waiting += max(gpu.copy_seconds(cost.streamed) - seconds, 0)  # blocks arrive while others compute
         if computing and self.is_shared:
-            # Waiting jobs use the loaded weights first, for as long as the scheduler's patience lasts.
+            # Waiting jobs use the loaded weights first, up to the scheduler's limit on waiting.
             jobs = min(max(TIMEOUT_SECONDS / computing, 1), JOBS_A_GPU)
             waiting += gpu.copy_seconds(self.moved_on(gpu)) / jobs
         return Time(computing, waiting)
@@ -111,19 +111,19 @@ class Process:
         return cost.way_in(self._room_of(cost, gpu) if self.is_shared else room)
 
     def peak_on(self, gpu: GPUKind) -> float:
-        """Return the bytes that a shared process needs to keep all of its weights on a card."""
+        """Return the bytes that a shared process needs to keep all of its weights on a GPU."""
         return self.exchange + self.weights + max(self._working_of(cost, gpu) for cost in self.stages.values())
 
     def moves_on(self, gpu: GPUKind) -> bool:
         return self.is_shared and not gpu.fits(self.peak_on(gpu))
 
     def waiting_on(self, gpu: GPUKind) -> float:
-        """Return the bytes of weights that stay in main memory: offloaded ones, and copies of those that move."""
+        """Return the bytes of weights that stay in RAM: offloaded ones, and copies of those that move."""
         whole = _networks(cost for cost in self.stages.values() if not cost.offloaded)
         return self.offloaded + (sum(whole.values()) if self.moves_on(gpu) else 0.0)
 
     def loading_on(self, gpu: GPUKind) -> float:
-        """Return the bytes of main memory that a stage takes beyond those, on its way to the card.
+        """Return the bytes of RAM that a stage takes beyond those, on its way to the GPU.
 
         Files are read and not mapped, so each process has a copy of its own.
         """
@@ -131,15 +131,15 @@ class Process:
         return 0.0 if self.moves_on(gpu) else max(sizes, default=0.0)
 
     def main_memory_on(self, gpu: GPUKind) -> float:
-        """Return the most bytes that it holds beside a card. It may load new weights while it serves."""
+        """Return the peak RAM of the process. It may load new weights while it serves."""
         return self.waiting_on(gpu) + self.loading_on(gpu) + self.buffers + self.host_loras
 
     def moved_on(self, gpu: GPUKind) -> float:
-        """Return the bytes that must come back to the card in each round of the stages."""
+        """Return the bytes that must come back to the GPU in each round of the stages."""
         return sum(self.leaving(gpu).values())
 
     def leaving(self, gpu: GPUKind) -> dict[str, float]:
-        """Return the networks that must leave the card in each round of the stages."""
+        """Return the networks that must leave the GPU in each round of the stages."""
         used = [cost for cost in self.stages.values() if cost.ways[0].seconds[gpu.sheet]]
         kept: dict[str, float] = {}
         moved: dict[str, float] = {}
@@ -179,7 +179,7 @@ def shared_process(stages: Mapping[Place, StageCost], families: Sequence[str]) -
 
 
 def fit_together(processes: Sequence[Process], gpu: GPUKind) -> bool:
-    """Return whether processes can compute on a card at once. A shared one needs it whole."""
+    """Return whether processes can compute on a GPU at once. A shared one needs it whole."""
     if len(processes) > 1 and processes[0].is_shared:
         return False
     return gpu.fits(_min_together(processes), processes=len(processes))
@@ -191,7 +191,7 @@ def _min_together(processes: Sequence[Process]) -> float:
 
 
 def divide_room(processes: Sequence[Process], gpu: GPUKind) -> dict[Process, float]:
-    """Return the bytes beside its weights that each process on a card may take.
+    """Return the bytes beside its weights that each process on a GPU may take.
 
     VAEs get what their largest tiles need, the busiest first. The rest is divided among those that
     can use it, for larger videos and for batches.

@@ -1,4 +1,7 @@
-"""a layout and the costs of its requests -> the queueing model that is simulated"""
+"""Build the queueing model of a layout, which the simulator runs to predict latencies.
+
+Each deployment becomes a `Line` (a queue with replicas), and each call of a request becomes a `Visit` to one line.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -14,12 +17,12 @@ from deployments.config.defaults import MAX_TOGETHER
 
 
 def requests_of(costs: Costs) -> list[tuple[ModelCost, RequestCost]]:
-    """Return the requests of all models, in the order of the classes of `model_of`."""
+    """Return every model's requests, in the order in which `model_of` numbers them."""
     return [(model, request) for model in costs.models for request in model.requests]
 
 
 def model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
-    """Return the model of a layout whose replicas all run."""
+    """Return the queueing model of a layout, with all of its replicas running."""
     servers = [_Server(each, costs, layout) for each in layout.deployments if each.cards]
     by_place = {place: (number, each) for number, each in enumerate(servers) for place in each.process.stages}
     jobs: list[tuple[Visit, ...]] = []
@@ -36,7 +39,7 @@ def model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
 
 
 class _Server:
-    """A deployment with its process. Its visits have the seconds of its first card."""
+    """Describes one deployment to the simulator. Call times are those on the deployment's first GPU."""
 
     def __init__(self, deployment: Deployment, costs: Costs, layout: Layout) -> None:
         variants = {model.name: each for model in costs.models for each in model.variants if each.options == layout.options[model.name]}
@@ -108,7 +111,7 @@ class _Server:
 
 
 def _split(calls: Sequence[CallCost], second: float) -> list[CallCost]:
-    """Return the calls with each sampling divided between two stages, of which the second has this share."""
+    """Return the calls with each sampling divided between two stages, of which the second has this fraction."""
     divided: list[CallCost] = []
     moved: list[int] = []  # where each call's result is among them
     for call in calls:

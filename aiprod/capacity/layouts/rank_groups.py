@@ -1,8 +1,8 @@
-"""processes and cards -> the arrangements in which samplers have groups of ranks
+"""Generate the arrangements in which a sampler's replica spans several GPUs (a group of ranks), to lower latency.
 
-Groups are made of the fastest cards, and each has a node. The other stages get the cards that are left,
-or stay beside the ranks: under load each rank has a video of its own, so they slow only that one.
-Or the heavy stages of a model share one group (`shared_group.py`).
+Groups use the fastest GPUs, and each has its own node. The other stages get the remaining GPUs, or share those of the ranks: under load
+each rank works on its own video, so they slow only that video. Alternatively, all heavy stages of a model share one group
+(`shared_group.py`).
 """
 
 import math
@@ -20,7 +20,7 @@ from aiprod.capacity.layouts.throughput import MIN_SECONDS, Load, Supply
 from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 
-WORTH = 0.9  # of a call's seconds on one card; ranks that need more are not planned
+WORTH = 0.9  # a group is planned only if it cuts a call's time to at most this fraction of its time on one GPU
 
 
 def group_arrangements(
@@ -31,7 +31,7 @@ def group_arrangements(
     node_gpus: int,
     is_one_machine: bool,
 ) -> Iterator[list[Load]]:
-    """Yield arrangements for each size of group. Over several machines, it must divide their `node_gpus`."""
+    """Yield arrangements for each group size. In a cluster of several machines, the size must divide `node_gpus`, the GPUs of one."""
     fastest, *slower = sorted(supplies, key=lambda each: -each.speed)
     samplers = [each for each in processes if each.samples]
     others = [each for each in processes if not each.samples]
@@ -80,7 +80,7 @@ def shared_groups(
 
 @dataclass(frozen=True)
 class _SharedGroups:
-    """Shared groups of one `size` on the fastest cards, of which a machine has `machine_gpus`."""
+    """Shared groups of one `size` on the fastest GPUs, of which a machine has `machine_gpus`."""
 
     model: ModelCost
     supplies: Sequence[Supply]
@@ -98,7 +98,7 @@ class _SharedGroups:
         return machines * (self.machine_gpus // self.size) + rest // self.size
 
     def arrange(self, variants: Iterable[Variant]) -> Iterator[tuple[Variant, list[list[Load]]]]:
-        """Yield the variants that fit, until one moves no weights. The light stages get other GPUs where they lack room on the first."""
+        """Yield the variants that fit, until one moves no weights. Light stages that do not fit on the first GPU get other GPUs."""
         gpu = self._fastest.card
         for variant in variants:
             whole = shared_group(self.model, variant, gpu, ranks=self.size)
@@ -130,7 +130,7 @@ class _SharedGroups:
 
 
 def _on_spare_gpus(processes: Sequence[Process], supplies: Sequence[Supply], *, is_one_machine: bool) -> list[list[Load]]:
-    """Return the arrangements of processes on the cards that groups leave."""
+    """Return the arrangements of processes on the GPUs that groups leave."""
     spare = [each for each in supplies if each.count]
     found = arrangements(processes, spare) if spare else ()
     return [loads for loads in found if not is_one_machine or _is_placed_by_shares(loads)]
@@ -141,7 +141,7 @@ def _with_ranks(sampler: Process, gpu: GPUKind, *, ranks: int) -> Process:
 
 
 def _sizes_of(sampler: Process, models: Mapping[str, ModelCost], gpu: GPUKind) -> list[int]:
-    """Return the sizes of groups that speed it up, and whose buffers have room. A pool that models share can have none."""
+    """Return the group sizes that speed a sampler up, and whose NCCL buffers fit. A pool that models share can have none."""
     if len(sampler.stages) > 1:
         return []
     (place,) = sampler.stages
@@ -157,14 +157,14 @@ def _sizes_of(sampler: Process, models: Mapping[str, ModelCost], gpu: GPUKind) -
 
 
 def _choose_ranks(sizes: Mapping[Process, Sequence[int]], supply: Supply, *, cards: int, most: int) -> dict[Process, int]:
-    """Give each sampler the largest group within its share of the cards. Empty: there are too few."""
+    """Give each sampler the largest group within its fraction of the GPUs. Empty: there are too few."""
     loads = apportion([(each,) for each in sizes], [replace(supply, count=max(cards, 0))], lambda *_: True)
     shares = {load.processes[0]: min(load.count, most) for load in loads}
     return {each: max((size for size in sizes[each] if size <= share), default=1) for each, share in shares.items()}
 
 
 def _fill(samplers: Sequence[Process], supply: Supply, *, cards: int) -> list[Load]:
-    """Give each sampler a group, and the slowest one more while there are cards for that."""
+    """Give each sampler a group, and the slowest one more while there are GPUs for that."""
     seconds = {each: max(each.time_on(supply.card, math.inf).total, MIN_SECONDS) for each in samplers}
     counts = {each: each.ranks for each in samplers}
     while (slowest := min(samplers, key=lambda each: counts[each] / seconds[each])).ranks <= cards - sum(counts.values()):
@@ -177,9 +177,9 @@ def _fill(samplers: Sequence[Process], supply: Supply, *, cards: int) -> list[Lo
 
 
 def _beside_ranks(sampling: Sequence[Load], others: Sequence[Process]) -> list[Load]:
-    """Put the other stages on the cards of the sampler that has the most. Empty: they find no room there.
+    """Put the other stages on the GPUs of the sampler that has the most. Return an empty list if they do not fit there.
 
-    On one machine Ray chooses the cards of the ranks, so they must fit beside the largest sampler.
+    On one machine Ray chooses the GPUs of the ranks, so they must fit beside the largest sampler.
     """
     host, *rest = sorted(sampling, key=lambda load: -load.count)
     (sampler,) = host.processes
@@ -194,12 +194,12 @@ def _beside_ranks(sampling: Sequence[Load], others: Sequence[Process]) -> list[L
         positions = tuple(range(first, first + load.count))
         first += load.count
         loads.append(Load(host.supply, load.count * host.count // sampler.ranks, (sampler, *load.processes), host.pool, positions))
-    # Their rooms are planned beside this sampler.
+    # Their memory budgets are planned beside this sampler.
     return [*loads, *rest] if loads and sampler.least == largest.least else []
 
 
 def _is_placed_by_shares(loads: Sequence[Load]) -> bool:
-    """Return whether Ray puts these stages as planned: all that share a card share the same one."""
+    """Return whether Ray puts these stages as planned: all that share a GPU share the same one."""
     shared = [load for load in loads if len(load.processes) > 1]
     alone = {load.processes[0] for load in loads if len(load.processes) == 1}
     return sum(load.count for load in shared) <= 1 and all(alone.isdisjoint(load.processes) for load in shared)

@@ -1,4 +1,7 @@
-"""models and their typical requests -> a rehearsal of each request -> the costs of their stages"""
+"""Compute the memory and time of each model's stages by rehearsing its typical requests.
+
+A rehearsal runs a request without weights, on PyTorch's meta device (`capacity/rehearsal`).
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -23,12 +26,12 @@ from aiprod_components.stage_table import WITH_VAE
 from aiprod_components.stages.vae_memory import budget_on_own_gpu
 from deployments.jobs.work import graph_of
 
-SMALL_TILES = 1 / 12  # of a card; a VAE that takes less is not rehearsed with smaller ones
+SMALL_TILES = 1 / 12  # a VAE that needs less than this fraction of a GPU's memory is not rehearsed with smaller tiles
 
 
 @dataclass(frozen=True)
 class Rehearsed:
-    """A request, its rehearsal, its share of the traffic, and the body that it was read from."""
+    """A request, its rehearsal, its fraction of the traffic, and the body that it was read from."""
 
     request: VideoRequest
     rehearsal: Rehearsal
@@ -43,7 +46,7 @@ def rehearse_models(
     *,
     with_ranks: bool = False,
 ) -> Costs:
-    """Return the costs of the models with these args, if asked also on several ranks. Raises AiprodError."""
+    """Return the costs of the models with these args; `with_ranks` adds their times on several GPUs. Raises AiprodError."""
     families = [make_family_for_layout(args) for args in models]
     source = computed_from(pool.card for pool in with_gpus(pools))
     return costs_of(rehearse_work(models, families, pools, requests, with_ranks=with_ranks), source=source)
@@ -79,7 +82,7 @@ def work_of(
     *,
     with_ranks: bool = False,
 ) -> ModelWork:
-    """Add up a model's requests: seconds by their shares, and the memory of the largest."""
+    """Add up a model's requests: seconds by their fractions, and the memory of the largest."""
     stages: dict[str, StageWork] = {}
     decoded = [*requests, *_with_vae(family, requests, gpus)]
     for stage in requests[0].rehearsal.stages:
@@ -91,7 +94,7 @@ def work_of(
             passes=sum(each.share * each.rehearsal.passes_of(stage) for each in requests),
         )
     if (encoder := stages.get("vae_encoder")) and not encoder.ways[0].working:
-        # Other requests may bring a picture.
+        # Other requests may bring an image.
         working = min(stages["vae_decoder"].ways[-1].working, MIN_BUDGET)
         way = Way(working=working, seconds=encoder.ways[0].seconds)
         stages["vae_encoder"] = replace(encoder, ways=(way,))
@@ -104,7 +107,7 @@ def work_of(
 
 
 def _with_vae(family: Family, requests: Sequence[Rehearsed], gpus: Sequence[GPUKind]) -> Iterator[Rehearsed]:
-    """Yield each request for the tiny decoder with the VAE instead, and no share of the traffic: any client may ask for an exact video."""
+    """Yield each tiny-decoder request again with the full VAE, for its memory only: any client may ask for an exact video."""
     for each in requests if family.tiny_decoder is not None else ():
         plan = each.request.plan(family)
         *earlier, last = plan.steps
@@ -114,7 +117,7 @@ def _with_vae(family: Family, requests: Sequence[Rehearsed], gpus: Sequence[GPUK
 
 
 def _timed(gpus: Sequence[GPUKind]) -> list[GPUKind]:
-    """Return a card for each `sheet` that there can be."""
+    """Return a GPU for each `sheet` that there can be."""
     return [*GPUS, *(gpu for gpu in gpus if gpu.measured is not None)]
 
 
@@ -124,7 +127,7 @@ def _ways(
     requests: Sequence[Rehearsed],
     gpus: Sequence[GPUKind],
 ) -> tuple[Way, ...]:
-    """Return the way on the largest card, and for a VAE those with half the memory of the one before."""
+    """Return the way on the largest GPU, and for a VAE those with half the memory of the one before."""
     sizes = [gpu.memory_gb * 1e9 for gpu in gpus]
     ways = [_way_in(family, budget_on_own_gpu(family, max(sizes)), stage, requests, gpus)]
     while stage in WITH_VAE and ways[-1].working > SMALL_TILES * min(sizes):
@@ -148,7 +151,7 @@ def _way_in(family: Family, room: MemoryBudget, stage: str, requests: Sequence[R
 
 
 def _second_share(family: Family, requests: Sequence[Rehearsed]) -> float:
-    """Return the share of the sampling that the second of two transformers does."""
+    """Return the fraction of the sampling that the second of two transformers does."""
     if not family.can_split:
         return 0.0
     split = with_options(family, {"split": True})

@@ -1,4 +1,4 @@
-"""Describe a choice of layout, as JSON and in lines for people."""
+"""Report the chosen layout and its alternative, as JSON and as lines of text."""
 
 import math
 from collections.abc import Sequence

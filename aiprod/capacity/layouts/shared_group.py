@@ -1,7 +1,7 @@
-"""a model's stages and a number of ranks -> one shared process, whose samplers and decoder use all ranks in turn
+"""Model a shared process that spans several GPUs (ranks), whose samplers and VAE decoder each use all ranks.
 
-The other stages compute on the first rank, which moves weights as any shared process does, or in pools on other GPUs.
-No weights leave the other ranks.
+The other stages run in pools on other GPUs, or on the first rank, which swaps weights to RAM as any shared process does. The other
+ranks never swap weights.
 """
 
 from collections.abc import Mapping
@@ -15,25 +15,25 @@ from aiprod.capacity.layouts.processes import Process, Time
 from aiprod_components.devices.vae_memory import budget_in_shared_process, exchange_bytes
 from aiprod_components.stage_table import SAMPLING
 
-ON_RANKS = (*SAMPLING, "vae_decoder")
+ON_RANKS = (*SAMPLING, "vae_decoder")  # the stages that use all ranks
 
 
 @dataclass(frozen=True, eq=False)
 class SharedGroup(Process):
-    """Stands for one of the ranks. Its `stages` have the seconds of the whole group, and `one_gpu` are those of all without ranks."""
+    """One rank of the group. Its `stages` carry the whole group's times; `one_gpu` is their total time on a single GPU."""
 
     one_gpu: float = 0.0
 
     @cached_property
     def follower(self) -> Process:
-        """What each rank but the first holds."""
+        """The stages that every rank but the first holds."""
         return Process(self.name, {place: cost for place, cost in self.stages.items() if place.stage in ON_RANKS})
 
     def fits(self, gpu: GPUKind) -> bool:
         return gpu.fits(self.least) and gpu.fits(self.exchange + self.follower.weights + self.follower.working)
 
     def time_on(self, gpu: GPUKind, room: float) -> Time:
-        """A video holds all ranks. What they take beyond one GPU's work counts as waiting."""
+        """Return the GPU time of a video, which occupies all ranks. Time beyond the work of a single GPU counts as waiting."""
         held = self.ranks * super().time_on(gpu, room).total
         return Time(min(self.one_gpu, held), max(held - self.one_gpu, 0.0))
 
@@ -52,12 +52,12 @@ class SharedGroup(Process):
 
 
 def shared_group(model: ModelCost, variant: Variant, gpu: GPUKind, *, ranks: int, is_whole: bool = True) -> SharedGroup:
-    """Return the process of a model on so many of these GPUs. Unless it `is_whole`, it has only the stages that use all ranks."""
+    """Return the process of a model on this many of these GPUs. Unless it `is_whole`, it has only the stages that use all ranks."""
     shares = _shares_of_seconds(model, gpu, ranks=ranks)
     own = {Place(model.name, stage): cost for stage, cost in variant.stages.items() if is_whole or stage in ON_RANKS}
     # Halves of the ranks that take a pass each divide its tokens among fewer, and have NCCL's buffers of their own.
     groups = [ranks, ranks // 2] if ranks in model.halved else [ranks]
-    parts = max(min(groups) // 2, 1)  # a rank's exchanges take about as much memory as its share of the tokens
+    parts = max(min(groups) // 2, 1)  # a rank's exchanges take about as much memory as its fraction of the tokens
     stages = {
         place: _on_ranks(cost, share=shares.get(place.stage, 1.0), parts=parts if place.stage in SAMPLING else 1)
         for place, cost in own.items()
@@ -85,7 +85,7 @@ def _shares_of_seconds(model: ModelCost, gpu: GPUKind, *, ranks: int) -> Mapping
 
 
 def _on_ranks(cost: StageCost, *, share: float, parts: int) -> StageCost:
-    """Return a stage with this `share` of its seconds, and one of so many `parts` of its working memory."""
+    """Return a stage with this `share` of its seconds, and one of this many `parts` of its working memory."""
     ways = [
         Way(working=way.working / parts, seconds={sheet: share * seconds for sheet, seconds in way.seconds.items()}) for way in cost.ways
     ]

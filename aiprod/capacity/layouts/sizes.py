@@ -1,4 +1,4 @@
-"""the chosen arrangement -> its deployments, the nodes of its pools, and its figures"""
+"""Turn the chosen arrangement into a `Layout`: its deployments, the node size of each pool, and its throughput and utilization."""
 
 import math
 from collections import Counter
@@ -16,9 +16,9 @@ from aiprod.capacity.pools import Pool
 from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB
 from deployments.config.defaults import MAX_TOGETHER
 
-RAY_UNITS = 10_000  # into which Ray divides a GPU
-TURN = 0.6  # of a GPU: more than half, so that Ray puts no two of those that take turns on one card
-BATCH_SLOTS = MAX_TOGETHER + 2  # a full batch, while one job is encoded and one decoded
+RAY_UNITS = 10_000  # Ray counts a GPU in this many units
+TURN = 0.6  # GPU fraction of replicas that replace each other on a GPU; above half, so that Ray never puts two on one
+BATCH_SLOTS = MAX_TOGETHER + 2  # job slots for a full batch, plus one job that is being encoded and one that is being decoded
 GROUPS_LIMIT = "the groups of ranks, which divide the cards in larger parts than single replicas"
 SHARED_GROUP_LIMIT = "the ranks' exchanges, and the stages that use no ranks"
 
@@ -30,7 +30,7 @@ def size_layout(
     supplies: Sequence[Supply],
     machine: Machine | None,
 ) -> Layout:
-    """Describe an arrangement. In `full`, light stages are still on every card that may get them."""
+    """Build the layout of an arrangement. In `full`, light stages still have a replica on every GPU that may get one."""
     flow = thin_out(full)
     host_seconds = sum(each.host_seconds for each in flow.seconds)
     cores = _given_cores(flow) if machine is None else machine.cores
@@ -81,7 +81,7 @@ def _unused(flow: Flow, supplies: Sequence[Supply]) -> dict[str, int]:
 
 
 def _given_cores(flow: Flow) -> float:
-    """Return the cores beside the cards that decode; infinity where the planner chooses them."""
+    """Return the cores beside the GPUs that decode; infinity where the planner chooses them."""
     loads = [load for load in flow.loads if any(each.host_seconds for each in load.processes)]
     return sum(load.count * (_cpus_a_gpu(load.supply.pool) or math.inf) for load in loads) or math.inf
 
@@ -99,7 +99,7 @@ def _slowest_stage(flow: Flow) -> str:
 
 
 def _memory_limit(flow: Flow, supplies: Sequence[Supply], machine: Machine | None) -> str:
-    """Say what keeps the cards from computing. With room for everything on each, nothing would."""
+    """Say which lack of memory keeps the GPUs idle. If everything fitted on each GPU, none would be."""
     gpu = min((each.card for each in supplies), key=lambda gpu: gpu.memory_gb)
     processes = list(flow.seconds)
     idle = sum(_unused(flow, supplies).values())
@@ -161,7 +161,7 @@ def _deployment(
 
 
 def _number_gpus(flow: Flow, supplies: Sequence[Supply]) -> Iterator[tuple[Load, list[int]]]:
-    """Yield each load with the numbers of its cards. Those of a group of ranks follow each other."""
+    """Yield each load with the numbers of its GPUs. Those of a group of ranks follow each other."""
     starts = accumulate((each.count for each in supplies), initial=0)
     next_gpu = dict(zip((each.pool.name for each in supplies), starts, strict=False))
 
@@ -188,7 +188,7 @@ def _ranks_in(load: Load) -> int:
 
 
 def _members(pool: str, flow: Flow, full: Flow) -> tuple[set[Process], set[Process]]:
-    """Return the processes that may be on any card of a pool together, and those that take turns."""
+    """Return the processes that may be together on any GPU of a pool, and those that replace each other there."""
     present = {each for load in flow.loads if load.pool == pool for each in load.processes}
     possible = [set(load.processes) for load in full.loads if load.pool == pool]
     everywhere = possible[0].intersection(*possible)
@@ -196,7 +196,7 @@ def _members(pool: str, flow: Flow, full: Flow) -> tuple[set[Process], set[Proce
 
 
 def _share_of(process: Process, pool: str, flow: Flow, full: Flow) -> float:
-    """Return a share of a GPU with which all replicas find a card, in whatever order they start."""
+    """Return a fraction of a GPU with which all replicas find a GPU, in whatever order they start."""
     together, in_turn = _members(pool, flow, full)
     if process in in_turn:
         return TURN if together else 1
@@ -204,12 +204,12 @@ def _share_of(process: Process, pool: str, flow: Flow, full: Flow) -> float:
 
 
 def equal_share(count: int, *, of: float = 1) -> float:
-    """Divide a share of a GPU, rounding down."""
+    """Divide a fraction of a GPU, rounding down."""
     return round(RAY_UNITS * of) // count / RAY_UNITS
 
 
 def _largest_batch(process: Process, room: float) -> int:
-    """Return the largest batch that stays within a room.
+    """Return the largest batch that stays within a memory budget.
 
     A replica admits requests by the memory that is free at the moment. So without a limit a batch
     could take what a neighbour needs meanwhile.
@@ -221,7 +221,7 @@ def _largest_batch(process: Process, room: float) -> int:
 
 
 def _pool(name: str, flow: Flow, full: Flow) -> Pool:
-    """Return a pool of nodes with one card or one group of ranks, which have room for any replicas that Ray puts there."""
+    """Return a pool of nodes with one GPU or one group of ranks, large enough for any replicas that Ray puts there."""
     loads = [load for load in flow.loads if load.pool == name]
     given = loads[0].supply.pool
     gpus = _ranks_in(loads[0])
@@ -252,6 +252,6 @@ def _pool(name: str, flow: Flow, full: Flow) -> Pool:
 
 
 def _cores(process: Process, flow: Flow) -> int:
-    """Return a core that feeds the card, and twice those that encode on average: files come in bursts."""
+    """Return a core that feeds the GPU, and twice those that encode on average: files come in bursts."""
     encoding = process.host_seconds / flow.period / flow.replicas(process)
     return int(process.work > 0) + min(math.ceil(2 * encoding), MAX_THREADS)

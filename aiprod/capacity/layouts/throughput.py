@@ -1,8 +1,8 @@
-"""processes on cards -> the seconds from one video to the next, while the queue is never empty
+"""Compute the throughput of an assignment of processes to GPUs, assuming that the queue is never empty.
 
-A call goes to the replica with the least work, whatever its neighbours on the card do. So a
-deployment's work is taken to spread evenly, by the speed of its cards. Processes on one card get
-equal slices of its time: while one computes for a second, each neighbour takes a second at most.
+A call goes to the replica with the least work, whatever else runs on its GPU. So a deployment's work is assumed to spread over its GPUs
+in proportion to their speed. Processes on one GPU get equal time slices: while one computes for a second, each neighbour takes at most
+a second.
 """
 
 import math
@@ -14,12 +14,12 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.processes import Process, Time, divide_room
 from aiprod.capacity.pools import Pool
 
-MIN_SECONDS = 1e-9  # of a stage without work
+MIN_SECONDS = 1e-9  # time assumed for a stage without work
 
 
 @dataclass(frozen=True, eq=False)
 class Supply:
-    """The cards of a given pool. `speed` is the videos a second of one that never lacks memory."""
+    """The GPUs available in one of the user's pools. `speed` is the videos a second that one would make with unlimited memory."""
 
     pool: Pool
     card: GPUKind
@@ -29,9 +29,9 @@ class Supply:
 
 @dataclass(frozen=True)
 class Load:
-    """So many cards that each run these processes. `pool` is the name of their planned pool.
+    """`count` GPUs that each run the same processes. `pool` is the name of their planned pool.
 
-    Where a node has a group of ranks, these cards are at some of its `positions`.
+    On a node with a multi-GPU replica, `positions` says which of the node's GPUs these are.
     """
 
     supply: Supply
@@ -43,11 +43,11 @@ class Load:
 
 @dataclass(frozen=True)
 class Flow:
-    """How work flows through some loads.
+    """The steady state of an arrangement, which finishes one video every `period` seconds.
 
-    rooms      the bytes beside its weights that a process has on each of its cards
-    seconds    what each replica of a process takes of its card in one `period`
-    computing  the speeds of all cards, each times the share of the time for which it computes
+    rooms      the bytes beside its weights that a process has on each of its GPUs
+    seconds    what each replica of a process takes of its GPU in one `period`
+    computing  the speeds of all GPUs, each times the fraction of the time for which it computes
     """
 
     loads: Sequence[Load]
@@ -62,7 +62,7 @@ class Flow:
 
 
 def find_flow(loads: Sequence[Load], rooms: Mapping[Process, float] | None = None) -> Flow:
-    """Compute the flow. By default the processes of each card divide its room."""
+    """Compute the steady state. By default the processes on each GPU divide its free memory."""
     rooms = rooms or _min_rooms(loads)
     times: dict[tuple[Process, Supply], Time] = {}
     rates = defaultdict[Process, list[tuple[Load, float]]](list)
@@ -76,7 +76,7 @@ def find_flow(loads: Sequence[Load], rooms: Mapping[Process, float] | None = Non
     computed = 0.0
     for process, own in rates.items():
         for load, rate in own:
-            share = rate * seconds[process]  # of the process's work, which these cards do
+            share = rate * seconds[process]  # of the process's work, which these GPUs do
             slices = sum(min(seconds[each], seconds[process]) for each in load.processes)
             periods[process] += share * slices
             computed += share * times[process, load.supply].computing * load.supply.speed
@@ -86,7 +86,7 @@ def find_flow(loads: Sequence[Load], rooms: Mapping[Process, float] | None = Non
 
 
 def _min_rooms(loads: Sequence[Load]) -> dict[Process, float]:
-    """Return the room of each process on its fullest card, since its replicas have one config."""
+    """Return the memory budget of each process on its fullest GPU, since its replicas have one config."""
     rooms: dict[Process, float] = {}
     for load in loads:
         for process, room in divide_room(load.processes, load.supply.card).items():

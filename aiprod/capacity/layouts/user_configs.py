@@ -1,4 +1,4 @@
-"""the `user_config` of an operator's stages -> that of the planned deployments which serve them"""
+"""Carry the operator's `user_config` of each stage over to the newly planned deployment that serves that stage."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any

@@ -1,6 +1,6 @@
-"""what a model's stages take with its own args -> what they take with each option that saves memory
+"""Derive a model's variants: the costs of its stages under each option that saves memory (FP8, offloading, `split`).
 
-The variants follow from the headers of the weights, so a model is rehearsed only once.
+The variants follow from the headers of the weight files, so a model is rehearsed only once.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -27,12 +27,12 @@ from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages import stages_of
 from deployments.config.settings import FamilyArgs
 
-UNKNOWN_WORKING = 0.2  # of a card, left for a sampler that was not rehearsed
+UNKNOWN_WORKING = 0.2  # fraction of GPU memory reserved as working memory for a sampler that was not rehearsed
 
 
 @dataclass(frozen=True)
 class StageWork:
-    """A stage's weights without float8, and its work for an average video of the traffic."""
+    """A stage's weight bytes without FP8, and its work for an average video of the traffic."""
 
     weights: float
     ways: tuple[Way, ...]
@@ -40,7 +40,7 @@ class StageWork:
     passes: float = 0.0
 
     def scaled(self, factor: float) -> "StageWork":
-        """Return the stage with so many times the work."""
+        """Return the stage with this many times the work."""
         ways = []
         for way in self.ways:
             seconds = {gpu: factor * each for gpu, each in way.seconds.items()}
@@ -50,7 +50,7 @@ class StageWork:
 
 @dataclass(frozen=True)
 class ModelWork:
-    """A model with its own args. `second` is the share of sampling that `split` would move."""
+    """The work of a model with its configured args. `second` is the fraction of sampling that `split` would move to `denoiser_2`."""
 
     args: Mapping[str, Any]
     family: Family
@@ -209,7 +209,7 @@ def _network_shares(family: Family, stage: str) -> dict[str, float]:
 
 
 def streamed_bytes(family: Family, stage: str, *, weights: float, passes: float) -> float:
-    """Return the bytes that offloading brings to the card in so many passes of a stage."""
+    """Return the bytes that offloading brings to the GPU in this many passes of a stage."""
     if not is_streamed(family, stage):
         return 0.0
     has_several = stage in SAMPLING and family.has_two_transformers

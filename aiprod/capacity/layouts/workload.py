@@ -1,4 +1,4 @@
-"""a typical request, a traffic file or a server's receipts -> the work that a layout is sized for"""
+"""Derive the workload that a layout is sized for, from typical requests, a traffic file or a server's finished jobs."""
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -22,12 +22,12 @@ from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RENAMED, PlannedRequest, RequestReader
 
 Typical = tuple[Mapping[str, Any], float]  # a request's body without its prompt, and how often it comes
-Job = Mapping[str, Any]  # as the API shows it
+Job = Mapping[str, Any]  # a job as the API returns it
 
 
 @dataclass
 class Seconds:
-    """What a stage was measured to take for an average video of the traffic."""
+    """A stage's measured seconds on the GPU and on the host, for an average video of the traffic."""
 
     card: float = 0.0
     host: float = 0.0
@@ -37,10 +37,10 @@ def plan_requests(
     requests: Sequence[Typical],
     families: Sequence[Family],
 ) -> list[tuple[PlannedRequest, float]]:
-    """Plan requests as the server would, and return them with their shares of the traffic.
+    """Plan requests as the server would, and return each with its fraction of the traffic.
 
-    Without any, all models make their default video equally often. Otherwise a model that none
-    names has its default video with a share of 0, and so its memory. Raises InvalidRequestError.
+    Without requests, all models make their default video equally often. Otherwise a model that no request names gets its default video
+    with a fraction of 0, so that its memory is still planned. Raises InvalidRequestError.
     """
     names = [family.name for family in families]
     if twice := next((name for name in names if names.count(name) > 1), None):
@@ -130,7 +130,7 @@ def seconds_of_times(
 
 
 def with_measured(model: ModelWork, seconds: Mapping[Place, Seconds], gpu: GPUKind) -> ModelWork:
-    """Return the model with the seconds that were measured on a card. Other cards keep their proportion."""
+    """Return the model with the seconds that were measured on a GPU. Other GPUs keep their proportion."""
     own = {place.stage: each for place, each in seconds.items() if place.family == model.family.name}
     if "denoiser_2" in own and "denoiser_2" not in model.stages:  # measured with `split`
         first = own.get("denoiser", Seconds())
@@ -170,7 +170,7 @@ def with_times(model: ModelWork, times: Times, gpu: GPUKind) -> ModelWork:
 
 
 def _timed_call(call: CallCost, gpu: GPUKind, *, seconds: float, host: float) -> CallCost:
-    """Return a call that takes so many seconds on a card, also in a batch. Other cards keep their proportion."""
+    """Return a call that takes this many seconds on a GPU, also in a batch. Other GPUs keep their proportion."""
     computed = call.seconds[gpu.sheet]
     scaled = {sheet: seconds * (each / computed if computed else 1) for sheet, each in call.seconds.items()}
     return call.model_copy(update={"seconds": scaled, "batched": {}, "host": host or call.host})

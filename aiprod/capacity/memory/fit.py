@@ -1,4 +1,4 @@
-"""what the stages need -> the cards that they fit on, and what helps where one does not fit"""
+"""Check whether each stage fits on a GPU, and name the options or larger GPUs that help if it does not (`aiprod fit`)."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
@@ -33,10 +33,10 @@ def with_saving(family: Family, saving: Saving) -> Family:
 
 @dataclass(frozen=True)
 class StageFit:
-    """What a stage needs, whether it fits on the card, the known cards that it fits on, and what makes it fit.
+    """One stage's memory needs, whether it fits on the GPU, the known GPUs that it fits on, and the remedies (`ways_out`).
 
-    `peak` is the most bytes on the card, and `main_memory` what offloading takes beside it.
-    `loras` are kept on the card beside the peak, as far as it has room. Offloading brings `streamed` bytes to the card.
+    All sizes are bytes. `peak` is its peak GPU memory, and `main_memory` the RAM that offloading takes. `loras` stay cached on the GPU
+    on top of the peak, as far as they fit. `streamed` is what offloading copies to the GPU.
     """
 
     stage: str
@@ -56,9 +56,9 @@ class StageFit:
 
 @dataclass(frozen=True)
 class LoneVideo:
-    """What a video takes in a shared process in which no other one waits.
+    """The time of one video in a shared process while no other video waits.
 
-    `seconds` include the `moving_seconds`, in which `moved` bytes of weights come back to the card.
+    `seconds` include the `moving_seconds`, in which `moved` bytes of weights come back to the GPU.
     """
 
     seconds: float
@@ -70,9 +70,9 @@ class LoneVideo:
 class ProcessFit:
     """The bytes that all stages need in one process, which loads equal networks once.
 
-    `peak` has all `weights` on the card. If that does not fit, the process `moves` them.
+    `peak` has all `weights` on the GPU. If that does not fit, the process `moves` them.
     `main_memory` has offloaded weights, `host_loras`, the `waiting` frames and uploads,
-    and the copies of the weights that move; where none move, the largest stage on its way to the card.
+    and the copies of the weights that move; where none move, the largest stage on its way to the GPU.
     """
 
     weights: float
@@ -85,11 +85,11 @@ class ProcessFit:
 
 
 def fit(rehearsal: Rehearsal, family: Family, card: GPUKind) -> list[StageFit]:
-    """Return for each stage whether it fits on a card of its own."""
+    """Return for each stage whether it fits on a GPU of its own."""
 
     def fitted(stage: str, needs: StageNeeds) -> StageFit:
         peak, main_memory = memory_of(family, stage, needs)
-        # On a smaller card a VAE takes smaller tiles.
+        # On a smaller GPU a VAE takes smaller tiles.
         minimum = peak if GPUS[0].fits(peak) else memory_of(family, stage, rehearsal.needs_in(NO_BUDGET, stage))[0]
         gpus = tuple(each.name for each in GPUS if each.fits(minimum))
         ways_out = () if card.fits(peak) else tuple(_ways_out(stage, needs, rehearsal, family, card))
@@ -100,7 +100,7 @@ def fit(rehearsal: Rehearsal, family: Family, card: GPUKind) -> list[StageFit]:
 
 
 def fit_together(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> ProcessFit:
-    """Return what a shared process needs on the card, and beside it."""
+    """Return what a shared process needs on the GPU, and beside it."""
     process = _shared_process(rehearsal, family, gpu)
     added = added_by_stage(family, rehearsal.stages)
     return ProcessFit(
@@ -115,7 +115,7 @@ def fit_together(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> ProcessF
 
 
 def time_lone_video(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> LoneVideo:
-    """Return what each video takes after the first, if they come one at a time. The card's speed must be known."""
+    """Return what each video takes after the first, if they come one at a time. The GPU's speed must be known."""
     process = _shared_process(rehearsal, family, gpu)
     moved = process.moved_on(gpu) if process.moves_on(gpu) else 0.0
     stages = sum(max(cost.ways[0].seconds[gpu.sheet], gpu.copy_seconds(cost.streamed)) for cost in process.stages.values())
@@ -124,7 +124,7 @@ def time_lone_video(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> LoneV
 
 
 def _shared_process(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Process:
-    """Return the process with all stages. Its VAE takes smaller tiles if only the weights have room."""
+    """Return the process with all stages. Its VAE takes smaller tiles if only the weights fit."""
 
     def process_with(stages: Mapping[str, StageNeeds]) -> Process:
         works: dict[str, StageWork] = {}
@@ -144,7 +144,7 @@ def _shared_process(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Proce
 
 
 def memory_of(family: Family, stage: str, needs: StageNeeds) -> tuple[float, float]:
-    """Return the most bytes that a stage has on its card, and in main memory."""
+    """Return a stage's peak GPU memory and peak RAM, in bytes."""
     way = Way(working=needs.working, seconds={})
     cost = stage_cost(stage, {stage: needs.weights}, [way], resident=resident_fractions(family).get(stage, 1))
     return cost.least, cost.offloaded
@@ -161,7 +161,7 @@ def find_enough(savings: Sequence[Saving], fits: Callable[[Sequence[Saving]], bo
 
 
 def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Iterator[str]:
-    """Name the options with which a stage fits; then ranks, and a larger card."""
+    """Name the options with which a stage fits; then ranks, and a larger GPU."""
 
     def memory_with(chosen: Sequence[Saving]) -> tuple[float, float]:
         # A rehearsal is the same with and without offloading.
@@ -203,7 +203,7 @@ def describe_lone_video(video: LoneVideo) -> dict[str, float]:
 
 
 def describe(fits: list[StageFit], gpu: GPUKind) -> list[dict[str, Any]]:
-    """Return the stages as JSON; seconds are null where the card's speed is not known."""
+    """Return the stages as JSON; seconds are null where the GPU's speed is not known."""
 
     def known(seconds: float) -> float | None:
         return None if gpu.speeds is None else round(seconds, 4)

@@ -1,6 +1,7 @@
-"""stages that share a card -> whether a family's smallest video, and its default one, have room there
+"""Check before a start whether the stages that share a GPU can make a family's smallest video, and its default video.
 
-A refusal has to be certain, so it counts the least that a video takes. A warning counts as `aiprod fit` does, with its margins.
+Refusing to start must be certain, so that check uses a lower bound of the memory. A warning uses the estimate of `aiprod fit`, with its
+safety margins.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -17,11 +18,11 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.options import Saving
 from aiprod_components.pipelines.request.video_request import VideoRequest
 
-CERTAIN = 0.9  # of the rehearsed memory beside the weights, which is right within 10 %
+CERTAIN = 0.9  # the lower bound is this fraction of the estimated working memory, which is accurate within 10 %
 
 
 def find_refusals(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iterator[str]:
-    """Describe each group of stages that has no room for the family's smallest video. Raises AiprodError if it cannot be rehearsed."""
+    """Yield a message for each group of stages that cannot fit the smallest video. Raises AiprodError if it cannot be rehearsed."""
     request = smallest_request(family)
     rehearsal = _rehearse(family, request, groups, gpu)
     for group in groups:
@@ -34,7 +35,7 @@ def find_refusals(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iter
 
 
 def find_warnings(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iterator[str]:
-    """Describe each group of stages that has no room for the family's default video. Raises AiprodError if it cannot be rehearsed."""
+    """Yield a message for each group of stages that may not fit the default video. Raises AiprodError if it cannot be rehearsed."""
     request = default_request(family)
     rehearsal = _rehearse(family, request, groups, gpu)
     for group in groups:
@@ -89,7 +90,7 @@ def _way_out(group: Group, family: Family, rehearsal: Rehearsal, gpu: GPUKind) -
 
 
 def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, gpu: GPUKind) -> str | None:
-    """Return the fewest of the family's options that make room, or None. Offloading is the slowest, and comes last."""
+    """Return the fewest of the family's options that make it fit, or None. Offloading is the slowest, and comes last."""
     stages = {each.stage for each in group if each.family == family.name}
     savings = [each for each in family.options.savings() if stages & set(each.stages)]
 

@@ -1,4 +1,7 @@
-"""a serve config -> its stages on GPUs, with the weights that the headers of their files tell -> those that share a card"""
+"""Find the stages that a serve config puts on GPUs, and which of them share a GPU, for the memory check before a start.
+
+The sizes of weights come from the headers of their files.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
@@ -19,31 +22,23 @@ from deployments.replica.gpu.choice import GPUS, VAE_MEMORY, read_vae_memory
 
 @dataclass(frozen=True)
 class PlacedStage:
-    """A stage with GPUs. `weights` are bytes, in bfloat16 or float8; `resident` is the share of them that is on the card at a time.
+    """A stage that a serve config puts on GPUs."""
 
-    `gpus` is what a replica asks for, and `replicas` how many may share a card. `ranks` share the work of one replica.
-    `is_certain`: whether it starts with the server and keeps all its weights on the card while it computes. `shared` names its shared
-    process, in which one stage computes at a time and the others' weights make room. `added` is the share of its weights
-    that no earlier stage of that process has. `cards` and `room` are what its deployment states, if it does.
-    `processes` counts the ranks of all replicas that it starts with. `is_in_group`: it uses the ranks of a shared process.
-    `groups` are the sizes of the groups of ranks in which it computes.
-    """
-
-    family: str
+    family: str  # name of the model family
     stage: str
-    weights: float
-    resident: float
-    gpus: float
-    replicas: int
-    ranks: int
-    is_certain: bool
-    shared: str | None = None
-    added: float = 1.0
-    cards: str = ""
-    room: float | None = None
-    processes: int = 1
-    is_in_group: bool = False
-    groups: Sequence[int] = field(default=(), hash=False)
+    weights: float  # bytes, in BF16 or FP8
+    resident: float  # fraction of the weights that is on the GPU at a time
+    gpus: float  # `num_gpus` of a replica
+    replicas: int  # how many may share a GPU
+    ranks: int  # GPUs that divide the work of one replica
+    is_certain: bool  # whether it starts with the server, and keeps all its weights on the GPU while it computes
+    shared: str | None = None  # name of its shared process, in which one stage computes at a time and the others can be swapped out
+    added: float = 1.0  # fraction of its weights that no earlier stage of that process has
+    cards: str = ""  # the GPUs that its deployment names, if any
+    room: float | None = None  # the memory budget that its deployment states, if any
+    processes: int = 1  # ranks of all replicas that it starts with
+    is_in_group: bool = False  # whether it uses the ranks of a shared process
+    groups: Sequence[int] = field(default=(), hash=False)  # sizes of the groups of ranks in which it computes
 
     @property
     def name(self) -> str:
@@ -57,14 +52,14 @@ class PlacedStage:
 
 
 class MainMemory(NamedTuple):
-    """The bytes of weights in a machine's main memory: at `least`, those that are `waiting`, and more while all are `loading`."""
+    """The bytes of weights in a machine's RAM: the minimum, those that are `waiting` there, and more while all are `loading`."""
 
     least: float
     waiting: float
     loading: float
 
 
-Group = Sequence[PlacedStage]  # on one card
+Group = Sequence[PlacedStage]  # on one GPU
 
 
 def describe_group(group: Group) -> str:
@@ -120,14 +115,14 @@ def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, sha
 
 
 def divides_tokens(family: Family, stage: str, *, ranks: int) -> bool:
-    """Return whether so many ranks would each hold their share of a video. Those that divide tiles or guidance save time alone."""
+    """Return whether this many ranks would each hold a shard of a video. Dividing tiles or guidance saves time only, not memory."""
     if family.sharing_error(stage) is not None or not family.architecture.stages[stage].batches:
         return False
     return family.division.can_split_tokens(ranks) and not family.division.divides_passes(ranks)
 
 
 def certain_groups(placed: Sequence[PlacedStage], *, cards: int) -> list[list[PlacedStage]]:
-    """Return the stages that are on a card together wherever Ray puts them: all on a single card, and each by itself on several."""
+    """Return the stages that are on a GPU together wherever Ray puts them: all on a single GPU, and each by itself on several."""
     certain = [each for each in placed if each.is_certain]
     return _at_once(certain) if cards == 1 else [[each] for each in certain]
 
@@ -141,7 +136,7 @@ def rank_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
 
 
 def likely_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
-    """Return the stages that share a card: those that name it, and the others as Ray packs them."""
+    """Return the stages that share a GPU: those that name it, and the others as Ray packs them."""
     on_gpu: dict[str, list[PlacedStage]] = {}
     for each in placed:
         for gpu in filter(None, each.cards.split(",")):
@@ -173,7 +168,7 @@ def _by_process(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
 def main_memory_of(placed: Sequence[PlacedStage], gpu: GPUKind) -> MainMemory:
     """Add up the weights of all processes.
 
-    The least is that of one card, since replicas share the weights that come from the start cache.
+    The least is that of one GPU, since replicas share the weights that come from the start cache.
     """
     minimum = 0.0
     waiting = 0.0

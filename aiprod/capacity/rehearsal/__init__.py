@@ -1,1 +1,4 @@
-"""Run stages without weights, on PyTorch's meta device, to count their memory and their work."""
+"""Run stages without weights, on PyTorch's meta device, to count their memory and their work.
+
+Such a dry run is called a rehearsal. Start at `runner.py`.
+"""

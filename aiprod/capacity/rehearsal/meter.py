@@ -1,7 +1,7 @@
-"""Count the memory and the work of code that runs on PyTorch's meta device, whose tensors have a size and no numbers.
+"""Count the memory and the kernels of code that runs on PyTorch's meta device, whose tensors have a shape but no values.
 
-Finding the size of a result takes PyTorch up to a millisecond, and a tiled video has a million operations. So what comes again with
-arguments of the same sizes is counted as it was the first time, and not run: single operations, and a VAE's passes over its tiles.
+PyTorch takes up to a millisecond to infer a result's shape, and a tiled video has a million operations. So counts are cached by the
+shapes of the arguments, and repeats are not run: this holds for single operations, and for a VAE's passes over its tiles.
 """
 
 import weakref
@@ -36,17 +36,17 @@ from aiprod_components.devices.matmul_precision import allows_tf32
 from aiprod_components.kernels.fused import count_as_one
 from aiprod_components.kernels.graphs import count_as_replay
 
-shapes.meta_nonzero_assume_all_nonzero = True  # a mask keeps all that it may keep
+shapes.meta_nonzero_assume_all_nonzero = True  # assume that a boolean mask selects every element
 META, CPU = torch.device("meta"), torch.device("cpu")
-# Reading a number from the device, which has none here. Stages only ask whether numbers are finite, or any is above zero.
+# Operations that read a value, which meta tensors lack. Stages only ask whether values are finite, or any is above zero.
 READING = {"_local_scalar_dense", "item"}
 COMPARING = {"is_nonzero", "equal", "allclose"}
 aten = torch.ops.aten
-VIEWS = {aten.select.int, aten.slice.Tensor, aten.view.default, aten.unsqueeze.default}  # the most frequent; they take nothing
+VIEWS = {aten.select.int, aten.slice.Tensor, aten.view.default, aten.unsqueeze.default}  # the most frequent views; they cost nothing
 
 
 class Form(NamedTuple):
-    """All that there is to know about a tensor without numbers."""
+    """The metadata that fully describes a meta tensor."""
 
     shape: tuple[int, ...]
     stride: tuple[int, ...]
@@ -56,7 +56,7 @@ class Form(NamedTuple):
 
 @dataclass(frozen=True)
 class Counted:
-    """What a call took: the most bytes beyond those at its start, and its operations. `left` is the form of what it left behind."""
+    """What a call took: its peak bytes above those at its start (`rise`), and its operations. `left` is the `Form` of its results."""
 
     rise: int
     operations: Counter[Operation]
@@ -64,9 +64,9 @@ class Counted:
 
 
 class Meter(TorchDispatchMode):
-    """Adds up what the meta device allocates and computes, and answers for the numbers that it does not have."""
+    """Counts what the meta device allocates and computes, and supplies stand-ins where code reads a tensor's values."""
 
-    large = 2**24  # numbers; larger tensors come back as a single zero that looks like them
+    large = 2**24  # elements; a larger tensor is copied to the host as a single zero, broadcast to its shape
 
     def __init__(self) -> None:
         super().__init__()

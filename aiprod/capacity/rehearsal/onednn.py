@@ -1,13 +1,13 @@
-"""Compute the memory that oneDNN takes while it convolves a volume on a CPU.
+"""Compute the temporary memory that oneDNN takes for a 3D convolution on a CPU.
 
-Its kernels read channels in blocks as wide as a vector register. It copies into that layout what does not have it, and frees the copies
-before it returns.
+Its kernels read channels in blocks as wide as a vector register. It copies tensors into that layout if they have another, and frees the
+copies before it returns.
 """
 
 import torch
 from torch import Tensor
 
-BLOCK = 16 if torch.backends.cpu.get_cpu_capability() == "AVX512" else 8  # numbers in float32
+BLOCK = 16 if torch.backends.cpu.get_cpu_capability() == "AVX512" else 8  # float32 values per vector register
 
 
 def layout_of(given: Tensor, weight: Tensor) -> torch.memory_format:
@@ -17,7 +17,7 @@ def layout_of(given: Tensor, weight: Tensor) -> torch.memory_format:
 
 
 def workspace(given: Tensor, weight: Tensor, made: Tensor) -> int:
-    """Return the most bytes that a convolution holds at a time beside its input, its weights and its result."""
+    """Return the peak bytes that a convolution holds beyond its input (`given`), its weights and its result (`made`)."""
     layout = layout_of(given, weight)
     handed = sum(each.nbytes for each in (given, weight) if not each.is_contiguous(memory_format=layout))
     if layout == torch.channels_last_3d:  # input and result are used where they lie

@@ -1,4 +1,4 @@
-"""an operation of PyTorch with its tensors -> the arithmetic and the bytes of its kernel on a card"""
+"""Estimate the FLOPs, the memory traffic and the time of the GPU kernel behind a PyTorch operation."""
 
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -16,9 +16,9 @@ ATTENTION = "scaled_dot_product_attention"
 
 
 class Operation(NamedTuple):
-    """One kernel: the FLOPs of its matrix products, in which numbers, and its bytes read and written.
+    """One kernel: the FLOPs of its matmuls, the bytes that it reads and writes (`moved`), and its precision (`numbers`).
 
-    `backend` is that of an attention. A kernel that `is_fused` is written in Triton. One that `is_replayed` is part of a CUDA graph.
+    `backend` matters only for attention. `is_fused` marks a Triton kernel, and `is_replayed` one that is part of a CUDA graph.
     """
 
     flops: int
@@ -38,19 +38,19 @@ class Operation(NamedTuple):
         return "convolution" if "conv" in self.name else "product"
 
     def seconds(self, gpu: GPUKind) -> float:
-        """Return how long it takes on a card; nan where the card's speed is not known."""
+        """Return how long it takes on a GPU; nan where the GPU's speed is not known."""
         if gpu.speeds is None:
             return math.nan
         return gpu.speeds.on_gpu(self.kind, flops=self.flops, moved=self.moved, numbers=self.numbers, backend=self.backend)
 
     def launch_seconds(self, gpu: GPUKind) -> float:
-        """Return how long the card's host takes to launch it."""
+        """Return how long the GPU's host takes to launch it."""
         if gpu.speeds is None:
             return math.nan
         return 0.0 if self.is_replayed else gpu.speeds.on_host(is_fused=self.is_fused)
 
 
-REPLAY = Operation(0, 0, "replay", is_fused=True)  # of a block's CUDA graph, whose Python is priced as that of a fused function
+REPLAY = Operation(0, 0, "replay", is_fused=True)  # launches a block's CUDA graph; it costs the host as much as a fused function
 
 
 def fuse_operations(plain: Mapping[Operation, int], name: str, *, moved: int) -> Operation:
@@ -115,7 +115,7 @@ def backend_of(name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str
 
 
 def numbers_of(name: str, dtype: torch.dtype, *, allows_tf32: bool) -> Numbers:
-    """Return the numbers in which a card computes a product whose result has this dtype.
+    """Return the precision in which a GPU computes a matmul or convolution whose result has this dtype.
 
     PyTorch convolves float32 as TF32. It multiplies matrices so only where a stage allows it.
     """

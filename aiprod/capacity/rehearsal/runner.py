@@ -1,7 +1,7 @@
-"""a plan -> each stage run without weights -> its memory and its work
+"""Rehearse a request: run each stage of its plan without weights, to count the stage's memory and kernels.
 
-The stages run their own code on PyTorch's meta device, whose tensors have a size and no numbers. What the device allocates is added up as
-it comes and goes, and so are the operations. Of a sampling, one or two steps are rehearsed, and the last stands for all others.
+The stages run their real code on PyTorch's meta device, whose tensors have a shape but no values. Allocations and operations are
+counted as they happen. Only one or two denoising steps are run, and the last stands for all others.
 """
 
 import warnings
@@ -31,16 +31,16 @@ from aiprod_components.stages.vae_memory import budget_on_own_gpu, memory_budget
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Video, VideoShape
 
-HOST_CPU_SECONDS = 0.06e-6  # for a pixel, from frames to stored files with the default encoder (benchmarks/server.md)
-# The option `attention` -> the backend whose speed it has. auto counts as torch's own, since the others are optional packages.
+HOST_CPU_SECONDS = 0.06e-6  # per pixel, to encode and store frames with the default encoder (benchmarks/server.md)
+# The backend whose speed each value of the option `attention` has. auto counts as torch's own, since the others are optional packages.
 BACKENDS: Mapping[str, str] = {"flash3": "flash3", "flash": "flash", "xformers": "flash", "sage": "sage"}
 
 
 @dataclass(frozen=True)
 class StageNeeds:
-    """What a stage needs: bytes of its weights, the most bytes at a time (with them), and its operations with their number.
+    """What a stage needs: the bytes of its weights, its peak bytes including them, and how often it runs each kernel.
 
-    `host_cpu_seconds` are spent beside the card, on encoding and storing frames.
+    `host_cpu_seconds` is the CPU time for encoding and storing frames.
     """
 
     weights: int
@@ -50,7 +50,7 @@ class StageNeeds:
 
     @property
     def working(self) -> int:
-        """The most bytes beside the weights."""
+        """The peak bytes beyond the weights."""
         return self.peak - self.weights
 
     @cached_property
@@ -67,15 +67,15 @@ class StageNeeds:
         return sum(count for each, count in self.operations.items() if not each.is_replayed)
 
     def card_seconds(self, gpu: GPUKind) -> float:
-        """Return how long a card computes."""
+        """Return how long a GPU computes."""
         return sum(each.seconds(gpu) * count for each, count in self.operations.items())
 
     def launch_seconds(self, gpu: GPUKind) -> float:
-        """Return how long the card's host takes to launch all kernels."""
+        """Return how long the GPU's host takes to launch all kernels."""
         return sum(each.launch_seconds(gpu) * count for each, count in self.operations.items())
 
     def seconds(self, gpu: GPUKind) -> float:
-        """Return how long the stage takes with its weights on the card. The host launches while the card computes."""
+        """Return how long the stage takes with its weights on the GPU. The host launches while the GPU computes."""
         return max(self.card_seconds(gpu), self.launch_seconds(gpu))
 
     def beside(self, other: "StageNeeds") -> "StageNeeds":
@@ -127,7 +127,7 @@ class Rehearsal:
         return sum(self._plan.work_of(step).network_calls for step in steps)
 
     def needs_in(self, room: MemoryBudget, stage: str, family: Family | None = None) -> StageNeeds:
-        """Return what a stage needs when its VAE, if it runs one, has this room."""
+        """Return what a stage needs when its VAE, if it runs one, has this memory budget."""
         if stage in WITH_VAE and self.calls(stage) and room != memory_budget_of(self._family, META):
             return self.needs_of(stage, replace(family or self._family, vae_budget=room))
         return self.needs_of(stage, family)
@@ -212,7 +212,7 @@ def rehearse(family: Family, call: Call[Any], *, backend: str = DEFAULT) -> tupl
 
 
 def _sample(stage: SteppedStage[Any, Any, Any], call: Call[Any], meter: Meter) -> tuple[Any, Mapping[Operation, float]]:
-    """Take all steps of a call. Return its result, and one pass's share of the last step's operations."""
+    """Take all steps of a call. Return its result, and the last step's operations per pass."""
     each_pass: Mapping[Operation, float] = {}
     state = stage.start(call)
     while state.done < state.total:
@@ -224,7 +224,7 @@ def _sample(stage: SteppedStage[Any, Any, Any], call: Call[Any], meter: Meter) -
 
 
 def _as_large_as(video: VideoShape, drafted: TensorTree) -> TensorTree:
-    """Return a picture's latents in their true size. FLUX.2 dev reads that from its positions, which have no numbers here."""
+    """Return an image's latents in their true size. FLUX.2 dev reads that from its positions, which have no numbers here."""
     (latents, *others), settings = drafted.open(CPU)
     if latents.shape[-2:] != (2, 2):
         return drafted

@@ -1,4 +1,4 @@
-"""The pending events of a simulation.
+"""Keep the simulation's pending events in time order, on clocks that slow down when work competes for cores or GPUs.
 
 All work on a machine slows down by the same factor. So each machine has a clock that slows down with it, and its events are sorted by that
 clock, however often the speed changes. Work that shares no cores has a clock of constant speed.
@@ -12,17 +12,17 @@ from typing import Any
 
 from aiprod.capacity.simulation.model import Machine
 
-Happen = Callable[[Any, float], None]  # takes the subject of an event, and the time
+Happen = Callable[[Any, float], None]  # an event's callback; takes the event's subject and the current time
 
 
 class Clock:
-    """The clock and the events of one machine, or of everything that shares no cores (None)."""
+    """The virtual clock and event queue of one machine. With `machine=None` it runs at constant speed."""
 
     def __init__(self, machine: Machine | None) -> None:
         self.events: list[tuple[float, int, Happen, Any]] = []
-        self._machine, self._numbers = machine, count()  # which break ties
-        self._wanted, self._pace = 0.0, 1.0
-        self._reading, self._since = 0.0, 0.0
+        self._machine, self._numbers = machine, count()  # the counter breaks ties between events
+        self._wanted, self._pace = 0.0, 1.0  # cores in demand, and the clock's resulting speed
+        self._reading, self._since = 0.0, 0.0  # the clock's reading when its speed last changed, and the time of that
 
     def read(self, now: float) -> float:
         return self._reading + (now - self._since) * self._pace
@@ -35,7 +35,7 @@ class Clock:
         heappush(self.events, (reading, next(self._numbers), happen, subject))
 
     def delay(self, seconds: float, now: float, happen: Happen, subject: Any) -> None:
-        """Let something happen after seconds of work that takes one core."""
+        """Schedule an event after `seconds` of work that occupies one core."""
         if self._machine is None:
             self.at(now + seconds, happen, subject)
             return
@@ -48,18 +48,18 @@ class Clock:
         self.at(self.read(now) + seconds, end, subject)
 
     def want(self, threads: float, now: float) -> None:
-        """Take so many more cores, or give some back."""
+        """Take this many more cores, or give some back."""
         if self._machine is not None:
             self._reading, self._since = self.read(now), now
             self._wanted += threads
             self._pace = self._machine.pace(self._wanted)
 
 
-GPU = list["GPUClock"]  # the work that computes on it
+GPU = list["GPUClock"]  # a simulated GPU is the list of the work that runs on it
 
 
 class GPUClock:
-    """The clock of one piece of work on some cards, which has an equal slice of the fullest one.
+    """The clock of one piece of work on some GPUs. It advances by an equal time slice of the busiest of them.
 
     It has one event at a time, and keeps that in a `base` clock of constant speed.
     """
@@ -83,7 +83,7 @@ class GPUClock:
         self._base.at(self._since + (reading - self._reading) / self._pace, self._happen, self._version)
 
     def want(self, threads: float, now: float) -> None:
-        """Take a slice of each card, or with a negative number give it back."""
+        """Take a slice of each GPU, or with a negative number give it back."""
         for gpu in self._cards:
             if threads > 0:
                 gpu.append(self)

@@ -1,4 +1,4 @@
-"""Plan the requests of a traffic with the server's own planner."""
+"""Turn each class of requests in a traffic file into its graph of stage calls, using the server's own planner."""
 
 from collections.abc import Hashable, Mapping
 from typing import Any
@@ -31,7 +31,7 @@ def plans_of(traffic: Traffic, families: Mapping[str, Family]) -> tuple[Plan, ..
 
 
 def sampling_of(call: Call[Any]) -> tuple[int, Hashable]:
-    """Return the number of a call's sampler steps, and what calls have in common that take them together; 1 and None for a whole call."""
+    """Return a call's number of sampler steps, and the key that calls must share to be batched; (1, None) for a call without steps."""
     match call:
         case Denoise() | DenoiseAudio() | Refine():
             return max(call.sampling.num_inference_steps, 1), (type(call), call.video)

@@ -1,4 +1,7 @@
-"""The queueing model that is simulated, and the result."""
+"""Define the queueing model that the simulator runs, and the outcome that it returns.
+
+A job is a series of `Visit`s, each to one `Line`: a stage's queue with its replicas.
+"""
 
 from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
@@ -21,13 +24,13 @@ class Machine:
     exponent: float = 1.0
 
     def pace(self, wanted: float) -> float:
-        """Return the speed of all work when it wants so many cores."""
+        """Return the relative speed of all work on the machine while it demands `wanted` cores."""
         return 1.0 if wanted <= self.cores else float((self.cores / wanted) ** self.exponent)
 
 
 @dataclass(frozen=True)
 class Seat:
-    """The numbers of a replica's cards, one for each rank, and their speed beside that of its visits' seconds."""
+    """The GPUs of one replica, one for each rank, and their speed relative to the GPU that the visits were timed on."""
 
     cards: tuple[int, ...]
     speed: float = 1.0
@@ -35,11 +38,11 @@ class Seat:
 
 @dataclass(frozen=True)
 class Line:
-    """The replicas of a stage. Each `accepts` so many calls, of which up to `batch` take a step together; further calls wait in line.
+    """A stage's queue and replicas. A replica `accepts` this many calls at once, and batches up to `batch`; further calls wait.
 
-    With `machine` (an index), each busy replica wants `threads` of that machine's cores.
-    With `seats`, one for each replica, those that compute on one card get equal slices of its time.
-    A line that `is_shared` serves several stages. One with `min_ranks` has groups of ranks, and gives no call fewer.
+    With `machine` (an index), each busy replica demands `threads` of that machine's cores.
+    With `seats`, one for each replica, replicas on the same GPU get equal slices of its time.
+    A line that `is_shared` serves several stages. One with `min_ranks` has multi-GPU replicas, and gives no call fewer ranks.
     """
 
     name: str
@@ -55,12 +58,13 @@ class Line:
 
 @dataclass(frozen=True)
 class Visit:
-    """A step of a job: index of its line, duration on a device of its own, indices of the visits before it, and time to send the call.
+    """A step of a job: the index of its line, its seconds on a device of its own, the visits that it waits for, and its send time.
 
-    Between its sampler `steps` others may take a turn. Calls of one `kind` can take a step together, and then pay its share `shared` once.
-    For `host` seconds more, the call keeps its place in the replica, but not the device.
-    `on_ranks` has the share of its seconds that it takes on so many ranks.
-    In a shared process it is for a `place`, and first takes `load` seconds unless its `moving` networks are still on the card.
+    It can be preempted between its sampler `steps`. Calls of one `kind` can be batched, and then pay the fraction `shared` of a step
+    once.
+    For `host` more seconds, the call occupies the replica but not the device.
+    `on_ranks` has the fraction of its seconds that it takes on each number of ranks.
+    In a shared process it is for the stage `place`, and first takes `load` seconds unless its `moving` networks are still on the GPU.
     """
 
     line: int

@@ -1,4 +1,4 @@
-"""Simulate replicas with several ranks, which the replicas' own rule divides among their calls."""
+"""Simulate multi-GPU replicas, which divide their ranks (GPUs) among their calls by the same rule as real replicas."""
 
 import math
 from collections.abc import Hashable
@@ -14,7 +14,7 @@ ROUNDING = 1e-6  # seconds
 
 @dataclass(slots=True, eq=False)
 class Ranked:
-    """A call as the rule sees it, with its `turn` while it computes. Simulated requests have no deadlines."""
+    """A call with the fields that the rule for dividing ranks reads. Simulated requests have no deadlines."""
 
     call: Call
     job: Hashable
@@ -33,7 +33,7 @@ class Ranked:
 
 
 class RankGroups(Replicas):
-    """The replicas of a line with `min_ranks`. Each has a turn for every call that computes."""
+    """The multi-GPU replicas of a stage. Several calls can compute at once, each on its own ranks."""
 
     @cached_property
     def _ranked(self) -> dict[Call, Ranked]:
@@ -54,7 +54,7 @@ class RankGroups(Replicas):
         self._go_on(replica, now)
 
     def _go_on(self, replica: Replica, now: float) -> None:
-        """Begin the steps that the rule allows. Once every call has its share, they go on until a call comes or ends."""
+        """Begin the steps that the rule allows. Once every call has its ranks, they go on until a call arrives or ends."""
         if not replica.calls:
             super()._go_on(replica, now)
             return

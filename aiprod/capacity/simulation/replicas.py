@@ -1,6 +1,6 @@
-"""calls of a stage -> a replica with room -> turns on its device -> answers
+"""Simulate the replicas of one stage: route each call to a replica, run it on the device, and return its result.
 
-The choice of replicas, the order of turns and the sizes of batches are decided by the code that real replicas use.
+Routing, the order of calls and batch sizes are decided by the same code as in real replicas.
 """
 
 from collections import deque
@@ -18,27 +18,24 @@ from deployments.scheduling.policy import rank
 from deployments.scheduling.routing import Demand, Load, routing_key
 from deployments.scheduling.state import History
 
-# Simulated traffic has one tenant, and its weights stay loaded. So earlier work changes no rank.
+# Simulated traffic has one tenant, and its weights stay loaded. So earlier work never changes a call's priority.
 ONE_TENANT = JobPriority()
 NO_HISTORY = History()
 
 
 @dataclass(slots=True, eq=False)
 class Call:
-    """A job's visit of that `number`, with `left` steps of `step_seconds`. Its replica has had it `since` that time.
-
-    Its job has had a slot since it was `begun`, and has a `rest` of seconds in other calls.
-    """
+    """One call of a job to a stage."""
 
     job: Any
-    number: int
+    number: int  # index of the visit within its job
     visit: Visit
-    left: int
+    left: int  # sampler steps that remain
     step_seconds: float
-    begun: float = 0.0
-    rest: float = 0.0
+    begun: float = 0.0  # when its job got a slot
+    rest: float = 0.0  # seconds of work in the job's other calls
     sent_at: float = 0.0
-    since: float = 0.0
+    since: float = 0.0  # when its replica accepted it
     worked: float = 0.0
     replica: "Replica | None" = None
     priority: JobPriority = ONE_TENANT
@@ -49,13 +46,13 @@ class Call:
 
     @property
     def expected(self) -> float:
-        """The seconds that are left, as far as a replica can know them."""
+        """The remaining seconds, as a real replica would estimate them."""
         return self.left * self.visit.seconds / self.visit.steps
 
 
 @dataclass(slots=True, eq=False)
 class Replica:
-    """A replica with the calls that need its device. `accepted` also counts those on its host."""
+    """A replica with the calls that need its device. `accepted` also counts calls that only have CPU work left."""
 
     number: int
     calls: list[Call] = field(default_factory=list[Call])
@@ -65,7 +62,7 @@ class Replica:
 
 @dataclass(slots=True, eq=False)
 class Turn:
-    """`steps` of `seconds` each that calls take together, from the time `began` on. The first begins at the `clock`'s `reading`."""
+    """A batch of calls that takes `steps` of `seconds` each, from the time `began` on. The first begins at the `clock`'s `reading`."""
 
     replica: Replica
     calls: list[Call]
@@ -110,7 +107,7 @@ class Replicas:
             self._shorten(turn, now)
 
     def _shorten(self, turn: Turn, now: float) -> None:
-        """End a turn after the step that it is taking."""
+        """End a task after its current step."""
         if (steps := turn.steps_done(now) + 1) < turn.steps:
             turn.steps = steps
             turn.clock.at(turn.reading + steps * turn.seconds, self._end, turn)
@@ -132,7 +129,7 @@ class Replicas:
             self._go_on(replica, now)
 
     def resize(self, count: int, now: float) -> None:
-        """Send calls to so many replicas from now on. The others finish those that they have."""
+        """Send calls to this many replicas from now on. The others finish those that they have."""
         self._count = count
         self._full = sum(each.accepted == self._line.accepts for each in self._occupied.values() if each.number < count)
         while self._unaccepted and self._full < count:
@@ -143,7 +140,7 @@ class Replicas:
         return sum(number >= self._count for number in self._occupied)
 
     def _choose(self, call: Call, now: float) -> Replica:
-        """Return the best replica with room. The router's order of equal ones is arbitrary, so here it is random."""
+        """Return the best replica that is not full. The router's order of equal ones is arbitrary, so here it is random."""
         demand = Demand(call.place)
         first = int(self._random() * self._count)
         replicas = list[Replica]()
@@ -165,7 +162,7 @@ class Replicas:
         return frozenset()
 
     def _steps_done(self, call: Call, now: float) -> int:
-        """Return the steps that a call has taken in the turn under way."""
+        """Return the steps that a call has taken in the running task."""
         turn = call.replica and call.replica.turn
         return turn.steps_done(now) if turn and call in turn.calls else 0
 
@@ -183,7 +180,7 @@ class Replicas:
                 self._accept(self._unaccepted.popleft(), replica, now)
 
     def _go_on(self, replica: Replica, now: float) -> None:
-        """Begin the next turn. It has as many steps as would be chosen one by one, until another call comes."""
+        """Begin the next task. It has as many steps as would be chosen one by one, until another call comes."""
         if not (calls := replica.calls):
             if not replica.accepted:
                 del self._occupied[replica.number]
@@ -210,7 +207,7 @@ class Replicas:
         return all(call.expected >= first.expected for call in calls)
 
     def _prepare(self, replica: Replica, calls: Sequence[Call], now: float) -> float:
-        """Return the seconds before the first step of a turn."""
+        """Return the seconds before the first step of a task."""
         return 0.0
 
     def _begin(self, replica: Replica, calls: list[Call], steps: int, seconds: float, now: float, ranks: range = range(1)) -> Turn:

@@ -1,4 +1,4 @@
-"""Build the model to simulate from traffic, families, stage times and pools."""
+"""Build the queueing model for a capacity plan from the traffic, the model families, the stage times and the pools."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -53,7 +53,7 @@ class Setting:
     def _plans(self) -> tuple[Plan, ...]:
         """The plan of each class of requests.
 
-        Pools that name no audio decoder are planned without the sound of our own families, which takes little beside the pictures.
+        Pools that name no audio decoder are planned without the audio of our own families, which takes little beside the images.
         Where they name no stage `reward`, the denoiser is planned to choose between drafts, unless the config names a reward model.
         """
         named, families = {stage for pool in self.pools.pools for stage in pool.stages}, dict(self.families)

@@ -1,4 +1,4 @@
-"""Simulate shared processes, which rank whole jobs and may have to move weights before a turn."""
+"""Simulate shared processes: replicas that serve several stages, schedule whole jobs, and may swap weights in before a call."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -11,7 +11,7 @@ from deployments.scheduling.state import Device, History, WholeJob
 
 @dataclass
 class Loaded:
-    """The moving networks that are on a replica's card, when they came and how long that took; and its round."""
+    """The swappable networks now on a replica's GPU, when they were loaded, how long that took, and the scheduler's history."""
 
     networks: tuple[str, ...] = ()
     at: float = 0.0
@@ -19,11 +19,12 @@ class Loaded:
     history: History = NO_HISTORY
 
     def has(self, call: Call) -> bool:
+        """Return whether a call can run without swapping weights in."""
         return call.visit.moving in ((), self.networks)
 
 
 class SharedReplicas(Replicas):
-    """The replicas of a line that serves several stages."""
+    """Replicas that each serve several stages in one process."""
 
     @cached_property
     def _loaded(self) -> list[Loaded]:
@@ -33,6 +34,7 @@ class SharedReplicas(Replicas):
         return frozenset(() if self._loaded[replica.number].has(call) else [call.place])
 
     def _rank(self, replica: Replica, now: float) -> list[Call]:
+        """Return a replica's calls in the order in which the real scheduler would run them."""
         loaded = self._loaded[replica.number]
         device = Device(
             is_shared=True,

@@ -1,4 +1,7 @@
-"""arrivals -> slots -> a call for each visit whose inputs are made -> the outcome, event by event"""
+"""Run a queueing model as a discrete-event simulation.
+
+Each arriving job waits for a dispatcher's slot. Then each of its calls is sent to its stage as soon as its inputs are ready.
+"""
 
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
@@ -19,25 +22,22 @@ ROUNDING = 1e-9  # seconds
 
 @dataclass(slots=True, eq=False)
 class Job:
-    """A request of the class `kind`, with the `seconds` of each visit. In a slot, `missing` counts the inputs that each one waits for.
-
-    It has had the slot since it was `begun`, and its unanswered visits have so many seconds `left`.
-    """
+    """One simulated request."""
 
     number: int
-    kind: int
-    seconds: list[float]
+    kind: int  # index of its traffic class
+    seconds: list[float]  # duration of each visit
     queued_at: float = 0.0
-    begun: float = 0.0
-    left: float = 0.0
-    missing: list[int] | None = None
+    begun: float = 0.0  # when it got a slot
+    left: float = 0.0  # total seconds of its unfinished visits
+    missing: list[int] | None = None  # for each visit, how many inputs it still waits for; set once the job has a slot
     calls: list[Call] = field(default_factory=list[Call])
     answered: int = 0
     is_over: bool = False
 
 
 class Simulation:
-    """One run of a model."""
+    """One run of a queueing model, for the arrivals in `columns`."""
 
     def __init__(self, model: Model, columns: Columns) -> None:
         self._model, self._columns = model, columns

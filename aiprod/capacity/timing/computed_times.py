@@ -1,4 +1,4 @@
-"""Compute the times of stages that nobody measured, from a rehearsal and the figures of their pool's card."""
+"""Estimate the times of stages that nobody has measured, from a run without weights (a rehearsal) and the GPU's data sheet."""
 
 from collections import defaultdict
 from collections.abc import Mapping
@@ -16,11 +16,11 @@ from aiprod_components.stage_table import HOST_CALLS
 from deployments.jobs.work import graph_of
 
 Key = tuple[str, str]  # family and stage
-HOST_CORES = 8  # beside a card, which the calls on its host share
+HOST_CORES = 8  # CPU cores assumed per GPU; calls share them for encoding
 
 
 def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], pools: Pools) -> Times:
-    """Return the times with those that the traffic needs and that are missing. What cannot be computed stays missing.
+    """Return `times` plus estimates for the stages that the traffic needs and that it lacks. What cannot be estimated stays missing.
 
     Raises InvalidRequestError naming the class that the server would refuse.
     """
@@ -43,7 +43,7 @@ def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], po
             task = tasks[name]
             streamed = streamed_bytes(family, task.stage, weights=steps[name].weights, passes=passes[name])
             seconds = max(steps[name].seconds(gpu), gpu.copy_seconds(streamed))
-            # Times are divided by the pool's speed, which is here that of its card already.
+            # Times are divided by the pool's speed, which is here that of its GPU already.
             found[task.family, task.stage][task.units] = seconds * pools.of(task.stage).speed
             if cpu_seconds := steps[name].host_cpu_seconds:
                 on_host[task.family, task.stage][task.units] = cpu_seconds * HOST_CALLS / HOST_CORES
@@ -59,7 +59,7 @@ def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], po
 
 
 def _gpu_for(family: str, stage: str, times: Times, pools: Pools) -> GPUKind | None:
-    """Return the card that a stage without a measured time runs on (None: it has a time, or the card is not known)."""
+    """Return the GPU that a stage without a measured time runs on (None: it has a time, or the GPU is not known)."""
     if stage in times.stages.get(family, {}):
         return None
     pool = next((pool for pool in pools.pools if stage in pool.stages), None)

@@ -1,6 +1,6 @@
-"""a sampling on one card -> its seconds on several ranks, with what they exchange
+"""Estimate how long sampling and decoding take on several GPUs (ranks), including the communication between them.
 
-Ranks that divide the tokens exchange queries, keys and values before each self-attention, and its result after it.
+With sequence parallelism, ranks exchange queries, keys and values before each self-attention, and its result after it.
 benchmarks/gpu-times.md, "Several GPUs for one video", has the sources of the constants.
 """
 
@@ -17,25 +17,25 @@ from aiprod_components.families.division import GUIDANCE, Division
 from aiprod_components.plan import Call, Work
 from aiprod_components.values import VideoShape
 
-STAGE = "denoiser"  # whose transformer stands for those of all samplers
-MAX_RANKS = 8  # the cards of a usual machine
-TENSORS = 4  # that a self-attention exchanges
-EXCHANGES = 2  # in which it does so; attention from the sound to the video takes as many
-MOVES = 4  # of each exchanged byte in the card's own memory: it is read and written to join it, and again to order it
-GRAPH_MOVES = 2  # more, into the fixed buffer of a CUDA graph
-OF_LINK = 0.8  # of NVLink's bandwidth, which collectives reach
-VOTE_SECONDS = 225e-6  # of each host, for a vote and again for each doubling of its ranks
-STEP_VOTES = 4  # around a step's calls, beside one in each pass
-HALF_VOTES = 3  # more, where halves of the ranks take a pass each
-ORDER_SECONDS = 5e-3  # to send the ranks a step and to collect it; assumed
-TILE_WORK = 1.5  # of a decoder's ranks together, beside one GPU: their tiles overlap, and do not divide evenly; assumed
+STAGE = "denoiser"  # its transformer stands for those of all sampling stages
+MAX_RANKS = 8  # GPUs in a typical machine
+TENSORS = 4  # tensors exchanged per self-attention: queries, keys, values and the result
+EXCHANGES = 2  # collectives per self-attention; audio-to-video attention takes as many
+MOVES = 4  # GPU memory accesses per exchanged byte: it is read and written to join it, and again to reorder it
+GRAPH_MOVES = 2  # further accesses, to copy it into the fixed buffer of a CUDA graph
+OF_LINK = 0.8  # fraction of NVLink's bandwidth that collectives reach
+VOTE_SECONDS = 225e-6  # host time of a vote (ranks agree that all can go on), and again for each doubling of the ranks
+STEP_VOTES = 4  # votes per sampler step, plus one in each pass
+HALF_VOTES = 3  # further votes when each half of the ranks runs one guidance pass
+ORDER_SECONDS = 5e-3  # assumed time to send a step to the ranks and collect its result
+TILE_WORK = 1.5  # assumed total work of a multi-GPU decode relative to one GPU: tiles overlap, and do not divide evenly
 
 
 @dataclass(frozen=True)
 class Transformer:
-    """A transformer whose tokens ranks can divide: its blocks, and the bytes of a token.
+    """The sizes that decide a transformer's sequence-parallel traffic: its number of blocks, and the bytes per token.
 
-    Where the sound attends to the video, they also exchange each token's key and value, of `audio_bytes` each.
+    Where audio attends to video, ranks also exchange each token's key and value, of `audio_bytes` each.
     """
 
     blocks: int
@@ -72,19 +72,19 @@ class Sharing:
         return tuple(count for count in self.sizes if self.division is not None and self.division.divides_passes(count))
 
     def seconds(self, call: Call[Any], work: Work, needs: StageNeeds, gpu: GPUKind, *, ranks: int) -> float:
-        """Return how long a sampling takes on so many ranks."""
+        """Return how long a sampling takes on this many ranks."""
         assert self.division is not None, "only a family that takes ranks is priced on them"
         has_halves = self.division.divides_passes(ranks)
         passes = _passes_at_once(call, work) if has_halves else 1.0
         steps = sampling_of(call)[0]
-        # The ranks that divide a pass, with the share of all passes that they compute one after the other.
+        # The ranks that divide a pass, with the fraction of all passes that they compute one after the other.
         in_pairs = self.division.ranks_of_pair(ranks), (passes - 1) / passes
         alone = self.division.ranks_of_single(ranks), (2 - passes) / passes
         on_gpu = 0.0
         on_host = steps * (STEP_VOTES + has_halves * HALF_VOTES) * vote_seconds(ranks)
         for tokens, share in (in_pairs, alone):
             on_gpu += share * needs.card_seconds(gpu) / tokens
-            on_host += share * needs.launch_seconds(gpu)  # a share of the tokens takes as many kernels as all
+            on_host += share * needs.launch_seconds(gpu)  # a fraction of the tokens takes as many kernels as all
             if self.transformer is not None and tokens > 1 and share:
                 count = share * work.network_calls
                 own = count * self.transformer.exchanged_bytes * work.tokens / tokens
@@ -100,7 +100,7 @@ class Sharing:
 
 
 def vote_seconds(ranks: int) -> float:
-    """Return how long the hosts of so many ranks take to agree that all can go on."""
+    """Return how long the hosts of this many ranks take to agree that all can go on."""
     return VOTE_SECONDS * (1 + math.log2(ranks))
 
 
@@ -135,5 +135,5 @@ def _passes_at_once(call: Call[Any], work: Work) -> float:
 
 
 def _sending_seconds(size: float, gpu: GPUKind) -> float:
-    """Without NVLink, bytes go to main memory and from there to the other card."""
+    """Without NVLink, bytes go to RAM and from there to the other GPU."""
     return size / (OF_LINK * gpu.nvlink * 1e9) if gpu.nvlink else 2 * gpu.copy_seconds(size)

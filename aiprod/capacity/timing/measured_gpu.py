@@ -1,4 +1,4 @@
-"""What `aiprod doctor --gpu` measures on a card. Its report holds this under "card"."""
+"""Read the GPU speeds that `aiprod doctor --gpu` has measured. Its JSON report holds them under the key "card"."""
 
 import math
 from pathlib import Path
@@ -9,12 +9,12 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_json
 
-Numbers = Literal["float8", "16 bits", "tf32", "float32"]  # in which a card multiplies
+Numbers = Literal["float8", "16 bits", "tf32", "float32"]  # the precision of a matmul
 MEASURE_AGAIN = "run `aiprod doctor --gpu` on the card to write a new report"
 
 
 class MeasuredGPU(BaseModel):
-    """The speeds that large kernels reached on one card, and the speeds of its host."""
+    """The speeds that large kernels reached on one GPU, and the speeds of its host."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
@@ -30,12 +30,12 @@ class MeasuredGPU(BaseModel):
 
 
 def is_report(text: str) -> bool:
-    """Return whether a text that names a card is the path of a report."""
+    """Return whether a text that names a GPU is the path of a report."""
     return text.strip().lower().endswith(".json")
 
 
 def read_report(path: str) -> MeasuredGPU:
-    """Return the card of a report of `aiprod doctor --gpu`. Raises InvalidRequestError if it has no usable figures."""
+    """Return the GPU of a report of `aiprod doctor --gpu`. Raises InvalidRequestError if it has no usable figures."""
     report = read_json(Path(path).expanduser())
     figures = report.get("card") if isinstance(report, dict) else None
     if figures is None:

@@ -1,4 +1,4 @@
-"""a data sheet or a measured card -> the speeds of lone large kernels -> the seconds of a network's kernels
+"""Estimate how long a kernel takes inside a network, from a GPU's data sheet or from its measured speeds.
 
 benchmarks/gpu-times.md, "How seconds are computed", has the sources. `python -m benchmarks.sizing.true_size published`
 compares the result with published times.
@@ -11,16 +11,17 @@ from typing import Literal
 from aiprod.capacity.timing.measured_gpu import Numbers
 
 Generation = Literal["Ampere", "Ada", "Hopper", "Blackwell", "GeForce 50", "RTX PRO"]  # the last two are Blackwell's small chips
-Kind = Literal["product", "attention", "convolution", "memory"]  # of a kernel; the last one has no products
-DEFAULT = "default"  # the backend of attention that torch chooses
-MASKED = "masked"  # the one that it chooses for a call with a mask
-IN_TRITON = "flash"  # the backend that our block-sparse kernel is assumed to be as fast as: FlashAttention 2, whose method it has
+Kind = Literal["product", "attention", "convolution", "memory"]  # the kind of a kernel; "memory" has no matmul
+DEFAULT = "default"  # the attention backend that torch chooses
+MASKED = "masked"  # the backend that torch chooses for attention with a mask
+IN_TRITON = "flash"  # our block-sparse kernel is assumed to be as fast as FlashAttention 2, whose method it uses
 
-# Fitted to published times, with Blackwell's default attention: the shares of a lone kernel's speed that those of a network reach.
+# The fractions of an isolated kernel's speed that kernels reach inside a network. Fitted to published times, with Blackwell's default
+# attention.
 OF_ARITHMETIC = 0.85
 OF_BANDWIDTH = 0.59
 
-# The speeds of lone kernels, as shares of what a card sustains in products of 16 bits.
+# The speeds of isolated kernels, as fractions of the GPU's sustained 16-bit matmul speed.
 ATTENTION_SHARES: Mapping[Generation, Mapping[str, float]] = {
     "Ampere": {DEFAULT: 0.77, "flash": 0.77, "efficient": 0.48},
     "Ada": {DEFAULT: 0.9, "flash": 0.9, "efficient": 0.57, "sage": 1.9},
@@ -30,14 +31,14 @@ ATTENTION_SHARES: Mapping[Generation, Mapping[str, float]] = {
     "RTX PRO": {DEFAULT: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 1.6},
 }
 CONVOLUTION_SHARE = 0.875
-FLOAT8_SHARE = 0.9  # of the share of its peak that a card sustains in 16 bits
-COPY_SHARE = 0.9  # of the data sheet's bandwidth
+FLOAT8_SHARE = 0.9  # FP8 reaches this fraction of the peak utilization that 16-bit matmuls sustain
+COPY_SHARE = 0.9  # fraction of the data sheet's memory bandwidth that kernels reach
 
-MIN_SECONDS = 5e-6  # of a kernel on the card
-COPY_SPEED = 10e9  # bytes a second from main memory that is not pinned; assumed
+MIN_SECONDS = 5e-6  # the shortest time of any GPU kernel
+COPY_SPEED = 10e9  # bytes a second from RAM that is not pinned; assumed
 
-# The host's time for the smallest operation, and its multiples for one in a network with the Python around it.
-# All three are measured on a Xeon of 2 GHz, with a block of LTX-2.3 on the null card.
+# The host's time to launch the smallest operation, and its multiples for a plain and a fused one inside a network, with their Python.
+# All three are measured on a Xeon of 2 GHz, with a block of LTX-2.3 on the null GPU.
 LAUNCH_SECONDS = 5e-6
 PLAIN_LAUNCH = 7
 FUSED_LAUNCH = 45
@@ -45,7 +46,7 @@ FUSED_LAUNCH = 45
 
 @dataclass(frozen=True)
 class Speeds:
-    """What lone large kernels sustain on a card, in the units of `MeasuredGPU`."""
+    """The speeds that isolated large kernels sustain on a GPU, in the units of `MeasuredGPU`."""
 
     products: Mapping[Numbers, float]
     attention: Mapping[str, float]
@@ -75,7 +76,7 @@ class Speeds:
         return products
 
     def _attention(self, backend: str) -> float:
-        """A backend without a figure counts as the default one, and a card without any attends in float32."""
+        """A backend without a figure counts as the default one, and a GPU without any attends in float32."""
         default = self.attention.get(DEFAULT, self.products["float32"])
         if backend != MASKED:
             return self.attention.get(backend, default)
@@ -85,7 +86,7 @@ class Speeds:
 
 
 def speeds_of_sheet(peaks: Mapping[Numbers, float], *, bandwidth: float, sustained: float, generation: Generation) -> Speeds:
-    """Return the speeds of a card that sustains this share of its peak TFLOP/s."""
+    """Return the speeds of a GPU that sustains this fraction of its peak TFLOP/s."""
     products: dict[Numbers, float] = {numbers: sustained * peak for numbers, peak in peaks.items()}
     if "float8" in products:
         products["float8"] *= FLOAT8_SHARE

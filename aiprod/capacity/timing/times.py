@@ -1,7 +1,7 @@
-"""Stage times (times.yaml): how long stages and hops take, and how work slows down when stages share cores.
+"""Read times.yaml: how long stages and hops (sending a call to a stage) take, and how stages slow down when they share cores.
 
-A unit of work is one token that passes once through the denoiser: `network_calls x tokens x weight` of a call, a thousandth of `cost` in
-`POST /v1/plans`.
+A unit of work is one token that passes once through the denoiser. A call has `network_calls x tokens x weight` units.
+A unit is a thousandth of one unit of `cost` in `POST /v1/plans`.
 """
 
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""Requests to Kubernetes' API server, each with a time limit; the only module that imports the `kubernetes` package"""
+"""Send requests to the Kubernetes API server, each with a timeout. No other module imports the `kubernetes` package."""
 
 import json
 import os
@@ -26,21 +26,21 @@ except ImportError as error:
 
 REQUEST_SECONDS = 30.0
 WATCH_SECONDS = 300
-# Only an API server that says it is busy is asked again.
+# Retry only when the API server says that it is busy (429).
 RETRIES = Retry(total=3, connect=0, read=0, other=0, status_forcelist=[429], allowed_methods=None, raise_on_status=False, retry_after_max=5)
 APPLY, JSON_PATCH = "application/apply-patch+yaml", "application/json-patch+json"
 MERGE_PATCH = "application/merge-patch+json"
-WAYS_OUT = {
+WAYS_OUT = {  # the hint for each HTTP status
     401: "log in to the cluster again, or name another --context",
     403: "docs/clusters/kubernetes.md lists the rights that each command needs",
 }
 
-Object = dict[str, Any]  # as the API server writes it
+Object = dict[str, Any]  # a Kubernetes object as JSON
 Result = TypeVar("Result")
 
 
 class KubernetesError(RuntimeError):
-    """A command could not do its work; the message says why. `status` is that of HTTP, where the API server refused a request."""
+    """An `aiprod k8s` command has failed. `status` is the HTTP status, if the API server refused a request."""
 
     def __init__(self, message: str, *, status: int | None = None) -> None:
         super().__init__(message)
@@ -48,13 +48,13 @@ class KubernetesError(RuntimeError):
 
 
 class UnavailableError(KubernetesError):
-    """The API server did not answer, or failed; it may answer later."""
+    """The API server did not respond, or had an internal error; a later request may succeed."""
 
 
 class ApiServer:
-    """The API server of a context of the kubeconfig.
+    """A client for the API server of one kubeconfig context.
 
-    Requests name their paths: the package's dynamic client discovers kinds without a time limit, and keeps them in a file.
+    Callers give URL paths, because the package's dynamic client discovers kinds without a timeout, and caches them in a file.
     """
 
     def __init__(self, context: str | None, *, warn: Callable[[str], None]) -> None:
@@ -77,7 +77,7 @@ class ApiServer:
         return (self.find(path, **query) or {}).get("items") or []
 
     def visible_items(self, path: str, **query: str) -> list[Object] | None:
-        """Return the objects of a collection, or None to who may not list them."""
+        """Return the objects of a collection, or None if the user may not list them."""
         try:
             return self.items(path, **query)
         except KubernetesError as error:

@@ -1,4 +1,4 @@
-"""manifests -> checks of kinds, Secrets, preconditions and a dry run -> server-side apply"""
+"""Apply manifests with server-side apply, after checking their kinds, Secrets and preconditions, and after a dry run."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -11,11 +11,11 @@ from aiprod.kubernetes.cluster.preconditions import unmet_preconditions
 from aiprod.kubernetes.cluster.variables import DIGESTS_MANAGER, add_digests, keep_digests, note_first_digests
 
 OPERATORS = {"ray.io": "KubeRay", "monitoring.coreos.com": "Prometheus' operator"}  # by the API group that each one installs
-KUBERAY = "kuberay-operator"  # its name as a manager of fields
+KUBERAY = "kuberay-operator"  # KubeRay's name as a field manager
 
 
 class Change:
-    """Manifests that the cluster has checked. Raises KubernetesError with all that it would refuse, before anything is changed."""
+    """Manifests that are ready to apply. Creating it runs all checks, changes nothing, and raises KubernetesError with every problem."""
 
     def __init__(self, server: ApiServer, manifests: Sequence[Manifest], *, force: bool) -> None:
         self._server, self._manifests, self._force = server, manifests, force
@@ -56,7 +56,7 @@ class Change:
             try:
                 found = self._server.find(f"/api/v1/namespaces/{quote(namespace)}/secrets/{quote(name)}")
             except KubernetesError as error:
-                if error.status == 403:  # who may not read Secrets may still apply
+                if error.status == 403:  # a user who may not read Secrets may still apply
                     continue
                 raise
             given = [each.body for each in self._manifests if (each.kind, each.namespace, each.name) == ("Secret", namespace, name)]
@@ -73,7 +73,7 @@ class Change:
             try:
                 self._send(manifest, dryRun="All")
             except KubernetesError as error:
-                if isinstance(error, UnavailableError) and error.status != 500:  # 500 is also its answer to an unknown field
+                if isinstance(error, UnavailableError) and error.status != 500:  # it also responds with 500 to an unknown field
                     raise
                 # A dry run creates neither a namespace, nor the Role that a binding names. The API server admits nothing without them.
                 lacks_own_part = manifest.namespace in created_namespaces or manifest.body.get("roleRef", {}).get("name") in roles

@@ -1,11 +1,11 @@
-"""a message of Serve's, or the end of a container's output -> its cause in one line"""
+"""Extract a one-line cause from a Ray Serve status message, or from the end of a container's log."""
 
 import re
 
-COLOUR = re.compile(r"\x1b\[[\d;]*m")
+COLOUR = re.compile(r"\x1b\[[\d;]*m")  # ANSI colour codes
 # The last line of a traceback, or an error of `aiprod`. Ray's own wrappers only name the call that has failed.
 RAISED = re.compile(r"^(?:aiprod: |(?!ray\.exceptions\.RayTaskError)(?:\w+\.)*(?=\w*(?:Error|Exception): ))(.+)", re.MULTILINE)
-LONGEST = 500
+LONGEST = 500  # max characters of a cause
 
 
 def cause_in(message: str) -> str:

@@ -1,4 +1,4 @@
-"""the Deployments, downloads and claims of a namespace -> what is amiss with those that a RayService depends on"""
+"""Find problems in the objects that a RayService depends on: Deployments (such as Redis), weight download Jobs and volume claims."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -11,9 +11,9 @@ from aiprod.kubernetes.overlay.pods import WEIGHTS_LABEL
 
 @dataclass(frozen=True)
 class Companions:
-    """Objects are named as in Events, such as `deployment/redis`.
+    """The state of the objects that a RayService depends on. They are named as in Events, such as `deployment/redis`.
 
-    problems     what is amiss with each object
+    problems     what is wrong with each object
     downloads    the Jobs that fetch weights now
     failed_jobs  why each of those that have given up did so, the newest last
     """
@@ -24,7 +24,7 @@ class Companions:
 
     @property
     def is_downloading(self) -> bool:
-        """Whether a download is under way. One whose pod cannot start never fails by itself."""
+        """Whether a download is running. A Job whose pod cannot start does not count, since it never fails by itself."""
         return any(not self.problems.get(job, "").startswith(WAITS) for job in self.downloads)
 
 
@@ -33,7 +33,7 @@ def jobs_path(namespace: str) -> str:
 
 
 def read_companions(server: ApiServer, *, namespace: str, download: str | None = None) -> Companions:
-    """Return what the user may list of them. If the service names its `download`, other Jobs are those of earlier overlays."""
+    """Read those of the objects that the user may list. If the service names its `download` Job, others are of earlier overlays."""
     core = f"/api/v1/namespaces/{quote(namespace)}"
     pods = sorted(server.items(f"{core}/pods"), key=_created)
     claims = server.visible_items(f"{core}/persistentvolumeclaims") or []

@@ -1,4 +1,4 @@
-"""kustomize folder, file or stdin -> manifests, in an order in which they can be created"""
+"""Read manifests from a kustomize folder, a file or stdin, and sort them so that they can be created in order."""
 
 import math
 import shutil
@@ -16,7 +16,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import YamlLoader
 from aiprod_components.files.text_files import read_text
 
-KUSTOMIZE_SECONDS = 120  # an overlay may fetch its base
+KUSTOMIZE_SECONDS = 120  # timeout; long, since an overlay may download its base
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
 from aiprod.kubernetes.cluster.service import HEAD, Pod, Service
 
-DRAIN_SECONDS = 120  # for `aiprod drain` to start, and to tell the dispatchers
+DRAIN_SECONDS = 120  # timeout for `aiprod drain` to start and to notify the dispatchers
 COMMAND_SECONDS = 60
 
 

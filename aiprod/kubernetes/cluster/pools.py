@@ -1,6 +1,6 @@
-"""Carry `min` and `max` of the pools from a RayService to its running RayCluster
+"""Copy each pool's `min` and `max` from a RayService to its running RayCluster.
 
-KubeRay leaves them and the tolerations out when it compares the two, so a change of these alone would reach no pod.
+KubeRay ignores these and the tolerations when it compares the two, so changing only them would have no effect.
 """
 
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ from aiprod.kubernetes.cluster.service import Cluster, Service, ray_path
 
 
 def resize_pools(server: ApiServer, service: Service) -> Iterator[str]:
-    """Patch the cluster that is to serve the spec, and yield a line for each pool that differed from the service's."""
+    """Resize the pools of the pending cluster, or else the active one, and yield a message for each pool that differed."""
     wanted = {pool.name: pool for pool in service.pools}
     for cluster in filter(None, [service.pending or service.active]):
         for place, pool in enumerate(cluster.pools):
@@ -23,7 +23,7 @@ def resize_pools(server: ApiServer, service: Service) -> Iterator[str]:
 
 
 def _resize(server: ApiServer, cluster: Cluster, *, namespace: str, place: int, minimum: int, maximum: int) -> None:
-    # Field by field: `replicas` and the pods to delete are the autoscaler's, and KubeRay keeps them between the two.
+    # Patch single fields: the autoscaler owns `replicas` and the pods to delete, and KubeRay keeps `replicas` between min and max.
     group, name = f"/spec/workerGroupSpecs/{place}", cluster.pools[place].name
     patch = [
         {"op": "test", "path": f"{group}/groupName", "value": name},

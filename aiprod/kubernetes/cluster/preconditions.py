@@ -1,6 +1,6 @@
-"""manifests and the cluster's own objects -> what only an administrator can mend
+"""Check that the cluster has what the manifests need and only an administrator can provide, such as storage classes.
 
-Each check is left out for a user who may not list what it needs.
+A check is skipped if the user may not list the objects that it reads.
 """
 
 from collections.abc import Iterator, Sequence
@@ -17,14 +17,14 @@ OPERATORS_POLICY = "networkpolicy.networking.k8s.io/operator-to-head"
 
 
 def unmet_preconditions(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
-    """Say what would keep pods from starting, each with its way out."""
+    """Yield a message, with its remedy, for each thing that would keep pods from starting."""
     yield from _claims_without_class(server, _new_claims(server, manifests))
     yield from _missing_runtime_classes(server, manifests)
     yield from _operator_shut_out(server, manifests)
 
 
 def ownership_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
-    """Name new shared volumes that Kubernetes will not hand to the pods' user. Some drivers make them writable by other means."""
+    """Warn of new shared volumes that Kubernetes will not chown to the pods' user. Some drivers make them writable by other means."""
     for claim in _new_claims(server, manifests):
         spec = claim.body.get("spec", {})
         if "ReadWriteMany" not in spec.get("accessModes", ()):
@@ -38,7 +38,7 @@ def ownership_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iter
 
 
 def quota_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
-    """Name a quota of GPUs that is used up. It refuses a new cluster's pods, which so never wait for the old one's cards."""
+    """Warn of a GPU quota that is used up. It rejects a new cluster's pods, so they never get to wait for the old cluster's GPUs."""
     for namespace in {each.namespace for each in manifests if each.kind == "RayService"}:
         for quota in server.visible_items(f"/api/v1/namespaces/{quote(namespace)}/resourcequotas") or ():
             status = quota.get("status", {})

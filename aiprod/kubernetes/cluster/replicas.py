@@ -1,7 +1,7 @@
-"""a cluster's head -> where Serve's replicas run, how many calls its proxies answer, and whether Ray has its state
+"""Ask a Ray cluster's head where Serve's replicas run, how many requests are open, and whether Ray still has its state.
 
-KubeRay's status has none of that. Only the cluster's own pods reach its ports, so a program in the head asks.
-That needs nothing but Python, and so works in the image of any release.
+KubeRay's status has none of that. Only the cluster's own pods can reach its ports, so small scripts are executed in the head pod. They
+need nothing but Python, and so work in the image of any release.
 """
 
 import json
@@ -16,11 +16,11 @@ from aiprod.kubernetes.cluster.pod_commands import run_in_head
 from aiprod.kubernetes.cluster.service import Cluster, Service
 from deployments.config.defaults import DISPATCHER, INGRESS
 
-ANSWER_SECONDS = 60
+ANSWER_SECONDS = 60  # timeout of a script
 OPENER = """\
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 opener.addheaders = [("Authorization", "Bearer " + os.environ.get("RAY_AUTH_TOKEN", ""))]"""
-FETCH = f"""
+FETCH = f"""  # a script that prints the body of each URL
 import os, sys, urllib.request
 {OPENER}
 for url in sys.argv[1:]:
@@ -28,7 +28,8 @@ for url in sys.argv[1:]:
 """
 APPLICATIONS = "http://127.0.0.1:8265/api/serve/applications/"
 WORKER = "http://127.0.0.1:8265/api/v0/workers?filter_keys=worker_id&filter_predicates=%3D&filter_values="
-# Ray writes a worker's record to Redis when it starts, and reads it from there. So that of Serve's controller is as old as the state.
+# A script that prints the `HeadState`. Ray writes a worker's record to Redis at its start, and reads it from there. So if the record of
+# Serve's controller is missing, Redis has lost the state.
 ASK_STATE = f"""
 import json, os, urllib.request
 {OPENER}
@@ -50,7 +51,7 @@ OPEN_CALLS = re.compile(r"^ray_serve_num_ongoing_(?:http|grpc)_requests\{.*\} (\
 
 @dataclass(frozen=True)
 class Replica:
-    """`address` is that of its pod, once it has one. `state` is Serve's, such as STARTING, RUNNING or STOPPING."""
+    """A Serve replica. `address` is that of its pod, once it has one. `state` is Serve's, such as STARTING, RUNNING or STOPPING."""
 
     application: str
     deployment: str
@@ -73,7 +74,7 @@ class HeadState(Enum):
 
 
 def read_head_state(server: ApiServer, service: Service, cluster: Cluster) -> HeadState:
-    """Raises KubernetesError if the head cannot be asked, which says nothing about its state."""
+    """Ask the head for its state. Raises KubernetesError if it cannot be asked, which says nothing about its state."""
     try:
         said = "".join(run_in_head(server, service, cluster.name, ["python", "-Ic", ASK_STATE], seconds=ANSWER_SECONDS))
         return HeadState(said.strip())
@@ -83,7 +84,7 @@ def read_head_state(server: ApiServer, service: Service, cluster: Cluster) -> He
 
 
 def read_replicas(server: ApiServer, service: Service, cluster: Cluster) -> list[Replica]:
-    """Raises KubernetesError if the head does not answer."""
+    """Ask the head for Serve's replicas. Raises KubernetesError if it does not respond."""
     try:
         applications = json.loads(_fetch(server, service, cluster, [APPLICATIONS]))["applications"]
     except json.JSONDecodeError as error:

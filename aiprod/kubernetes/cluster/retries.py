@@ -1,4 +1,7 @@
-"""Let `apply` start again what has failed. Kubernetes never runs a failed Job again, nor Serve a config that it has given up on."""
+"""Clear failed downloads and failed cluster starts, so that `aiprod k8s apply` retries them.
+
+Kubernetes never reruns a failed Job, and Serve never retries a config that it has given up on.
+"""
 
 from collections.abc import Iterator, Sequence
 

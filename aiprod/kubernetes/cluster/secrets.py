@@ -1,4 +1,4 @@
-"""manifests and the operator's values -> the Secret `aiprod`, with random values for the rest"""
+"""Create or complete the Kubernetes Secret `aiprod` from the operator's values, and generate random values for the rest."""
 
 import secrets
 from base64 import b64encode
@@ -10,7 +10,8 @@ from aiprod.kubernetes.cluster.manifests import Manifest
 from aiprod_components.errors import InvalidRequestError
 
 NAME = "aiprod"
-PEPPER = "AIPROD_PEPPER"
+PEPPER = "AIPROD_PEPPER"  # the secret with which API keys are hashed
+# Stores that the overlay runs itself, so their passwords can be generated.
 TRIAL_STORES = ("deployment.apps/postgresql", "deployment.apps/redis", "deployment.apps/s3")
 
 

@@ -1,4 +1,4 @@
-"""RayService, RayClusters, pods and Events, as KubeRay and Kubernetes write them -> Service"""
+"""Read a RayService with its RayClusters, pods and Events from Kubernetes, and parse them into one `Service` snapshot."""
 
 import json
 import re
@@ -18,31 +18,31 @@ from deployments.head.unplaced import matches
 
 HEAD = "head"
 NO_MAXIMUM = 2**31 - 1  # KubeRay's default
-FAILING = ("DEPLOY_FAILED", "UNHEALTHY")
-DIGEST = "ray.io/hash-without-replicas-and-workers-to-delete"  # KubeRay's, of the spec that a cluster was made from
-DRAINED = "aiprod-drained"  # an annotation of a cluster that the supervisor has drained
-RECOVERING = "undone"  # its value while that cluster's stages load again
-HOPELESS = "aiprod-hopeless"  # of a cluster that got no weights, or made no progress: the service's `attempt` at that time
-CAUSE = "aiprod-waited-for"  # of that cluster: what it waited for then, since it gives up its pods afterwards
-LOST = "aiprod-lost"  # of a cluster that has lost Ray's state
-DEADLINE = "aiprod-progress-deadline-seconds"  # of the RayService, by its operator
-DEADLINE_SECONDS = 600  # as for a Deployment
+FAILING = ("DEPLOY_FAILED", "UNHEALTHY")  # Serve's statuses that mean failure
+DIGEST = "ray.io/hash-without-replicas-and-workers-to-delete"  # KubeRay's hash of the spec that a cluster was made from
+DRAINED = "aiprod-drained"  # annotates a cluster that the supervisor has drained
+RECOVERING = "undone"  # the value of DRAINED while that cluster's stages load again
+HOPELESS = "aiprod-hopeless"  # annotates a cluster that got no weights or made no progress; holds the service's `attempt` at that time
+CAUSE = "aiprod-waited-for"  # annotates that cluster with what it was waiting for, since it loses its pods afterwards
+LOST = "aiprod-lost"  # annotates a cluster that has lost Ray's state
+DEADLINE = "aiprod-progress-deadline-seconds"  # the operator's annotation on the RayService: how long an upgrade may stall
+DEADLINE_SECONDS = 600  # its default, as for a Kubernetes Deployment
 OWN_PODS = "app.kubernetes.io/part-of=aiprod,ray.io/cluster"
-TAKES_CALLS = "ray.io/serve"  # KubeRay gives every worker this label, by which the Service selects
-GATE = {"name": "aiprod-handover"}  # a scheduling gate, which keeps a cluster's new pods from taking cards
+TAKES_CALLS = "ray.io/serve"  # KubeRay puts this label on every worker, and the Service selects pods by it
+GATE = {"name": "aiprod-handover"}  # a scheduling gate, which keeps a cluster's new pods from taking GPUs
 STARTING = ("ContainerCreating", "PodInitializing")
-AFTERWORD = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # of the scheduler
-WAITS = "waits:"  # begins the problem of a pod that cannot start
+AFTERWORD = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # the irrelevant end of a scheduler's message
+WAITS = "waits:"  # prefix of the problem of a pod that cannot start
 LATE = timedelta(minutes=1)
-SIZES = ("replicas", "minReplicas", "maxReplicas", "tolerations")  # KubeRay starts no cluster for these
-UNITS = {GPU: 1, "memory": 1, "cpu": 1000}  # of the resources that are counted, in Kubernetes' own
+SIZES = ("replicas", "minReplicas", "maxReplicas", "tolerations")  # changing these fields makes KubeRay start no new cluster
+UNITS = {GPU: 1, "memory": 1, "cpu": 1000}  # the resources that are counted, with the factor on Kubernetes' unit
 
 Resources = Counter[str]
 
 
 @dataclass(frozen=True)
 class Pod:
-    """A pod of a Ray cluster, or another one without `pool` and `cluster`.
+    """A pod of a Ray cluster. For any other pod, `pool` and `cluster` are empty.
 
     container    Ray's, which KubeRay takes to be the first
     ended        why each container that has ended with an error did so
@@ -87,7 +87,7 @@ class Pod:
 
     @property
     def lacks(self) -> Resources:
-        """What a pod with cards asks for, of the resources for which the scheduler lets it wait."""
+        """What a pod with GPUs asks for, of the resources for which the scheduler lets it wait."""
         if self.node or self.is_ending or not self.cards:
             return Resources()
         return Resources({name: max(self.resources[name], 1) for name in UNITS if f"Insufficient {name}" in (self.waits_for or "")})
@@ -119,7 +119,7 @@ class Pool:
     placement: str = ""
 
     def suits(self, pod: Pod) -> bool:
-        """Return whether a pod of another cluster can use this pool's cards."""
+        """Return whether a pod of another cluster can use this pool's GPUs."""
         return bool(self.cards) and (self.name == pod.pool or self.placement == pod.placement)
 
 
@@ -313,7 +313,7 @@ def clusters_of(name: str) -> str:
 
 
 def read_node(server: ApiServer, name: str) -> Resources | None:
-    """Return what a node has for pods, or None to who may not read it."""
+    """Return a node's allocatable resources, or None if the user may not read it."""
     try:
         node = server.find(f"/api/v1/nodes/{quote(name)}")
     except KubernetesError as error:
@@ -330,7 +330,7 @@ def read_pods(server: ApiServer, *, namespace: str) -> list[Pod]:
 
 
 def read_warnings(server: ApiServer, service: Service, *others: str) -> list[Event]:
-    """Return the warnings that Kubernetes still keeps, also about `others`, the newest last; none to who may not read Events."""
+    """Return the warnings that Kubernetes still has, also about `others`, the newest last; none if the user may not read Events."""
     found = server.visible_items(f"/api/v1/namespaces/{quote(service.namespace)}/events", fieldSelector="type=Warning") or []
     subjects = {f"rayservice/{service.name}", *(f"raycluster/{each.name}" for each in service.clusters.values()), *others}
     subjects |= {f"pod/{pod.name}" for pod in service.pods}

@@ -1,8 +1,8 @@
-"""Make a change of the pods' variables a change of the RayService, and keep it from the clusters that run.
+"""Make a change of the pods' environment variables start a new Ray cluster, and keep it away from the running ones.
 
-A pod reads its ConfigMaps and Secrets once, and KubeRay starts a new cluster when a pod's template changes. So the head's template gets
-a digest of their values, unless they are the first ones that the service was seen with. The same values thus always give the same
-template, also that of a release which knew no digests.
+A pod reads its ConfigMaps and Secrets only once, and KubeRay starts a new cluster only when a pod template changes. So the head's
+template is annotated with a digest of their values. The values that the service was first seen with get no annotation. Equal values
+thus always give the same template, even for a service from a release without digests.
 """
 
 import hashlib
@@ -15,13 +15,13 @@ from aiprod.kubernetes.cluster.manifests import Manifest, references
 from aiprod.kubernetes.cluster.service import Cluster, Service, annotations_of, ray_path
 
 CONFIG_MAP = "ConfigMap"
-ANNOTATIONS = {CONFIG_MAP: "aiprod-variables", "Secret": "aiprod-secrets"}  # by the kind that each is about
-FIRST = "-first"  # the end of the RayService's own annotations, which have the first digests
-DIGESTS_MANAGER = "aiprod-variables"
+ANNOTATIONS = {CONFIG_MAP: "aiprod-variables", "Secret": "aiprod-secrets"}  # the annotation that holds each kind's digest
+FIRST = "-first"  # suffix of the RayService's own annotations, which record the first digests
+DIGESTS_MANAGER = "aiprod-variables"  # our field manager's name in server-side apply
 
 
 def note_first_digests(server: ApiServer, *, namespace: str, name: str, kinds: Iterable[str] = ANNOTATIONS) -> None:
-    """Note the present values as the first ones, in a RayService that has no such note. Call this before changing them."""
+    """Record the digests of the current values as the first ones, unless the RayService has them. Call this before changing values."""
     path = ray_path(namespace, "rayservices", name)
     if stored := server.find(path):
         noted = annotations_of(stored)
@@ -31,7 +31,7 @@ def note_first_digests(server: ApiServer, *, namespace: str, name: str, kinds: I
 
 
 def add_digests(server: ApiServer, service: Manifest) -> None:
-    """Annotate the head of a RayService that is about to be applied. Who may not read the values leaves their digest as it is."""
+    """Annotate the head of a RayService that is about to be applied. If the user may not read the values, their digest stays as it is."""
     stored = server.find(ray_path(service.namespace, "rayservices", service.name))
     head = head_of(service.body)
     if stored is None or not head:
@@ -72,7 +72,7 @@ class Variables:
     def copy_for(self, cluster: Cluster) -> Iterator[str]:
         """Give a cluster copies of the ConfigMaps, if it was made for their present values. They end with it.
 
-        Otherwise a wrong variable would also stop the pods that this cluster starts later, as when it gets its cards back.
+        Otherwise a wrong variable would also stop the pods that this cluster starts later, as when it gets its GPUs back.
         """
         namespace = self._service.namespace
         path = ray_path(namespace, "rayclusters", cluster.name)
@@ -104,7 +104,7 @@ def _due_digest(stored: Object, kind: str, digest: str | None) -> str | None:
 
 
 def _digest(server: ApiServer, service: Object, namespace: str, kind: str) -> str | None:
-    """Digest all values that pods get, or return None to who may not read them.
+    """Digest all values that pods get, or return None if the user may not read them.
 
     Among those of Secrets is the pepper, so nobody can guess a password by the digest.
     """

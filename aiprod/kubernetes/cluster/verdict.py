@@ -1,4 +1,4 @@
-"""a Service, its companions and Kubernetes' warnings -> whether it serves its present spec, and what stands in the way"""
+"""Decide whether a RayService serves its current spec, is still starting or has failed, and say what is in the way."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -9,8 +9,8 @@ from aiprod.kubernetes.cluster.companions import Companions
 from aiprod.kubernetes.cluster.service import DEADLINE, FAILING, HEAD, Cluster, Event, Service
 from deployments.config.defaults import DISPATCHER, INGRESS
 
-REFUSED = "UpdateDeployments fail: 400"  # in KubeRay's Event; with other statuses the head is still starting
-# Reasons of warnings that every start and end has, or that a pod's own status says better.
+REFUSED = "UpdateDeployments fail: 400"  # in KubeRay's Event when Serve rejects the config; other statuses mean the head is starting
+# Warnings to ignore: every start and stop causes them, or the pod's own status says more.
 ROUTINE = (
     *("Unhealthy", "FailedScheduling", "BackOff", "FailedPreStopHook"),
     *("FailedToUpdateServeApplications", "FailedToGetServeApplicationStatus", "FailedToUpdateHeadPodServeLabel"),
@@ -23,7 +23,7 @@ NO_COMPANIONS = Companions()
 
 @dataclass(frozen=True)
 class Verdict:
-    """While it waits, `reason` names the phase. `problems` are what is amiss, also in a service that serves."""
+    """The state of a service. While it waits, `reason` names the phase. There can be `problems` even while it serves."""
 
     outcome: Literal["serves", "waits", "fails"]
     reason: str
@@ -31,7 +31,7 @@ class Verdict:
 
 
 def judge(service: Service, warnings: Sequence[Event], *, stale: Service | None, companions: Companions = NO_COMPANIONS) -> Verdict:
-    """Say whether a service serves its present spec. `stale` is the service before that spec, whose status it may still have."""
+    """Decide whether a service serves its current spec. `stale` is the service before the change, whose status it may still show."""
     cluster = service.pending or service.active
     if refusal := _refusal(service, warnings, stale=stale):
         return Verdict("fails", refusal)

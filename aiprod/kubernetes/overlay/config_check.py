@@ -1,4 +1,4 @@
-"""a Serve config and KubeRay's worker groups -> the mistakes that would show only once pods run"""
+"""Check a Serve config against KubeRay's worker groups, to catch mistakes that would otherwise show only once pods run."""
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -28,7 +28,7 @@ Warn = Callable[[str], None]
 
 @dataclass(frozen=True)
 class Group:
-    """A worker group of at most `pods`, each with these `resources` as Ray counts them."""
+    """A KubeRay worker group: at most `pods` pods, each with these `resources` as Ray counts them."""
 
     name: str
     labels: Mapping[str, str]
@@ -38,17 +38,17 @@ class Group:
     container: Object
 
     def is_selected(self, selector: Mapping[str, str]) -> bool:
-        """Return whether it may match. Ray sets its own labels only when a node starts."""
+        """Return whether a label selector may match this group. Ray's own labels are ignored: it sets them when a node starts."""
         ours = [key for key in selector if not key.startswith("ray.io/")]
         return all(matches(self.labels.get(key), selector[key]) for key in ours)
 
 
 @dataclass(frozen=True)
 class Demand:
-    """What a deployment needs to start, and the groups that it selects."""
+    """The resources that a deployment needs to start, and the worker groups that its selector matches."""
 
-    at: str
-    per_node: float
+    at: str  # names the deployment in messages
+    per_node: float  # max replicas on one node
     needs: Mapping[str, float]
     replicas: int
     selector: Mapping[str, str]
@@ -60,7 +60,7 @@ class Demand:
         for name, amount in self.needs.items():
             if name not in group.resources:
                 continue
-            if name == "GPU" and amount < 1:  # a share cannot span two cards
+            if name == "GPU" and amount < 1:  # a fraction cannot span two GPUs
                 counts.append(group.resources[name] * math.floor(1 / amount + EDGE))
             else:
                 counts.append(math.floor(group.resources[name] / amount + EDGE))
@@ -175,7 +175,7 @@ def _crowding_errors(demands: Sequence[Demand]) -> Iterator[str]:
         for resource, noun in NOUNS.items():
             users = [each for each in confined if each.replicas and resource in each.needs]
             needed = sum(each.replicas * each.needs[resource] for each in users)
-            if resource == "GPU":  # no two shares above a half fit on one card
+            if resource == "GPU":  # no two fractions above a half fit on one GPU
                 needed = max(
                     needed,
                     sum(each.replicas for each in users if each.needs["GPU"] > 0.5),

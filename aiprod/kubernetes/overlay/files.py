@@ -1,4 +1,4 @@
-"""a planned layout and a site -> the files of an overlay that its operator may edit"""
+"""Generate the editable files of a kustomize overlay from a planned layout and the cluster's settings (`aiprod k8s init`)."""
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
@@ -34,19 +34,19 @@ from aiprod_components.files.written_values import read_model
 from aiprod_components.start_cache import FREE_FRACTION
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY_BUILDER, INGRESS, with_defaults
 
-API_POOL = Pool(name="cpu", min=2, max=4, cpus=4, memory="16Gi", api=True)
+API_POOL = Pool(name="cpu", min=2, max=4, cpus=4, memory="16Gi", api=True)  # the default pool for ingress and dispatcher
 SPARE_API_PODS = 2
 USUAL_CONNECTIONS = 100  # PostgreSQL's `max_connections`
-DRAIN_SECONDS = 300  # for light stages too, which wait for the card that they share
-MODELS_CLAIM = "aiprod-models"  # of components/models
-STORES_CLAIMS = ("postgresql", "redis", "s3")  # of components/stores
+DRAIN_SECONDS = 300  # also for light stages, since they wait for the GPU that they share
+MODELS_CLAIM = "aiprod-models"  # the volume claim in components/models
+STORES_CLAIMS = ("postgresql", "redis", "s3")  # the volume claims in components/stores
 ENVIRONMENT = "environment.yaml"
 EGRESS = "egress.yaml"
-SPARE_GB = 20  # of the cache, for what is added later: LoRAs, or a moderator's classifier
+SPARE_GB = 20  # extra space in the weights cache for later additions: LoRAs, or a moderator's classifier
 LEAVING = "deployments.api.leaving.stop_grpc_when_unlisted"
 PROXIES = {
     "proxy_location": "EveryNode",
-    # Longer than a cloud's load balancer keeps idle connections, or it answers 502 now and then.
+    # Longer than a cloud load balancer's idle timeout, or it would occasionally return 502.
     "http_options": {"host": "0.0.0.0", "port": 8000, "keep_alive_timeout_s": 620},
 }
 
@@ -63,7 +63,7 @@ def check_paths(families: Sequence[Args]) -> None:
 
 
 def memory_warnings(layout: Layout, given: Pools) -> Iterator[str]:
-    """Name the pools whose pods need more main memory than the operator has given them."""
+    """Name the pools whose pods need more RAM than the operator has given them."""
     sizes = {pool.name: pool.gibibytes_a_gpu for pool in given.pools}
     for pool in layout.pools:
         size = sizes.get(pool.name) or sizes.get(pool.part_of or "")
@@ -138,7 +138,7 @@ def _pools(layout: Layout, site: Site, given: Pools, *, claimed: int) -> Pools:
     converted = given.start_cache
     if sources := {source for args in layout.families for source in hub_names(args).values()}:
         fetched = sum(map(download_gigabytes, sources))
-        # Converted weights are no larger than their files, and are kept only while a share is free.
+        # Converted weights are no larger than their files, and are cached only while a fraction of the volume is free.
         needed = math.ceil((2 * fetched + SPARE_GB) / (1 - FREE_FRACTION))
         cache = cache or Cache(gigabytes=max(needed, claimed))
         converted = converted or StartCache(claim=CACHE_CLAIM, gigabytes=fetched)

@@ -1,15 +1,15 @@
-"""a pool's accelerator -> the labels by which Kubernetes finds nodes that have it"""
+"""Map a pool's GPU model to the node labels by which Kubernetes finds such nodes, on each cloud provider."""
 
 from typing import Any
 
 from aiprod.capacity.gpus import BARE_SIZE, SIZE, find_gpu
 
-DISCOVERY = "nvidia.com/gpu.product"  # of NVIDIA's GPU feature discovery
-MEMORY = "nvidia.com/gpu.memory"  # of the same, in MiB
+DISCOVERY = "nvidia.com/gpu.product"  # set by NVIDIA's GPU feature discovery
+MEMORY = "nvidia.com/gpu.memory"  # also set by it, in MiB
 GKE = "cloud.google.com/gke-accelerator"
 KARPENTER = "karpenter.k8s.aws/instance-gpu-name"
 EKS = "eks.amazonaws.com/instance-gpu-name"  # in Auto Mode
-REPORTED = 0.9  # of its nominal memory, at least: a card keeps some for error correction
+REPORTED = 0.9  # a GPU reports at least this fraction of its nominal memory; error correction takes some
 
 LABELS: dict[str, dict[str, list[str]]] = {
     "L4": {DISCOVERY: ["NVIDIA-L4"], GKE: ["nvidia-l4"], KARPENTER: ["l4"], EKS: ["l4"]},
@@ -46,7 +46,7 @@ LABELS: dict[str, dict[str, list[str]]] = {
 
 
 def node_affinity(accelerator: str) -> dict[str, Any]:
-    """Require any provider's label for a known card, and enough memory for any other."""
+    """Require any provider's label for a known GPU, and enough memory for any other."""
     gpu = find_gpu(accelerator)
     is_size = SIZE.fullmatch(accelerator) or BARE_SIZE.fullmatch(accelerator)
     if gpu.name in LABELS and not is_size:

@@ -1,4 +1,4 @@
-"""a worker's template, pools and a Serve config -> the pods of workers, head and download"""
+"""Build the pod specs of the workers, the head and the weight download, from worker.yaml, the pools and the Serve config."""
 
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
@@ -18,7 +18,7 @@ WEIGHTS_LABEL = {"app.kubernetes.io/component": "weights"}
 GPU = "nvidia.com/gpu"
 MODELS = "/models"
 CACHE_CLAIM = "aiprod-cache"
-DOWNLOAD = "aiprod-download"  # an annotation of the RayService: the Job that fetches its weights
+DOWNLOAD = "aiprod-download"  # annotates the RayService with the name of the Job that fetches its weights
 SUPERVISOR = "aiprod-supervisor"
 API_KEYS = ("PGPASSWORD", "AIPROD_PEPPER")
 OPTIONAL_KEYS = (
@@ -29,7 +29,7 @@ OPTIONAL_KEYS = (
     "AIPROD_WATERMARK_KEY",
     "HF_TOKEN",
 )
-# Where NVIDIA's runtime is the default, a pod that asks for no card would see all of its node's.
+# Where NVIDIA's runtime is the default, a pod that asks for no GPU would see all of its node's.
 NO_GPUS = {"name": "NVIDIA_VISIBLE_DEVICES", "value": "void"}
 FETCH_RESOURCES = {"cpu": "1", "memory": "8Gi"}
 

@@ -30,7 +30,7 @@ from aiprod_components.files.user_files import write_file
 from aiprod_components.files.written_values import read_model
 from deployments.config.serve_config import load_config
 
-SHIPPED = Path(__file__).parent / "shipped"  # in a checkout, links to the folders of k8s/
+SHIPPED = Path(__file__).parent / "shipped"  # in a checkout, it holds symlinks to the folders of k8s/
 CONFIG = "serve_config.yaml"
 POOLS = "pools.yaml"
 KUSTOMIZATION = "kustomization.yaml"
@@ -41,8 +41,9 @@ WRITTEN = "# Written by `aiprod k8s render`. Change serve_config.yaml or pools.y
 ANY_WRITTEN = re.compile(r"^# Written by `(aiprod k8s render|python -m k8s\.render)`", re.MULTILINE)
 CHECKSUM = "# Checksum: "
 POOL_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
-# Kubernetes reads more texts as numbers, dates or booleans than PyYAML does: 12e4567, 0X1f, 0o17, 1_0e3, 2027-1-2, y.
-# So this takes whatever has only the signs of those.
+# Strings that need quotes. Kubernetes parses more as numbers, dates or booleans than PyYAML does: 12e4567, 0X1f, 0o17, 1_0e3, 2027-1-2,
+# y.
+# So this matches anything that consists only of their characters.
 LIKE_NO_TEXT = re.compile(r"[-+.\d][-+.,:_ \da-fotxz]*|[-+]?\.(inf|nan)|[yn]", re.IGNORECASE)
 CONFIG_DIGEST = "aiprod-config"
 # Options of a deployment that Serve changes without replacing its replicas.
@@ -50,11 +51,14 @@ IN_PLACE = (
     *("num_replicas", "autoscaling_config", "user_config", "max_ongoing_requests", "max_queued_requests"),
     *("graceful_shutdown_timeout_s", "graceful_shutdown_wait_loop_s", "health_check_period_s", "health_check_timeout_s"),
 )
-JOB_KEPT_SECONDS = 3600  # for its log; a later apply runs it again, and it fetches what is missing
+JOB_KEPT_SECONDS = 3600  # a finished download Job stays this long, for its log; a later apply reruns it for missing files
 
 
 def render(overlay: Path, *, warn: Callable[[str], None], force: bool = False) -> list[str]:
-    """Check an overlay, write its stale files, and return their names. Raises AiprodError, without `force` also for edits of these."""
+    """Check an overlay, rewrite its stale generated files, and return their names.
+
+    Raises AiprodError if the overlay is invalid or, without `force`, if one of those files was edited by hand.
+    """
     pods = _read_pods(overlay)
     groups = [pods.worker_group(pool) for pool in pods.pools.pools]
     check_on_pools(overlay / CONFIG, groups, warn=warn)

@@ -1,4 +1,4 @@
-"""What an overlay must know of a cluster beside its GPUs: the image, the stores and the volume."""
+"""Hold and validate the cluster-specific options of `aiprod k8s init`: the image, the stores and the volume."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -15,7 +15,7 @@ IMAGE = (
     r"(:(?P<newTag>\w[\w.-]*))?(@(?P<digest>sha256:[0-9a-f]{64}))?"
 )
 OBJECT_NAME = r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?"
-# An option -> its form, and an example.
+# For each option, the pattern that it must match, and an example for the error message.
 FORMS = {
     "image": (IMAGE, f"registry.example.com/{LOCAL_IMAGE}"),
     "namespace": (r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?", "aiprod"),
@@ -32,9 +32,9 @@ FORMS = {
 STORES = ("database", "redis", "bucket")
 PASSWORD = re.compile(r"://[^/@:]*:.*@|password=")
 SECRETS = (*API_KEYS, *OPTIONAL_KEYS, "REDIS_PASSWORD")
-DEFAULT_PORTS = {"postgres": 5432, "https": 443, "http": 80}  # by how a scheme begins
+DEFAULT_PORTS = {"postgres": 5432, "https": 443, "http": 80}  # by the prefix of a URL's scheme
 LAST_PORT = 65535
-# Only pods reach this bucket, so files go through the API.
+# The API's args for stores that the overlay runs itself. Only pods reach that bucket, so downloads go through the API.
 TRIAL_ARGS = {
     "database": "postgresql+psycopg://",
     "artifacts": "s3://aiprod/artifacts",

@@ -1,4 +1,4 @@
-"""a family's args -> what pods fetch from the hub, and what must lie on a volume"""
+"""Sort a family's weights into those that pods download from the Hugging Face hub, and those that must be on a volume."""
 
 import json
 import math
@@ -31,7 +31,7 @@ def catalogue_name(source: str) -> str | None:
 
 
 def download_gigabytes(source: str) -> int:
-    """Return the most that fetching a name takes. Raises CheckpointError."""
+    """Return an upper bound of a model's download size. Raises CheckpointError."""
     if short := catalogue_name(source):
         return download_of(short).most_gb
     name = find_name(source)

@@ -1,1 +1,4 @@
-"""The pod beside a RayService that hands GPUs from one Ray cluster to the next during an upgrade."""
+"""Supervise a RayService from a pod beside it, and hand GPUs from the old Ray cluster to the new one during an upgrade.
+
+Start at `loop.py`.
+"""

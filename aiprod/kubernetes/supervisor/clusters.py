@@ -1,4 +1,4 @@
-"""The steps that change a RayCluster of a service: give it up, take its cards, drain it, and delete it."""
+"""Perform the supervisor's actions on a RayCluster: abandon it, free its GPUs, drain it, and delete it."""
 
 import re
 from collections.abc import Collection, Sequence
@@ -24,19 +24,21 @@ from aiprod.kubernetes.cluster.service import (
 from deployments.api.leaving import ENDING, UNLISTED
 
 HELD_JOBS = re.compile(r"claims no more jobs, and holds (\d+)")  # as `aiprod drain` prints it
-# A pod that ends keeps its replicas until their successors have loaded, and here none will. With this deadline Serve lets them
-# finish the calls that they have, and stops them.
+# A terminating pod keeps its replicas until their replacements have loaded, and here none will. This command's short deadline makes.
+# Serve finish their current calls, and stop them.
 HURRY = (
     'ray drain-node --address "$RAY_ADDRESS" --reason DRAIN_NODE_REASON_PREEMPTION --reason-message handover --deadline-remaining-seconds 1'
 )
+# Kills Serve's proxy in a pod.
 END_PROXY = 'cd /proc; for each in [0-9]*; do if grep -qs "^ray::ProxyActor" $each/cmdline; then kill -KILL $each; fi; done'
-PROXY_SECONDS = 60  # for the calls of a pod behind the Service; Serve ends an idle proxy 30 s after its replicas
+PROXY_SECONDS = 60  # grace period for requests through a pod; Serve stops an idle proxy 30 s after its replicas
 
 
 def give_up_pending(server: ApiServer, service: Service, cluster: Cluster) -> bool:
-    """Make KubeRay forget a pending cluster, and return whether it still was that.
+    """Make KubeRay forget a pending cluster. Return False if it was no longer the pending one.
 
-    KubeRay then compares the spec with the active cluster, and starts another only if they differ. It has no other way to end an upgrade.
+    KubeRay then compares the spec with the active cluster, and starts another only if they differ. There is no other way to abort an
+    upgrade.
     """
     patch = [
         {"op": "test", "path": "/status/pendingServiceStatus/rayClusterName", "value": cluster.name},
@@ -52,7 +54,7 @@ def give_up_pending(server: ApiServer, service: Service, cluster: Cluster) -> bo
 
 
 def close_gates(server: ApiServer, service: Service, cluster: Cluster, pools: Sequence[Pool]) -> None:
-    """Keep further pods of these pools from taking cards.
+    """Keep further pods of these pools from taking GPUs.
 
     Lowering a pool's maximum would not do: Ray's autoscaler would end pods of its own choice.
     """
@@ -68,13 +70,13 @@ def end_pod(server: ApiServer, service: Service, pod: Pod, *, has_jobs: bool) ->
     if pod.has_started and (has_jobs or pod.has_api):
         server.delete(pod_path(service, pod))
     else:
-        # KubeRay's container that waits for the head ignores SIGTERM, and would hold a card for all that time.
+        # KubeRay's container that waits for the head ignores SIGTERM, and would hold a GPU for all that time.
         seconds = PROXY_SECONDS if pod.has_started and pod.takes_calls else 1
         server.delete(pod_path(service, pod), gracePeriodSeconds=str(seconds))
 
 
 def hurry(server: ApiServer, service: Service, cluster: Cluster, replicas: Sequence[Replica]) -> None:
-    """Let the replicas of pods that give up their cards finish their calls, and take no more."""
+    """Let the replicas of pods that give up their GPUs finish their calls, and take no more."""
     working = {replica.address for replica in replicas if replica.state != "STOPPING"}
     for pod in service.pods_in(cluster):
         if pod.holds_gpus and pod.is_ending and pod.has_started and pod.address in working:
@@ -82,7 +84,7 @@ def hurry(server: ApiServer, service: Service, cluster: Cluster, replicas: Seque
 
 
 def keep_from_calls(server: ApiServer, service: Service, pod: Pod) -> None:
-    """Take a pod out of the Service. A call that passed through it would end with it, or hold its cards.
+    """Take a pod out of the Service. A call that passed through it would end with it, or hold its GPUs.
 
     Named target ports would do that too, but then Kubernetes switches between clusters in two steps, and refuses calls in between.
     """
@@ -109,7 +111,7 @@ def close_connections(server: ApiServer, service: Service, cluster: Cluster) -> 
 def delete(server: ApiServer, service: Service, cluster: Cluster) -> None:
     """Delete a cluster that holds no job, and answers no call. Its gates must be closed.
 
-    A kubelet keeps the first grace period that it hears of, which may be KubeRay's long one. So the pods with cards go before the cluster.
+    A kubelet keeps the first grace period that it hears of, which may be KubeRay's long one. So the pods with GPUs go before the cluster.
     """
     pods = service.pods_in(cluster)
     for pod in (each for each in pods if each.holds_gpus):
@@ -140,7 +142,7 @@ def note_recovery(server: ApiServer, service: Service, cluster: Cluster) -> None
 
 
 def note_hopeless(server: ApiServer, service: Service, cluster: Cluster, *, waited_for: str | None = None) -> None:
-    """Let a pending cluster count as failed, until the service changes. Serve itself waits for room and for weights for ever."""
+    """Mark a pending cluster as failed, until the service changes. Serve itself waits for resources and for weights for ever."""
     _annotate(server, service, cluster, {HOPELESS: service.attempt, CAUSE: waited_for})
 
 

@@ -1,4 +1,7 @@
-"""a cluster that is not favoured -> its cards go to the one that is, and it is deleted if it was replaced or given up"""
+"""Move GPUs from one Ray cluster to the favoured one, and delete the first if it was replaced or abandoned.
+
+The favoured cluster is the new one during a healthy upgrade, and otherwise the active one (see `loop.py`).
+"""
 
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -11,20 +14,21 @@ from aiprod.kubernetes.cluster.verdict import name_obstacles
 from aiprod.kubernetes.supervisor import clusters
 from aiprod.kubernetes.supervisor.handover import Situation, choose_givers, count_milestones, decide, is_stuck
 
-SETTLE_SECONDS = 15.0  # after a card is free; Kubernetes' scheduler tries a waiting pod again within 10
-JOB_DEADLINES = 6  # times as long as the deadline, for the next job of a drained cluster to end
-MUTE_SECONDS = 300.0  # after which a head that does not answer keeps no card; leases requeue its jobs
+SETTLE_SECONDS = 15.0  # wait after freeing a GPU; Kubernetes' scheduler retries a waiting pod within 10 s
+JOB_DEADLINES = 6  # a drained cluster may take this many progress deadlines to finish its next job
+MUTE_SECONDS = 300.0  # a cluster whose head is silent this long loses its GPUs; leases requeue its jobs
 ROUTING_SECONDS = 10.0  # until all nodes route new connections to the cluster that the Service has switched to
-MOVING_SECONDS = 15.0  # until kept connections have moved, and the proxies' metrics show it
+MOVING_SECONDS = 15.0  # until keep-alive connections have moved, and the proxies' metrics show it
 
 
 class Spell:
-    """Measures for how long something has been so at every look."""
+    """Measures how long a condition has been true at every check."""
 
     def __init__(self) -> None:
         self._began: float | None = None
 
     def seconds(self, is_so: bool) -> float:
+        """Record whether the condition is true now, and return for how long it has been."""
         if not is_so:
             self._began = None
             return 0.0
@@ -37,17 +41,17 @@ class Spell:
 
 
 class Yielding:
-    """Follows one cluster while it has one role, and another one is favoured. Another supervisor finds out again what this has seen."""
+    """Takes GPUs from one cluster, step by step, while its role stays the same. A restarted supervisor rebuilds this state."""
 
     def __init__(self, server: ApiServer, *, say: Callable[[str], None]) -> None:
         self._server, self._say = server, say
         self._is_empty = False  # drained, and seen without a job
         self._is_mute = False
         self._has_moved_connections = False
-        self._jobs = 0  # that it held when it was last drained
-        self._pods_due = 0  # that the favoured cluster has on nodes once it has taken all the room that was made
-        self._lacked: set[str] = set()  # the resources for which that room was made
-        self._reached = Counter[str]()  # the most that the pending cluster has had of each milestone
+        self._jobs = 0  # jobs that it held when it was last drained
+        self._pods_due = 0  # scheduled pods that the favoured cluster will have once it uses all that was freed
+        self._lacked: set[str] = set()  # the resources that were freed for them
+        self._reached = Counter[str]()  # the pending cluster's highest count of each milestone
         self._idle = Spell()
         self._settled, self._stuck, self._faulty, self._retired, self._moved = (Spell() for _ in range(5))
 
@@ -81,7 +85,7 @@ class Yielding:
         return seconds >= service.deadline * (JOB_DEADLINES if self._jobs and active.is_drained else 1)
 
     def _hand_over(self, service: Service, cluster: Cluster, favoured: Cluster) -> None:
-        """Make room for the favoured cluster's pods."""
+        """Free resources for the favoured cluster's pods."""
         is_active = cluster is service.active
         if not is_active and cluster.has_failed and not self._is_empty:
             self._drain(service, cluster, self._replicas(service, cluster))
@@ -116,17 +120,17 @@ class Yielding:
                 self._pods_due += len(offer.takers)
 
     def _count_misses(self, takers: Sequence[Pod]) -> int:
-        """Count the pods that got no node, although room was made for them. It went to others, or was of no use."""
+        """Count the pods that got no node, although resources were freed for them. Those went to others, or were of no use."""
         placed = self._reached["placed"]
         lacked = {name for pod in takers for name in pod.lacks}
-        if not lacked <= self._lacked:  # the room was used up in another resource
+        if not lacked <= self._lacked:  # what was freed has run out in another resource
             self._pods_due = placed
         self._lacked |= lacked
         self._pods_due = max(self._pods_due, placed)
         return self._pods_due - placed
 
     def _retire(self, service: Service, cluster: Cluster, favoured: Cluster) -> None:
-        """Give up a cluster's cards when its jobs have ended, and the rest when its calls have."""
+        """Give up a cluster's GPUs when its jobs have ended, and the rest when its calls have."""
         pods, retired_seconds = service.pods_in(cluster), self._retired.seconds(True)
         clusters.close_gates(self._server, service, cluster, cluster.pools)
         if replicas := self._replicas(service, cluster):
@@ -153,11 +157,11 @@ class Yielding:
     def _is_stuck(self, service: Service, favoured: Cluster) -> bool:
         try:
             return is_stuck(favoured, service.pods_in(favoured), self._replicas_of(service, favoured))
-        except KubernetesError:  # its head is away, which is no fault of the cluster that yields
+        except KubernetesError:  # its head is down, for which the cluster that gives up GPUs is not to blame
             return False
 
     def _has_settled(self, service: Service) -> bool:
-        """Return whether all cards that were given up are free, and waiting pods have had their chance."""
+        """Return whether all GPUs that were given up are free, and waiting pods have had their chance."""
         return self._settled.seconds(not any(pod.holds_gpus and pod.is_ending for pod in service.pods)) >= SETTLE_SECONDS
 
     def _replicas(self, service: Service, cluster: Cluster) -> list[Replica]:
@@ -195,7 +199,7 @@ class Yielding:
 
 
 def _takers(service: Service, cluster: Cluster, favoured: Cluster) -> list[Pod]:
-    """Return the favoured cluster's pods that wait for room on nodes of a kind that `cluster` may have."""
+    """Return the favoured cluster's pods that wait for resources on nodes of a kind that `cluster` may have."""
     return [pod for pod in service.pods_in(favoured) if pod.lacks and any(pool.suits(pod) for pool in cluster.pools)]
 
 

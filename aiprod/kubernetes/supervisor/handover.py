@@ -1,6 +1,6 @@
-"""the pods and replicas of two clusters -> the pods that one gives up, so that those of the other get a node
+"""Decide which pods of one Ray cluster to delete (givers), so that the waiting pods of another (takers) get a node.
 
-These functions decide by their arguments alone. `gpu_transfer.py` observes, and acts.
+These functions are pure. `gpu_transfer.py` observes the clusters, and acts on the decisions.
 """
 
 from collections import Counter
@@ -12,13 +12,13 @@ from aiprod.kubernetes.cluster.service import Cluster, Pod, Resources
 from aiprod.kubernetes.overlay.pods import GPU
 from deployments.config.defaults import DISPATCHER, INGRESS
 
-STUCK_SECONDS = 30.0  # before videos are paused; a replica takes a while to appear in a pod that has started
-MAX_MISSES = 1  # beyond this, further room would go the same way
+STUCK_SECONDS = 30.0  # wait this long before pausing videos; a replica takes a while to appear in a started pod
+MAX_MISSES = 1  # stop freeing resources once more pods than this have failed to get them; further ones would be lost too
 
 
 @dataclass(frozen=True)
 class Offer:
-    """The pods that leave a node, and the waiting pods for which they make room."""
+    """The pods to delete from one node, and the waiting pods that then fit there."""
 
     node: str
     givers: tuple[Pod, ...] = ()
@@ -26,17 +26,17 @@ class Offer:
 
     @property
     def missing(self) -> Resources:
-        """What the node must have free already."""
+        """The resources that the takers need beyond what the givers free; the node must have these free already."""
         return _total(pod.lacks for pod in self.takers) - _total(pod.resources for pod in self.givers)
 
 
 @dataclass(frozen=True)
 class Situation:
-    """What is seen of an upgrade, once all pods that were given up have ended.
+    """The observed state of an upgrade, once all deleted pods have ended.
 
     pods, replicas  of the cluster that serves
     nodes           what the new cluster does not hold yet of each node, where nodes may be read
-    misses          how often room was made for a pod, and none took it
+    misses          how often resources were freed for a pod, and none took them
     stuck_seconds   for how long nothing of the new cluster has been starting
     """
 
@@ -51,7 +51,7 @@ class Situation:
 
 @dataclass(frozen=True)
 class Decision:
-    """With `pauses`, the offers have a stage's last replicas, and must wait for their cluster's jobs."""
+    """The offers to carry out. With `pauses`, they remove a stage's last replicas, and must wait for their cluster's jobs."""
 
     offers: Sequence[Offer] = ()
     pauses: bool = False
@@ -72,7 +72,7 @@ def decide(seen: Situation) -> Decision:
 
 
 def has_proven_itself(cluster: Cluster, pods: Sequence[Pod]) -> bool:
-    """Return whether a new cluster has done all that it can without cards: built each application, and started its API."""
+    """Return whether a new cluster has done all that it can without GPUs: built each application, and started its API."""
     states = list(cluster.states())
     is_built = bool(states) and {state.application for state in states if state.deployment} == cluster.applications.keys()
     api_runs = all(state.status == "HEALTHY" for state in states if state.deployment in (INGRESS, DISPATCHER))
@@ -97,7 +97,7 @@ def count_milestones(cluster: Cluster, pods: Sequence[Pod]) -> Counter[str]:
 
 
 def choose_givers(takers: Sequence[Pod], pods: Sequence[Pod], replicas: Sequence[Replica], *, may_stop: bool) -> list[Pod]:
-    """Return those of a cluster's `pods` that make room for the `takers`."""
+    """Return those of a cluster's `pods` that must go so that the `takers` fit."""
     return [pod for offer in make_offers(takers, pods, replicas, may_stop=may_stop, nodes={}) for pod in offer.givers]
 
 
@@ -109,7 +109,7 @@ def make_offers(
     may_stop: bool,
     nodes: Mapping[str, Resources],
 ) -> list[Offer]:
-    """Make room for the takers, the largest first. Every deployment keeps a replica; with `may_stop` only those of the API do.
+    """Free resources for the takers, the largest first. Every deployment keeps a replica; with `may_stop` only those of the API do.
 
     What a node has free cannot be seen from a namespace. So an offer frees all that its takers lack, or else empties its node.
     """

@@ -1,14 +1,16 @@
-"""a RayService, at every change and every few seconds of an upgrade -> what KubeRay leaves undone
+"""Run the supervisor's control loop, which does for a RayService what KubeRay leaves undone.
 
-1. A head whose autoscaler has ended is replaced, pods with cards get no calls, and a deleted pod that has not started ends at once.
-2. Changed variables start a new cluster, and reach no other.
-3. An upgrade to what the active cluster runs already is ended. That is how a rollback looks to KubeRay.
-   So is one whose broken head keeps KubeRay from taking up a later change.
-4. One cluster is favoured: the pending one from when it has proven itself until it fails, else the active one.
-   The others hand it the cards that it waits for, and those that were replaced or given up are removed.
-5. An active cluster that has lost Ray's state is replaced.
+It runs at every change, and every few seconds during an upgrade:
 
-All that matters is kept in the cluster's objects, so another supervisor can go on at any point.
+1. Replace a head whose autoscaler has exited, keep API requests away from GPU pods, and end deleted pods that never started at once.
+2. Start a new cluster when environment variables change, and keep the change from the other clusters.
+3. Abort an upgrade to the spec that the active cluster already runs, which is how a rollback looks to KubeRay.
+Also abort one whose broken head keeps KubeRay from seeing a later change.
+4. Favour one cluster: the pending one from when its API runs until it fails, else the active one.
+Give it the GPUs that it waits for, and remove clusters that were replaced or abandoned.
+5. Replace an active cluster that has lost Ray's state.
+
+All essential state is stored in Kubernetes objects, so a restarted supervisor can continue at any point.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -28,13 +30,13 @@ from aiprod.kubernetes.supervisor.handover import has_proven_itself
 from aiprod.kubernetes.supervisor.lost_state import ASK_SECONDS, StateWatch
 from aiprod.kubernetes.supervisor.watcher import watch_service
 
-POLL_SECONDS = 3.0  # while something is under way; Kubernetes announces nothing of jobs and replicas
-APPLY_SECONDS = 10.0  # by which a ConfigMap may be ahead of the RayService that is applied with it
+POLL_SECONDS = 3.0  # polling interval during a change; Kubernetes sends no events about jobs and replicas
+APPLY_SECONDS = 10.0  # a ConfigMap may change this long before the RayService that is applied with it
 UNOBSERVED_SECONDS = 60.0  # KubeRay takes up a change within seconds, unless its pending cluster has no head that answers
 
 
 class Supervisor:
-    """Looks after one RayService, and tells `say` what it does."""
+    """Supervises one RayService, and logs its actions through `say`."""
 
     def __init__(self, server: ApiServer, *, namespace: str, name: str, say: Callable[[str], None]) -> None:
         self._server, self._namespace, self._name = server, namespace, name
@@ -130,13 +132,13 @@ class Supervisor:
         self.is_idle &= not watch.is_in_doubt
 
     def _read_nodes(self, service: Service, others: Sequence[Cluster]) -> dict[str, Resources]:
-        """Return the resources of the nodes that these clusters could make room on. Each is read once."""
+        """Return the resources of the nodes that these clusters could free. Each is read once."""
         names = {pod.node for cluster in others for pod in service.pods_in(cluster) if pod.node and pod.cards}
         self._nodes = {name: self._nodes[name] if name in self._nodes else read_node(self._server, name) for name in names}
         return {name: resources for name, resources in self._nodes.items() if resources is not None}
 
     def _is_promising(self, service: Service, pending: Cluster) -> bool:
-        """Return whether a pending cluster deserves cards. It keeps them while its head is away, and KubeRay tells nothing of it."""
+        """Return whether a pending cluster deserves GPUs. It keeps them while its head is away, and KubeRay tells nothing of it."""
         if pending.has_failed:
             self._promising = None
         elif self._promising != pending.name:
@@ -149,7 +151,7 @@ class Supervisor:
         return self._promising == pending.name
 
     def _favour(self, service: Service, cluster: Cluster) -> None:
-        """Let a cluster take cards and jobs again."""
+        """Let a cluster take GPUs and jobs again."""
         clusters.open_gates(self._server, service, cluster)
         if cluster.is_drained:
             clusters.undo_drain(self._server, service, cluster)
@@ -163,7 +165,7 @@ class Supervisor:
 
     @contextmanager
     def _trying(self, subject: str) -> Iterator[None]:
-        """Say a fault once, and go on: the next round begins anew, and one cluster must not hold up the others."""
+        """Log an error once, and go on: the next round begins anew, and one cluster must not hold up the others."""
         try:
             yield
         except KubernetesError as error:

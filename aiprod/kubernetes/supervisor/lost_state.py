@@ -1,7 +1,7 @@
-"""an active cluster that has lost Ray's state -> an upgrade to the same spec
+"""Detect that the active cluster has lost Ray's state in Redis, and replace it by an upgrade to the same spec.
 
-After Redis has lost its data, the running replicas go on, but no further one can start. The next head finds Ray's records
-without their classes, and never recovers. A new cluster has keys of its own in Redis.
+After Redis has lost its data, running replicas go on, but no new one can start. The next head finds Ray's records without their
+classes, and never recovers. A new cluster has its own keys in Redis.
 """
 
 from collections.abc import Callable
@@ -14,12 +14,12 @@ from aiprod.kubernetes.cluster.variables import head_of, in_head
 from aiprod.kubernetes.supervisor import clusters
 from aiprod.kubernetes.supervisor.gpu_transfer import Spell
 
-ASK_SECONDS = 120.0  # between two questions to a head; nothing announces that Redis has lost its data
-DOUBT_SECONDS = 20.0  # the same, while its state is in doubt
+ASK_SECONDS = 120.0  # interval between checks of the head; nothing announces that Redis has lost its data
+DOUBT_SECONDS = 20.0  # the interval while its state is in doubt
 LOST_SECONDS = 120.0  # a head that recovers has its applications well within this time
-RETRY_SECONDS = 120.0  # for KubeRay to take up a replacement, before another one is started
+RETRY_SECONDS = 120.0  # time for KubeRay to begin a replacement, before another is requested
 REPLACED = "aiprod-replaced"  # an annotation of the head's template, with the times of the last replacements
-MAX_REPLACEMENTS = 3
+MAX_REPLACEMENTS = 3  # per PERIOD
 PERIOD = timedelta(days=1)
 
 
@@ -39,7 +39,7 @@ class StateWatch:
         return self._state in (HeadState.FORGOTTEN, HeadState.DOWN)
 
     def step(self, service: Service, active: Cluster) -> None:
-        """Raises KubernetesError."""
+        """Check the head when that is due, and replace the cluster if its state is lost. Raises KubernetesError."""
         heads = [pod for pod in service.pods_in(active) if pod.pool == HEAD]
         if any(pod.is_ready and not pod.is_ending for pod in heads):
             self._ask(service, active)

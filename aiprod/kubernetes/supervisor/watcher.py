@@ -1,4 +1,4 @@
-"""changes of a RayService, its clusters, pods and variables -> one event, for which an idle supervisor waits"""
+"""Watch a RayService with its clusters, pods and ConfigMaps, and wake the idle supervisor when any of them changes."""
 
 from collections.abc import Mapping
 from threading import Event, Thread
