@@ -148,7 +148,7 @@ H3 = Kind(
         "vae_decoder": ("decode.video",),
     },
     loop=EulerLoop("MiniMaxH3Scheduler", {"latents": "scheduler", "audio_latents": "audio_scheduler"}),
-    decoding=Lazy(f"{__package__}.decoding:BY_CLIPS"),
+    decoding=Lazy(f"{__package__}.decoding_modes:BY_CLIPS"),
     sample_rate=32_000,
     workflows={
         "fl2va": Workflow(
@@ -233,7 +233,7 @@ ECHO = Kind(
         "vae_decoder": ("decode.video_decode",),
     },
     loop=RenoisingLoop({"latents": "predicted_video_x0", "audio_latents": "predicted_audio_x0"}),
-    decoding=Lazy(f"{__package__}.decoding:BY_BLOCK"),
+    decoding=Lazy(f"{__package__}.decoding_modes:BY_BLOCK"),
     sample_rate=48_000,
     workflows={
         "r2v": Workflow(
