@@ -35,7 +35,7 @@ from aiprod_components.calls.costs import (
     USUAL_TOKEN_PIXELS,
     VAE_WEIGHT,
 )
-from aiprod_components.calls.decoding import DecodeAudio, DecodeClip, DecodeSound, DecodeTiny, DecodeVideo
+from aiprod_components.calls.decoding import DecodeAudio, DecodeAudioFile, DecodeClip, DecodeTiny, DecodeVideo
 from aiprod_components.calls.denoising import (
     ChooseByReward,
     ChooseDraft,
@@ -90,8 +90,8 @@ __all__ = [
     "ChooseByReward",
     "ChooseDraft",
     "DecodeAudio",
+    "DecodeAudioFile",
     "DecodeClip",
-    "DecodeSound",
     "DecodeTiny",
     "DecodeVideo",
     "Denoise",

@@ -37,7 +37,7 @@ class DecodeAudio(Call["Waveform"]):
 
 
 @dataclass(frozen=True)
-class DecodeSound(Call[Video]):
+class DecodeAudioFile(Call[Video]):
     """Decode audio latents into an audio file ("m4a" or "wav") that is exactly as long as `video`."""
 
     stage: ClassVar[str] = "audio_decoder"

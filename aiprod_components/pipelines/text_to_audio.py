@@ -7,7 +7,7 @@ from typing import Annotated, Any, ClassVar, Literal
 
 from pydantic import Field
 
-from aiprod_components.calls import DecodeSound, DenoiseAudio, Guidance
+from aiprod_components.calls import DecodeAudioFile, DenoiseAudio, Guidance
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.request.field_types import FrameRate, OneOf, Prompt, SkipGuidance
@@ -61,4 +61,4 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
         # The noise levels of audio-video drafts fit any length, so audio alone uses them too.
         sampling = replace(self.sampling_of(family, is_draft=True)(self.video, self.seed), audio_guidance=Guidance())
         draft = steps.add("draft", DenoiseAudio(prompt, self.video, sampling, self.loras_of("denoiser", family)))
-        steps.add("sound", DecodeSound(draft, self.video, self.output_format))
+        steps.add("sound", DecodeAudioFile(draft, self.video, self.output_format))

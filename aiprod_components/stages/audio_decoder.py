@@ -7,7 +7,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.calls import DecodeAudio, DecodeSound
+from aiprod_components.calls import DecodeAudio, DecodeAudioFile
 from aiprod_components.families.base import Family
 from aiprod_components.media.output.encode import encode_audio
 from aiprod_components.stages.base import Progress, Unfinished, finish_here
@@ -24,15 +24,15 @@ class BaseAudioDecoder:
         self._vocoder: Any = load_shared(family, "audio_decoder", "vocoder", device=device)
         self._device = device
 
-    def run(self, call: DecodeAudio | DecodeSound, progress: Progress) -> Waveform | Video:
+    def run(self, call: DecodeAudio | DecodeAudioFile, progress: Progress) -> Waveform | Video:
         return finish_here(self.compute(call, progress))
 
     @torch.inference_mode()
-    def compute(self, call: DecodeAudio | DecodeSound, progress: Progress) -> Waveform | Unfinished[Video]:
+    def compute(self, call: DecodeAudio | DecodeAudioFile, progress: Progress) -> Waveform | Unfinished[Video]:
         """Decode the audio. For an audio-only request, the result is unfinished: it must still be encoded as a file."""
         audio = self._decode(_audio_of(call))
         progress.advance(1, 1)
-        if not isinstance(call, DecodeSound):
+        if not isinstance(call, DecodeAudioFile):
             return audio
         rate = audio.sample_rate
         return Unfinished([audio.samples], lambda pieces: _make_audio_file(Waveform(next(pieces), rate), call), audio.samples.nbytes)
@@ -41,18 +41,18 @@ class BaseAudioDecoder:
         raise NotImplementedError
 
 
-def _audio_of(call: DecodeAudio | DecodeSound) -> Float[Tensor, "1 A L F"]:
+def _audio_of(call: DecodeAudio | DecodeAudioFile) -> Float[Tensor, "1 A L F"]:
     """Return the latents to decode. Consecutive clips are concatenated without their overlaps.
 
     Decoded separately, each clip would begin and end as if in silence, which is heard as clicks.
     """
-    if isinstance(call, DecodeSound):
+    if isinstance(call, DecodeAudioFile):
         return cast(AudioLatents, call.audio).audio
     clips = [cast(Tensor, cast(Latents, clip).audio) for clip in call.clips]
     return torch.cat([clip[:, :, repeated:] for clip, repeated in zip(clips, call.heard, strict=True)], dim=2)
 
 
-def _make_audio_file(audio: Waveform, call: DecodeSound) -> Video:
+def _make_audio_file(audio: Waveform, call: DecodeAudioFile) -> Video:
     """Trim the audio, or pad it with silence, to the length of `call.video`, and encode it. The digest is that of the samples."""
     length = round(call.video.seconds * audio.sample_rate)
     samples = audio.samples[:, :, :length]

@@ -9,7 +9,7 @@ import torch
 
 from aiprod.training.miniature.judge.reader import find_onsets
 from aiprod_components.architectures import make_family
-from aiprod_components.calls import AudioPin, DecodeSound, Denoise, DenoiseAudio, EncodeAudio, Guidance, Refine, Sampling
+from aiprod_components.calls import AudioPin, DecodeAudioFile, Denoise, DenoiseAudio, EncodeAudio, Guidance, Refine, Sampling
 from aiprod_components.families.base import Family
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.audio import read_audio
@@ -54,7 +54,7 @@ def some_draft(*, pins: tuple[AudioPin, ...] = (), sampler: str = "euler") -> De
 
 
 def test_clicks_stay_where_they_are_when_an_audio_is_encoded_and_decoded(stages: LocalStages, heard: AudioLatents):
-    file = stages["audio_decoder"].run(DecodeSound(heard, VIDEO, "wav"), NoProgress())
+    file = stages["audio_decoder"].run(DecodeAudioFile(heard, VIDEO, "wav"), NoProgress())
     samples = torch.from_numpy(read_audio(InputAudio(file.data), sample_rate=RATE, start=0.0, seconds=2.0))
     assert find_onsets(samples, sample_rate=RATE) == pytest.approx(CLICKS, abs=0.02)
 
