@@ -24,7 +24,7 @@ class ClassSlo:
         latency = {quantile: latency_at(chosen, quantile) for quantile in self.slo.latency}
         failed = sum(row["status"] == "failed" for row in chosen) / max(len(chosen), 1)
         prefix = "" if self.class_name is None else f"{self.class_name}: "
-        return [prefix + fault for fault in self.slo.faults(latency, errors=failed)]
+        return [prefix + fault for fault in self.slo.violations(latency, errors=failed)]
 
 
 def parse_slos(texts: Iterable[str], *, classes: Iterable[str]) -> list[ClassSlo]:
@@ -43,4 +43,4 @@ def find_faults(result: Mapping[str, Any], slos: Iterable[ClassSlo], *, due: int
     """Describe every SLO that a result breaks. A run with fewer than `due` requests was interrupted, which is a fault as well."""
     rows = result["rows"]
     missing = [f"only {len(rows)} of {due} requests ended"] if len(rows) < due else []
-    return missing + [fault for slo in slos for fault in slo.faults(rows)]
+    return missing + [fault for slo in slos for fault in slo.violations(rows)]

@@ -33,8 +33,8 @@ from deployments.service.parsing.request_reader import RequestReader
 COMPLETED = "completed"
 # Fractions of a job's overhead: before a dispatcher can claim it, and while it holds a slot. The rest comes after its end.
 BEFORE, HELD = 0.25, 0.4
-STEEPEST, HALVINGS = 4.0, 12  # the search for the contention exponent: its upper bound, and its bisection steps
-MET = 1.05  # if even the largest exponent slows steps by less than this factor, too few overlapped to fit one
+MAX_EXPONENT, HALVINGS = 4.0, 12  # the search for the contention exponent: its upper bound, and its bisection steps
+MIN_SLOWDOWN = 1.05  # if even the largest exponent slows steps by less than this factor, too few overlapped to fit one
 
 
 class Receipt(BaseModel):
@@ -221,8 +221,8 @@ def _overhead_of(alone: Sequence[FinishedVideo]) -> Overhead:
     if not alone:
         return Overhead()
     unaccounted = float(np.median([each.unaccounted for each in alone]))
-    shares = {"before": BEFORE, "held": HELD, "after": 1 - BEFORE - HELD}
-    return Overhead(**{name: round(share * unaccounted, 4) for name, share in shares.items()})
+    fractions = {"before": BEFORE, "held": HELD, "after": 1 - BEFORE - HELD}
+    return Overhead(**{name: round(fraction * unaccounted, 4) for name, fraction in fractions.items()})
 
 
 def _contention(setting: Setting, rows: Sequence[Row], made: Sequence[FinishedVideo]) -> Contention:
@@ -234,8 +234,8 @@ def _contention(setting: Setting, rows: Sequence[Row], made: Sequence[FinishedVi
         machines = tuple(replace(machine, exponent=exponent) for machine in model.machines)
         return float(simulate(replace(model, machines=machines), columns).busy.sum())
 
-    low, high = 0.0, STEEPEST
-    if busy(high) < MET * busy(low):
+    low, high = 0.0, MAX_EXPONENT
+    if busy(high) < MIN_SLOWDOWN * busy(low):
         return Contention()
     for _ in range(HALVINGS):
         middle = (low + high) / 2

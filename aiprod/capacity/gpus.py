@@ -110,7 +110,7 @@ def format_bytes(size: float) -> str:
     return f"{size / 1e9:.1f} GB" if size >= 1e9 else f"{size / 1e6:.0f} MB"
 
 
-def card_of(measured: MeasuredGPU, *, report: str | None = None) -> GPUKind:
+def kind_of_measured(measured: MeasuredGPU, *, report: str | None = None) -> GPUKind:
     """Return the kind of a measured GPU. Its price and its link are those of the known GPU with its name."""
     known = _named_in(measured.name, GPUS)
     return GPUKind(
@@ -147,7 +147,7 @@ def find_gpu(text: str, *, also: Sequence[GPUKind] = ()) -> GPUKind:
     A path that ends in .json is a report of `aiprod doctor --gpu`.
     """
     if is_report(text):
-        return card_of(read_report(text.strip()), report=text.strip())
+        return kind_of_measured(read_report(text.strip()), report=text.strip())
     found = [(text, "")] if BARE_SIZE.fullmatch(text) else SIZE.findall(text)
     sizes = [round(float(size) * 2**30 / 1e9, 1) if is_binary else float(size) for size, is_binary in found if float(size)]
     if (gpu := _named_in(text, (*GPUS, *also))) is not None:

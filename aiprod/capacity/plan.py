@@ -32,12 +32,12 @@ class Verdict:
     """A simulation's outcome, how it violates the SLO, and the stage to blame: one that is overloaded, or has the longest wait."""
 
     outcome: Outcome
-    faults: tuple[str, ...]
-    at_fault: str
+    violations: tuple[str, ...]
+    bottleneck: str
 
     @property
     def holds(self) -> bool:
-        return not self.faults
+        return not self.violations
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ class Break:
     factor: float | None
     tried: float
     line: str = ""
-    faults: tuple[str, ...] = ()
+    violations: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -105,20 +105,20 @@ def make_plan(setting: Setting, slo: Slo) -> Plan:
         setting.pools.of(stage).cores or NEVER for _, stage in setting.deployments
     ]  # more than one per core would slow each other down
     search = Search(setting.model(), slo, columns, setting.traffic.seconds, maximum)
-    replicas = search.fewest([setting.pools.of(stage).price * setting.pools.share(stage).gpus for _, stage in setting.deployments])
+    replicas = search.fewest([setting.pools.of(stage).price * setting.pools.resources_of(stage).gpus for _, stage in setting.deployments])
     monolith = None if setting.pools.monolith is None else _monolith(setting, slo, setting.pools.monolith, columns)
     return Plan(setting, slo, replicas, search.judge(replicas), find_break(setting, search, replicas), monolith)
 
 
 @dataclass(frozen=True)
 class Search:
-    """Searches for the fewest replicas that meet an SLO, for the arrivals of this many seconds; `most` limits those of each line."""
+    """Searches for the fewest replicas that meet an SLO, for the arrivals of this many seconds; `max_replicas` caps each line's."""
 
     model: Model
     slo: Slo
     columns: Columns
     seconds: float
-    most: Sequence[int]
+    max_replicas: Sequence[int]
     _verdicts: dict[tuple[tuple[int, ...], bool], Verdict] = field(default_factory=dict[tuple[tuple[int, ...], bool], Verdict], init=False)
 
     @cached_property
@@ -127,9 +127,9 @@ class Search:
         return [work / self.seconds for work in work_of(self.model, self.columns)]
 
     @cached_property
-    def least(self) -> tuple[int, ...]:
+    def min_replicas(self) -> tuple[int, ...]:
         """The fewest replicas that can do the work at all."""
-        return tuple(min(fewest_replicas(load), maximum) for load, maximum in zip(self.loads, self.most, strict=True))
+        return tuple(min(fewest_replicas(load), maximum) for load, maximum in zip(self.loads, self.max_replicas, strict=True))
 
     @cached_property
     def part(self) -> Columns:
@@ -146,7 +146,7 @@ class Search:
 
     def _judge(self, model: Model, columns: Columns) -> Verdict:
         outcome = simulate(model, columns)
-        late = self.slo.faults(outcome.quantiles(self.slo.latency))
+        late = self.slo.violations(outcome.quantiles(self.slo.latency))
         full = _overfull(model, self.loads)
         overloads = [f"{model.lines[line].name} has {load:.1%} of the work that it can do" for line, load in full.items()]
         worst = max(full, key=full.__getitem__) if full else None
@@ -173,7 +173,7 @@ class Search:
             reason = f"{late[0]} even if no video waits for another, so more replicas do not help"
             hint = f"allow more time, or make {longest} faster, which has most of the work"
             raise InvalidRequestError.about("slo", reason, hint=hint, separator=": ")
-        found = self._remove_replicas(self._add_replicas(self.least, self.part), self.least, self.part, prices)
+        found = self._remove_replicas(self._add_replicas(self.min_replicas, self.part), self.min_replicas, self.part, prices)
         # Outside the densest part, other stages may need more replicas.
         enough = found if len(self.part) == len(self.columns) else self._add_replicas(found, self.columns)
         return found if enough == found else self._remove_replicas(enough, found, self.columns, prices)
@@ -182,17 +182,17 @@ class Search:
         """Return the SLO violations that remain when no job waits for another."""
         lines = tuple(replace(line, machine=None) for line in self.model.lines)
         outcome = simulate(replace(self.model, machines=(), lines=lines, slots=UNLIMITED), columns)
-        return self.slo.faults(outcome.quantiles(self.slo.latency))
+        return self.slo.violations(outcome.quantiles(self.slo.latency))
 
     def _add_replicas(self, replicas: tuple[int, ...], columns: Columns) -> tuple[int, ...]:
         while not (verdict := self.judge(replicas, columns)).holds:
             outcome = verdict.outcome
             waits = outcome.waited[:, outcome.late(self._limit)].sum(axis=1)
-            room = [line for line, maximum in enumerate(self.most) if replicas[line] < maximum]
-            if not room or not waits[room].any():
+            growable = [line for line, maximum in enumerate(self.max_replicas) if replicas[line] < maximum]
+            if not growable or not waits[growable].any():
                 break
-            line = max(room, key=waits.__getitem__)
-            more = min(replicas[line] + max(replicas[line] // 4, 1), self.most[line])
+            line = max(growable, key=waits.__getitem__)
+            more = min(replicas[line] + max(replicas[line] // 4, 1), self.max_replicas[line])
             replicas = (*replicas[:line], more, *replicas[line + 1 :])
         return replicas
 
@@ -218,7 +218,7 @@ class Search:
 
 
 def smallest(is_enough: Callable[[int], bool], minimum: int, maximum: int) -> int:
-    """Find the smallest sufficient number from `least` to `most` by bisection; `most` must be sufficient."""
+    """Find the smallest sufficient number from `minimum` to `maximum` by bisection; `maximum` must be sufficient."""
     while minimum < maximum:
         middle = (minimum + maximum) // 2
         if is_enough(middle):
@@ -235,22 +235,22 @@ def find_break(setting: Setting, search: Search, replicas: Sequence[int]) -> Bre
         denser = search if factor == 1 else replace(search, columns=setting.traffic.scaled(factor).columns())
         return denser.judge(replicas, denser.part)
 
-    kept, broken = 1.0, None
+    holding, broken = 1.0, None
     for factor in (1.0, *FACTORS):
         if not (verdict := judge(factor)).holds:
             broken = factor, verdict
             break
-        kept = factor
+        holding = factor
     if broken is None:
         return Break(None, FACTORS[-1])
     factor, verdict = broken
-    while factor > kept * CLOSE:
-        middle = (kept + factor) / 2
+    while factor > holding * CLOSE:
+        middle = (holding + factor) / 2
         if (found := judge(middle)).holds:
-            kept = middle
+            holding = middle
         else:
             factor, verdict = middle, found
-    return Break(factor, factor, verdict.at_fault, verdict.faults)
+    return Break(factor, factor, verdict.bottleneck, verdict.violations)
 
 
 def _monolith(setting: Setting, slo: Slo, kind: Monolith, columns: Columns) -> MonolithPlan:
@@ -258,7 +258,7 @@ def _monolith(setting: Setting, slo: Slo, kind: Monolith, columns: Columns) -> M
     if kind.memory_gb is not None and memory > kind.memory_gb:
         reason = f"the weights of all stages are {memory:g} GB, and one {kind.accelerator} has {kind.memory_gb:g}"
         return MonolithPlan(kind, memory, cannot=reason)
-    search = Search(setting.monolith(kind), slo, columns, setting.traffic.seconds, most=[NEVER])
+    search = Search(setting.monolith(kind), slo, columns, setting.traffic.seconds, max_replicas=[NEVER])
     try:
         replicas = search.fewest([kind.price_per_hour])
     except InvalidRequestError as error:
@@ -279,10 +279,10 @@ def densest_part(columns: Columns) -> Columns:
 
 def _overfull(model: Model, loads: Sequence[float]) -> dict[int, float]:
     """Return the utilisation of overloaded lines; for an overloaded machine, that of the line with most of its work."""
-    full = {place: load / line.replicas for place, (load, line) in enumerate(zip(loads, model.lines, strict=True))}
-    over = {place: load for place, load in full.items() if load > FULL}
+    full = {index: load / line.replicas for index, (load, line) in enumerate(zip(loads, model.lines, strict=True))}
+    over = {index: load for index, load in full.items() if load > FULL}
     for number, machine in enumerate(model.machines):
-        on_it = {place: each * model.lines[place].threads for place, each in enumerate(loads) if model.lines[place].machine == number}
+        on_it = {index: each * model.lines[index].threads for index, each in enumerate(loads) if model.lines[index].machine == number}
         if (load := sum(on_it.values()) / machine.cores) > FULL:
             over |= {max(on_it, key=on_it.__getitem__): load}
     return over

@@ -24,7 +24,7 @@ STRAY_COUNT = re.compile(r"^\d+\s*[x×* ]\s*(?!g)[a-z]|(^|[\s=x×*])\d{1,3}$", r
 Price = Annotated[float, Field(ge=0, allow_inf_nan=False)]
 
 
-class Share(Strict):
+class ReplicaResources(Strict):
     """Resources of a replica: GPUs, CPUs as Ray counts them, computing threads, and gigabytes of weights."""
 
     gpus: float = Field(default=0.0, ge=0)
@@ -33,7 +33,7 @@ class Share(Strict):
     memory_gb: float = Field(default=0.0, ge=0)
 
     @model_validator(mode="after")
-    def _is_one_gpu_or_many(self) -> "Share":
+    def _is_one_gpu_or_many(self) -> "ReplicaResources":
         if self.gpus > 1 and self.gpus % 1:
             raise ValueError(f"gpus must be at most 1 or whole, got {self.gpus:g}")
         return self
@@ -63,7 +63,7 @@ class Pool(Strict):
     memory: Annotated[str, matching(r"\d+Gi", words="a whole number of Gi, such as 64Gi")] | None = None
     price_per_hour: Price | None = None
 
-    stages: Mapping[str, Share] = {}
+    stages: Mapping[str, ReplicaResources] = {}
     cores: int | None = Field(default=None, ge=1)
     speed: float = Field(default=1.0, gt=0)
 
@@ -81,14 +81,14 @@ class Pool(Strict):
             raise ValueError("a pool needs either an accelerator, or cores that its stages share")
         if self.stages and self.price_per_hour is None:
             raise ValueError("a pool with stages needs price_per_hour")
-        for stage, share in self.stages.items():
-            if (share.gpus > 0) != (self.cores is None):
+        for stage, resources in self.stages.items():
+            if (resources.gpus > 0) != (self.cores is None):
                 way_out = "leave gpus out" if self.cores else "set gpus (0.1 is a tenth of one)"
                 raise ValueError(f"stages.{stage} does not fit this pool; {way_out}")
         return self
 
     @property
-    def card(self) -> GPUKind:
+    def gpu_kind(self) -> GPUKind:
         """The kind of its GPUs. Raises InvalidRequestError unless `accelerator` names one."""
         if self.accelerator is None:
             problem = f"pools: {self.name} does not say which GPUs it has"
@@ -96,7 +96,7 @@ class Pool(Strict):
         return find_gpu(self.accelerator)
 
     @property
-    def cards(self) -> int:
+    def max_gpus(self) -> int:
         """Its maximum number of GPUs. An accelerator without `gpus` means one for each node."""
         return self.max * (self.gpus or int(self.accelerator is not None))
 
@@ -108,7 +108,7 @@ class Pool(Strict):
     @property
     def price(self) -> float:
         """The price of a GPU, or of a machine with cores, for an hour; 0 where none is known."""
-        return self.card.price if self.price_per_hour is None else self.price_per_hour
+        return self.gpu_kind.price if self.price_per_hour is None else self.price_per_hour
 
     def units(self, replicas: Mapping[str, int]) -> int:
         """Return how many GPUs the replicas fill; 1 for a machine with cores."""
@@ -173,7 +173,7 @@ class Pools(Strict):
             )
         return found
 
-    def share(self, stage: str) -> Share:
+    def resources_of(self, stage: str) -> ReplicaResources:
         return self.of(stage).stages[stage]
 
     @property
@@ -225,26 +225,26 @@ def pools_of(gpus: Sequence[GPUKind]) -> tuple[Pool, ...]:
 
 def with_gpus(pools: Sequence[Pool]) -> list[Pool]:
     """Return the pools that have GPUs. Raises InvalidRequestError if none has."""
-    if found := [pool for pool in pools if pool.cards]:
+    if found := [pool for pool in pools if pool.max_gpus]:
         return found
     way_out = "give one an accelerator, or name the cards as in --gpus H100:8"
     raise InvalidRequestError(f"pools: no pool has a GPU; {way_out}", field="pools")
 
 
-def count_gpus(shares: Sequence[float]) -> int:
+def count_gpus(fractions: Sequence[float]) -> int:
     """Return how many GPUs these fractions fill, packing the largest first. Requests for whole GPUs share nothing."""
-    whole = sum(round(share) for share in shares if share >= 1)
-    parts = sorted((share for share in shares if share < 1), reverse=True)
-    rooms: dict[float, int] = {}  # the number of GPUs by their free fraction
-    for share in parts:
-        fullest = min((room for room in rooms if room >= share - EDGE), default=None)
+    whole = sum(round(fraction) for fraction in fractions if fraction >= 1)
+    parts = sorted((fraction for fraction in fractions if fraction < 1), reverse=True)
+    gpus_by_free: dict[float, int] = {}  # the number of GPUs by their free fraction
+    for fraction in parts:
+        fullest = min((free for free in gpus_by_free if free >= fraction - EDGE), default=None)
         if fullest is not None:
-            rooms[fullest] -= 1
-            if not rooms[fullest]:
-                del rooms[fullest]
-        left = round((1.0 if fullest is None else fullest) - share, 9)
-        rooms[left] = rooms.get(left, 0) + 1
-    return whole + sum(rooms.values())
+            gpus_by_free[fullest] -= 1
+            if not gpus_by_free[fullest]:
+                del gpus_by_free[fullest]
+        left = round((1.0 if fullest is None else fullest) - fraction, 9)
+        gpus_by_free[left] = gpus_by_free.get(left, 0) + 1
+    return whole + sum(gpus_by_free.values())
 
 
 def hourly_cost(pools: Sequence[Pool], replicas: Mapping[str, int]) -> float:

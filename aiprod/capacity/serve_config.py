@@ -24,7 +24,7 @@ from deployments.config.view import ServeConfig
 from deployments.replica.gpu import choice
 
 MAX_SLOTS = 1000  # jobs in progress per dispatcher
-ROOM = 1.25  # safety factor on the job slots that the simulation used
+SLOT_MARGIN = 1.25  # safety factor on the job slots that the simulation used
 
 
 @dataclass(frozen=True)
@@ -113,7 +113,7 @@ def with_sizes(served: Served, sizes: Sizes, pools: Pools) -> dict[str, Any]:
         )
     config = json.loads(json.dumps(served.config.content))  # in which no two deployments share a part
     keeps_slots = any(pool.cores for pool in pools.pools) and served.slots < UNLIMITED
-    slots = served.slots if keeps_slots else max(math.ceil(sizes.at_once * ROOM), 2)
+    slots = served.slots if keeps_slots else max(math.ceil(sizes.at_once * SLOT_MARGIN), 2)
     for application in applications_of(FAMILY_BUILDER, config):
         for (family, stage), replicas in sizes.replicas.items():
             if family != application["args"]["name"]:
@@ -151,7 +151,7 @@ def with_models(
         api["args"]["families"] = [dict(each) for each in families]
         dispatcher = _deployment_of(api, DISPATCHER)
         count = dispatcher.get("num_replicas")
-        _size_dispatcher(dispatcher, slots, least=count if isinstance(count, int) else 1)
+        _size_dispatcher(dispatcher, slots, min_replicas=count if isinstance(count, int) else 1)
     return {**config, "applications": [*applications, *apis]}
 
 
@@ -164,24 +164,24 @@ def _deployment_of(application: dict[str, Any], name: str) -> dict[str, Any]:
 
 
 def _size_stage(deployment: dict[str, Any], replicas: int, stage: str, pools: Pools) -> None:
-    pool, share = pools.of(stage), pools.share(stage)
+    pool, resources = pools.of(stage), pools.resources_of(stage)
     deployment.pop("autoscaling_config", None)
     deployment["num_replicas"] = replicas
-    deployment["user_config"] = {**(deployment.get("user_config") or {}), "threads": share.threads}
+    deployment["user_config"] = {**(deployment.get("user_config") or {}), "threads": resources.threads}
     deployment.pop("max_replicas_per_node", None)
-    options: dict[str, Any] = {**(deployment.get("ray_actor_options") or {}), "num_cpus": share.cpus}
+    options: dict[str, Any] = {**(deployment.get("ray_actor_options") or {}), "num_cpus": resources.cpus}
     variables = (options.get("runtime_env") or {}).get("env_vars") or {}
     for name in (choice.GPUS, choice.KEEP_VISIBLE, choice.VAE_MEMORY):  # of a layout, which these pools replace
         variables.pop(name, None)
-    if share.gpus:
+    if resources.gpus:
         # The pool's label implies the kind of GPU.
         options.pop("accelerator_type", None)
-        options |= {"num_gpus": share.gpus, "label_selector": {**options.get("label_selector", {}), LABEL: pool.name}}
+        options |= {"num_gpus": resources.gpus, "label_selector": {**options.get("label_selector", {}), LABEL: pool.name}}
     deployment["ray_actor_options"] = options
 
 
-def _size_dispatcher(dispatcher: dict[str, Any], slots: int, *, least: int = 1) -> None:
-    replicas = max(math.ceil(slots / MAX_SLOTS), least)
+def _size_dispatcher(dispatcher: dict[str, Any], slots: int, *, min_replicas: int = 1) -> None:
+    replicas = max(math.ceil(slots / MAX_SLOTS), min_replicas)
     dispatcher.pop("autoscaling_config", None)
     dispatcher["num_replicas"] = replicas
     dispatcher["user_config"] = {**(dispatcher.get("user_config") or {}), "slots": math.ceil(slots / replicas)}

@@ -21,7 +21,7 @@ class Slo:
     latency: Mapping[float, float]
     errors: float | None = None
 
-    def faults(self, latency: Mapping[float, float], *, errors: float = 0.0) -> list[str]:
+    def violations(self, latency: Mapping[float, float], *, errors: float = 0.0) -> list[str]:
         """Describe every limit that is exceeded. `latency` must have all limited quantiles."""
         late = [
             f"{quantile_name(quantile)} is {_format_above(latency[quantile], limit)} s, above {limit:g} s"
@@ -64,7 +64,7 @@ def parse_slo(text: str) -> Slo:
     for part in text.split(","):
         name, _, amount = (word.strip() for word in part.partition("="))
         if name == "errors":
-            errors = _share(amount)
+            errors = _fraction(amount)
         elif match := QUANTILE.fullmatch(name):
             quantile = _quantile(match)
             latency[quantile] = min(_seconds(amount, name=name), latency.get(quantile, math.inf))  # both limits must hold
@@ -84,11 +84,11 @@ def _seconds(amount: str, *, name: str) -> float:
     return float(match[1]) * UNITS[match[2]]
 
 
-def _share(amount: str) -> float:
+def _fraction(amount: str) -> float:
     match = AMOUNT.fullmatch(amount)
     if match is None or match[2] not in ("", "%"):
         raise InvalidRequestError(f"slo: errors must be a share, got {amount!r}; {SYNTAX}", field="slo")
-    share = float(match[1]) / (100 if match[2] else 1)
-    if share > 1:
+    fraction = float(match[1]) / (100 if match[2] else 1)
+    if fraction > 1:
         raise InvalidRequestError(f"slo: errors must be at most 1, or 100%, got {amount!r}", field="slo")
-    return share
+    return fraction

@@ -141,8 +141,8 @@ class Traffic(Strict):
         """Return the arrivals as arrays."""
         times: list[Floats] = []
         ends: list[Floats] = []
-        for place, each in enumerate(self.classes):
-            rng, fate = np.random.default_rng([self.seed, place, 0]), np.random.default_rng([self.seed, place, 1])
+        for index, each in enumerate(self.classes):
+            rng, fate = np.random.default_rng([self.seed, index, 0]), np.random.default_rng([self.seed, index, 1])
             at = each.arrival.times(self.seconds, rng)
             times.append(at)
             ends.append(np.where(fate.random(len(at)) < each.cancels, at + each.cancel_after, np.inf))

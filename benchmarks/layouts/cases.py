@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from aiprod.capacity.layouts.applications import NO_DELAYS, cluster_applications
 from aiprod.capacity.layouts.calls import ENCODING_CORES
 from aiprod.capacity.layouts.costs import StageCost
-from aiprod.capacity.layouts.layout import Deployment, Form, Layout, Place
+from aiprod.capacity.layouts.layout import Deployment, Form, Layout, StageId
 from aiprod.capacity.layouts.planner import plan_groups, plan_layout
 from aiprod.capacity.simulation.graph import graphs_of
 from aiprod_components.stage_table import STAGES
@@ -34,7 +34,7 @@ class Case:
 
     def seats(self) -> dict[str, Seat]:
         """Return the seat of each APPLICATION.DEPLOYMENT that the layout puts on cards."""
-        planned = {place: each for each in self.layout.deployments for place in each.places}
+        planned = {place: each for each in self.layout.deployments for place in each.stage_ids}
         calls = self._count_calls()
         seats: dict[str, Seat] = {}
         for application in self.applications:
@@ -44,18 +44,18 @@ class Case:
                     seats[f"{application['name']}.{name}"] = self._seat(deployment, calls)
         return seats
 
-    def _count_calls(self) -> Counter[Place]:
+    def _count_calls(self) -> Counter[StageId]:
         families = {args["name"]: FamilyArgs(**args).make() for args in self.layout.families}
         graphs = graphs_of(self.workload.traffic({name: [0.0] for name in families}), families)
-        return Counter(Place(task.family, task.stage) for graph in graphs for task in graph.tasks)
+        return Counter(StageId(task.family, task.stage) for graph in graphs for task in graph.tasks)
 
-    def _seat(self, deployment: Deployment, calls: Mapping[Place, int]) -> Seat:
+    def _seat(self, deployment: Deployment, calls: Mapping[StageId, int]) -> Seat:
         workload = self.workload
-        costs = {place: self._cost_of(place) for place in deployment.places}
+        costs = {place: self._cost_of(place) for place in deployment.stage_ids}
         timings: dict[str, Timing] = {}
         for place in costs.keys() & calls.keys():
             cost = costs[place]
-            way = cost.ways[0] if deployment.room is None else cost.way_in(deployment.room)
+            way = cost.ways[0] if deployment.budget is None else cost.way_in(deployment.budget)
             # Costs are those of an average video of all families.
             scale = len(workload.families) / calls[place] / workload.faster
             timings[str(place)] = Timing(
@@ -65,7 +65,7 @@ class Case:
             )
         networks = {name: size for cost in costs.values() for name, size in cost.networks.items()}
         pools = [pool for pool in self.layout.pools if pool.name in deployment.replicas]
-        places = [(pool, number) for pool in pools for number in range(pool.cards)]
+        places = [(pool, number) for pool in pools for number in range(pool.max_gpus)]
         return Seat(
             name="-".join(deployment.replicas) if deployment.gpus > 0.5 else deployment.name,
             cards=[
@@ -76,22 +76,22 @@ class Case:
             ranks=deployment.ranks,
         )
 
-    def _on_ranks(self, place: Place) -> Mapping[int, float]:
+    def _on_ranks(self, place: StageId) -> Mapping[int, float]:
         (model,) = [each for each in self.workload.costs().models if each.name == place.family]
         call = next(call for request in model.requests for call in request.calls if call.stage == place.stage)
         return call.on_ranks.get(self.workload.card, {})
 
-    def _cost_of(self, place: Place) -> StageCost:
+    def _cost_of(self, place: StageId) -> StageCost:
         model = next(each for each in self.workload.costs().models if each.name == place.family)
         options = self.layout.options[place.family]
         return next(each for each in model.variants if each.options == options).stages[place.stage]
 
 
-def _a_place_of(application: Options, deployment: str) -> Place:
+def _a_place_of(application: Options, deployment: str) -> StageId:
     args = application["args"]
     if deployment != SHARED:
-        return Place(args["name"], deployment)
-    return Place(args["families"][0]["name"], args.get("stages", ["denoiser"])[0])
+        return StageId(args["name"], deployment)
+    return StageId(args["families"][0]["name"], args.get("stages", ["denoiser"])[0])
 
 
 def planned(workload: Workload, form: Form) -> Layout:

@@ -82,7 +82,7 @@ def compare(case: Case, folder_of: Callable[[str], Path]) -> list[dict[str, Any]
         groups = plan_groups(costs, pools, node_gpus=MAX_RANKS)
         row = {
             "video": case.title,
-            "gpus": f"{pools[0].cards} {pools[0].card.name}",
+            "gpus": f"{pools[0].max_gpus} {pools[0].gpu_kind.name}",
             "whole": _figures(costs, whole),
             "pools": _figures(costs, pooled),
             "pools_with_ranks": _fastest(costs, [each for each in groups if not each.has_shared_group]),

@@ -128,7 +128,7 @@ def play(setting: Setting, policy: Policy | None) -> dict[str, Any]:
 
 
 def cold_start(setting: Setting, stage: str) -> float:
-    return PROCESS_SECONDS + setting.pools.share(stage).memory_gb / GIGABYTES_A_SECOND
+    return PROCESS_SECONDS + setting.pools.resources_of(stage).memory_gb / GIGABYTES_A_SECOND
 
 
 def scale(run: Elastic, policy: Policy) -> None:
@@ -163,7 +163,7 @@ def context(run: Elastic, line: Line, config: AutoscalingConfig) -> AutoscalingC
 
 def summary(setting: Setting, run: Elastic, outcome: Outcome) -> dict[str, Any]:
     latency = outcome.latency
-    share = {line.stage: setting.pools.share(line.stage).gpus for line in run.lines}
+    share = {line.stage: setting.pools.resources_of(line.stage).gpus for line in run.lines}
     price = {line.stage: setting.pools.of(line.stage).price for line in run.lines}
     spent = {line.stage: line.replica_seconds for line in run.lines}
     return {

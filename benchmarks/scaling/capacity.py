@@ -73,8 +73,8 @@ def scale() -> dict[str, Any]:
     setting = _ltx2("guided", traffic)
     begun, columns = time.perf_counter(), traffic.columns()
     arrived = time.perf_counter()
-    search = Search(setting.model(), parse_slo("p95=1h"), columns, traffic.seconds, most=[GPUS] * len(setting.deployments))
-    replicas = _filling(setting, search.least)
+    search = Search(setting.model(), parse_slo("p95=1h"), columns, traffic.seconds, max_replicas=[GPUS] * len(setting.deployments))
+    replicas = _filling(setting, search.min_replicas)
     starts, worked = time.perf_counter(), time.process_time()
     outcome = simulate(setting.model(replicas), columns)
     ended, worked = time.perf_counter(), time.process_time() - worked

@@ -57,7 +57,7 @@ class Elastic(Simulation):
 
     def _left_of(self, job: Job) -> Mapping[str, float]:
         tasks = self._graphs[job.kind].tasks
-        turns = {call: turn for call in job.calls if call.replica and (turn := call.replica.turn) and call in turn.calls}
+        turns = {call: turn for call in job.calls if call.replica and (turn := call.replica.task) and call in turn.calls}
         worked = {call: call.worked + (self.now - turns[call].began if call in turns else 0.0) for call in job.calls}
         shares = {tasks[call.number].step: seconds / job.seconds[call.number] for call, seconds in worked.items() if seconds}
         return seconds_left(tasks, self._rates, ended=self._ended[job], progress=shares)

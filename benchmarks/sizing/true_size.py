@@ -149,7 +149,7 @@ def _describe(*steps: StageNeeds) -> str:
     seconds = sum(each.seconds(CARD) for each in steps)
     needs = reduce(StageNeeds.beside, steps)
     return (
-        f"{seconds:7.2f} s (card {needs.card_seconds(CARD):.2f}, host {needs.launch_seconds(CARD):.2f}) "
+        f"{seconds:7.2f} s (card {needs.gpu_seconds(CARD):.2f}, host {needs.launch_seconds(CARD):.2f}) "
         f"{needs.flops / 1e12:8.0f} TFLOP {needs.moved / 1e9:7.0f} GB moved "
         f"{needs.launches:8.0f} launches {needs.peak / 1e9:5.1f} GB peak"
     )

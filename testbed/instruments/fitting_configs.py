@@ -9,7 +9,7 @@ from aiprod.capacity.layouts.costs import COMPUTED, Costs
 from aiprod.capacity.layouts.rehearsed_costs import Rehearsed, work_of
 from aiprod.capacity.layouts.variants import costs_of
 from aiprod.capacity.memory.fit import memory_of
-from aiprod.capacity.memory.placed_stages import find_placed_stages, main_memory_of
+from aiprod.capacity.memory.placed_stages import find_placed_stages, ram_of
 from aiprod.capacity.rehearsal.runner import Rehearsal, outlined
 from aiprod.capacity.sample_requests import default_request
 from aiprod.cli.serving.generated_config import make_config
@@ -66,6 +66,6 @@ def _cell(plain: Family, rehearsal: Rehearsal, costs: Costs, gpu: GPUKind) -> st
     if not gpu.fits(peak):
         raise ServerError(f"{weights} gets {options} on {gpu.name}, and needs {peak / 1e9:.1f} GB with them")
     left = replace(gpu, memory_gb=gpu.memory_gb - MARGIN * max(each.working for each in stages.values()) / 1e9)
-    beside = main_memory_of(find_placed_stages(config, [family]), left).waiting
+    beside = ram_of(find_placed_stages(config, [family]), left).waiting
     said = [f"`{name}={str(value).lower()}`" for name, value in options.items()]
     return " ".join([*said, f"{peak / 1e9:.1f}", *([f"({beside / 1e9:.0f})"] if beside else [])])

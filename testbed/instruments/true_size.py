@@ -98,8 +98,8 @@ def figures_of(rehearsal: Rehearsal, family: Family) -> Figures:
     whole = reduce(StageNeeds.beside, steps.values())
     return Figures(
         seconds=round(sum(needs.seconds(CARD) for needs in steps.values()), 2),
-        card_seconds=round(whole.card_seconds(CARD), 2),
-        fast_host_seconds=round(sum(max(each.card_seconds(CARD), each.launch_seconds(CARD) / 2) for each in steps.values()), 2),
+        card_seconds=round(whole.gpu_seconds(CARD), 2),
+        fast_host_seconds=round(sum(max(each.gpu_seconds(CARD), each.launch_seconds(CARD) / 2) for each in steps.values()), 2),
         lone_seconds=round(time_lone_video(rehearsal, family, CARD).seconds, 2),
         main_memory_gb=round(fit_together(rehearsal, family, CARD).main_memory / 1e9),
         tflop=round(whole.flops / 1e12),

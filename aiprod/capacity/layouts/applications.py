@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from aiprod.capacity.layouts.layout import MAX_THREADS, Deployment, Layout
-from aiprod.capacity.layouts.sizes import equal_share
+from aiprod.capacity.layouts.sizes import equal_fraction
 from aiprod.capacity.pools import LABEL
 from aiprod_components.stage_table import SAMPLING, STAGES
 from deployments.config.autoscaling import POLICY
@@ -41,16 +41,16 @@ def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -
     """Return applications with fixed replica counts. `gpus` maps the layout's GPU indices to the machine's."""
     placed = [each for each in layout.deployments if each.replicas]
     are_whole = all(each.gpus == 1 for each in placed)
-    are_alike = len(layout.pools) == 1 and layout.pools[0].cards == len(gpus)
+    are_alike = len(layout.pools) == 1 and layout.pools[0].max_gpus == len(gpus)
     names_gpus = len(gpus) > 1 and not (are_whole and are_alike) and not layout.has_groups
-    shares = _booked_shares(placed) if names_gpus else {}
+    fractions = _booked_fractions(placed) if names_gpus else {}
     options: dict[str, Options] = {}
     for each in layout.deployments:
         own = _options(each, layout, threads=threads, is_single=each.count == 1)
-        if each.name in shares:
-            own["ray_actor_options"]["num_gpus"] = shares[each.name]
-        if each.name in shares or each.positions:
-            _name_gpus(own, [gpus[number] for number in each.cards])
+        if each.name in fractions:
+            own["ray_actor_options"]["num_gpus"] = fractions[each.name]
+        if each.name in fractions or each.positions:
+            _name_gpus(own, [gpus[number] for number in each.gpu_indices])
         options[each.name] = {"num_replicas": each.count or 1, **own}
     return _unshared(_applications(layout, options, cpu_pool=None))
 
@@ -59,22 +59,22 @@ def _name_gpus(options: Options, numbers: Sequence[int]) -> None:
     _variables(options).update({GPUS: ",".join(map(str, numbers)), KEEP_VISIBLE: "1"})
 
 
-def _booked_shares(placed: Sequence[Deployment]) -> dict[str, float]:
+def _booked_fractions(placed: Sequence[Deployment]) -> dict[str, float]:
     """Return GPU fractions that Ray can grant in any order, and that leave it no occupied GPU to give away.
 
     One replica for each GPU requests nearly a whole GPU. All other replicas together fit into the remainder of one.
     """
     sharing = sorted((each for each in placed if each.gpus < 1), key=lambda each: -each.count)
-    left = len({gpu for each in sharing for gpu in each.cards})
+    left = len({gpu for each in sharing for gpu in each.gpu_indices})
     replicas = sum(each.count for each in sharing)
-    shares = {each.name: each.gpus for each in placed}
+    fractions = {each.name: each.gpus for each in placed}
     for each in sharing:
         if each.count <= left:
             left -= each.count
-            shares[each.name] = BOOKING
+            fractions[each.name] = BOOKING
         else:
-            shares[each.name] = equal_share(replicas, of=1 - BOOKING)
-    return shares
+            fractions[each.name] = equal_fraction(replicas, of=1 - BOOKING)
+    return fractions
 
 
 def cluster_applications(
@@ -124,11 +124,11 @@ def _exchanged_gpus(layout: Layout) -> dict[str, Options]:
     """Return the autoscaling policy's `cards` option for each pool whose GPUs move between models. Pools may have the same."""
     exchanged: dict[str, Options] = {}
     for pool in layout.pools:
-        in_turn = [each for each in layout.deployments if each.takes_turns and pool.name in each.replicas]
-        if len({each.places[0].family for each in in_turn}) > 1:
-            names = [".".join(_served_as(each, layout)) for each in in_turn]
-            count = sum(each.cards for each in layout.pools if each.name in in_turn[0].replicas)
-            reading = max(each.loaded for each in in_turn) / READ_SPEED
+        swapping = [each for each in layout.deployments if each.swaps_gpus and pool.name in each.replicas]
+        if len({each.stage_ids[0].family for each in swapping}) > 1:
+            names = [".".join(_served_as(each, layout)) for each in swapping]
+            count = sum(each.max_gpus for each in layout.pools if each.name in swapping[0].replicas)
+            reading = max(each.loaded for each in swapping) / READ_SPEED
             exchanged[pool.name] = {
                 "count": count,
                 "start_seconds": START_SECONDS + round(reading),
@@ -143,10 +143,10 @@ def _scaling(deployment: Deployment, layout: Layout, *, is_held: bool) -> Option
     Each deployment starts with one replica at most. KubeRay serves nobody until all first replicas run.
     """
     count = deployment.count
-    gpus = sum(pool.cards for pool in layout.pools if pool.name in deployment.replicas)
-    if is_held and deployment.takes_turns:
+    gpus = sum(pool.max_gpus for pool in layout.pools if pool.name in deployment.replicas)
+    if is_held and deployment.swaps_gpus:
         return {"min_replicas": 1, "max_replicas": gpus, **NO_DELAYS}
-    maximum = count if deployment.takes_turns else max(gpus, 1)
+    maximum = count if deployment.swaps_gpus else max(gpus, 1)
     if not deployment.busy:  # it starts with its first call
         return {"min_replicas": 0, "initial_replicas": 0, "max_replicas": maximum, **DELAYS}
     return {"min_replicas": 1, "max_replicas": maximum, **DELAYS}
@@ -163,15 +163,15 @@ def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single:
         options["placement_group_strategy"] = ONE_NODE
     if deployment.ranks > 1 and not deployment.is_shared:
         options["user_config"]["min_ranks"] = MIN_RANKS
-    if deployment.room is not None:
-        _variables(options)[VAE_MEMORY] = f"{deployment.room / 1e9:.3f}"
+    if deployment.budget is not None:
+        _variables(options)[VAE_MEMORY] = f"{deployment.budget / 1e9:.3f}"
     if deployment.batch is not None and deployment.batch < MAX_TOGETHER:
         options["user_config"]["batch"] = deployment.batch
     defaults = DEFAULTS[_served_as(deployment, layout)[1]]
     accepted = accepted_calls(deployment, layout, is_single=is_single)
     if accepted != defaults["max_ongoing_requests"]:
         options["max_ongoing_requests"] = accepted
-    waiting = layout.slots * len({place.family for place in deployment.places})
+    waiting = layout.slots * len({stage_id.family for stage_id in deployment.stage_ids})
     if waiting > defaults["max_queued_requests"]:
         options["max_queued_requests"] = waiting
     return options
@@ -184,9 +184,9 @@ def accepted_calls(deployment: Deployment, layout: Layout, *, is_single: bool) -
     accepted call cannot move to another one that becomes free.
     """
     if deployment.is_shared:
-        has_rounds = len({place.family for place in deployment.places}) > 1
+        has_rounds = len({stage_id.family for stage_id in deployment.stage_ids}) > 1
         return DEFAULTS[SHARED]["max_ongoing_requests"] if is_single or has_rounds else MAX_TOGETHER
-    stage = deployment.places[0].stage
+    stage = deployment.stage_ids[0].stage
     if is_single and stage in SAMPLING:
         return layout.slots
     return STAGES[stage].ongoing + deployment.ranks - 1
@@ -194,10 +194,10 @@ def accepted_calls(deployment: Deployment, layout: Layout, *, is_single: bool) -
 
 def _served_as(deployment: Deployment, layout: Layout) -> tuple[str, str]:
     """Return the names of the application and of the deployment in the config."""
-    family, stage = deployment.places[0]
+    family, stage = deployment.stage_ids[0]
     if layout.form == "shared":
         return deployment.name, SHARED
-    return (f"{family}-{stage}", SHARED) if len(deployment.places) > 1 else (family, stage)
+    return (f"{family}-{stage}", SHARED) if len(deployment.stage_ids) > 1 else (family, stage)
 
 
 def _applications(layout: Layout, options: Mapping[str, Options], *, cpu_pool: str | None) -> list[Options]:
@@ -211,13 +211,13 @@ def _applications(layout: Layout, options: Mapping[str, Options], *, cpu_pool: s
         if name != SHARED:
             own[application].append(deployment)
             continue
-        families = dict.fromkeys(place.family for place in each.places)
+        families = dict.fromkeys(stage_id.family for stage_id in each.stage_ids)
         process: Options = {"families": [args[family] for family in families]}
         if layout.form == "pools":
-            process["stages"] = list(dict.fromkeys(place.stage for place in each.places))
+            process["stages"] = list(dict.fromkeys(stage_id.stage for stage_id in each.stage_ids))
         shared.append(_application(application, SHARED_BUILDER, process, [deployment]))
-        for place in each.places:
-            elsewhere[place.family].append(place.stage)
+        for stage_id in each.stage_ids:
+            elsewhere[stage_id.family].append(stage_id.stage)
     pooled: list[Options] = []
     for name in filter(own.get, args):
         given = args[name] | ({"shared_stages": elsewhere[name]} if elsewhere[name] else {})

@@ -19,7 +19,7 @@ Group = tuple[Process, ...]  # processes that share a GPU
 Allows = Callable[[Group, Supply], bool]  # whether a group may run on this kind of GPU
 
 LIGHT = 0.25  # max fraction of a GPU's time for a light replica; a busier one that shares its GPU makes calls queue
-HARMLESS = 1.002  # removing replicas of light stages may lengthen the time per video by at most this factor
+MAX_SLOWDOWN = 1.002  # removing replicas of light stages may lengthen the time per video by at most this factor
 
 
 def arrangements(processes: Sequence[Process], supplies: Sequence[Supply]) -> Iterator[list[Load]]:
@@ -27,7 +27,7 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[Supply]) -> It
     by_speed = sorted(supplies, key=lambda each: -each.speed)
 
     def fits(group: Group, supply: Supply) -> bool:
-        return fit_together(group, supply.card)
+        return fit_together(group, supply.gpu_kind)
 
     def samples_fast(group: Group, supply: Supply) -> bool:
         is_slow = supply.speed < by_speed[0].speed
@@ -36,7 +36,7 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[Supply]) -> It
     for count in range(1, len(by_speed) + 1):
         used = by_speed[:count]
         rules = (fits, samples_fast) if count > 1 else (fits,)
-        divisions = dict.fromkeys(each for supply in used for each in _divisions(processes, supply.card))
+        divisions = dict.fromkeys(each for supply in used for each in _divisions(processes, supply.gpu_kind))
         for (riders, groups), allows in product(divisions, rules):
             loads = _with_riders(apportion(groups, used, allows), riders, allows)
             if {each for load in loads for each in load.processes} == set(processes):
@@ -56,8 +56,8 @@ def _beside_samplers(processes: Sequence[Process], supply: Supply, allows: Allow
     others = [each for each in busiest if not each.samples]
     if not samplers or not others:
         return []
-    largest = max(samplers, key=lambda each: each.least)
-    groups = pack(others, (largest,), supply.card)
+    largest = max(samplers, key=lambda each: each.min_bytes)
+    groups = pack(others, (largest,), supply.gpu_kind)
     sampling = apportion([(each,) for each in samplers], [supply], allows)
     beside = apportion(groups, [supply], lambda group, _: allows((largest, *group), supply))
     left = {load.processes: load.count for load in sampling}
@@ -79,7 +79,7 @@ def _pool_name(supply: Supply, number: int) -> str:
 def _divisions(processes: Sequence[Process], gpu: GPUKind) -> Iterator[tuple[Group, tuple[Group, ...]]]:
     """Yield riders and groups. Riders are the smallest processes, or the busiest."""
     busiest = sorted(processes, key=lambda each: -each.work)
-    smallest = sorted(processes, key=lambda each: each.least)
+    smallest = sorted(processes, key=lambda each: each.min_bytes)
     orders = (smallest, [each for each in smallest if each.work], busiest)
     chosen = (order[:count] for order in orders for count in range(len(order) + 1))
     for riders in dict.fromkeys(tuple(each for each in busiest if each in some) for some in chosen):
@@ -89,7 +89,7 @@ def _divisions(processes: Sequence[Process], gpu: GPUKind) -> Iterator[tuple[Gro
         for apart in range(sum(each.work > 0 for each in others) + 1):
             alone = [(each,) for each in others[:apart]]
             yield riders, (*alone, *pack(others[apart:], riders, gpu))
-        yield riders, tuple(pack(sorted(others, key=lambda each: -each.least), riders, gpu))
+        yield riders, tuple(pack(sorted(others, key=lambda each: -each.min_bytes), riders, gpu))
 
 
 def pack(processes: Sequence[Process], riders: Group, gpu: GPUKind) -> list[Group]:
@@ -110,7 +110,7 @@ def apportion(groups: Sequence[Group], supplies: Sequence[Supply], allows: Allow
     gains: dict[tuple[Supply, Group], float] = {}
     for supply, group in product(supplies, groups):
         if allows(group, supply):
-            seconds = sum(each.time_on(supply.card, math.inf).total for each in group)
+            seconds = sum(each.time_on(supply.gpu_kind, math.inf).total for each in group)
             gains[supply, group] = 1 / max(seconds, MIN_SECONDS)
     left = {supply: supply.count for supply in supplies}
     rates = dict.fromkeys(groups, 0.0)
@@ -160,9 +160,9 @@ def _with_pools(loads: Sequence[Load]) -> list[Load]:
     named: list[Load] = []
     for load in sorted(loads, key=lambda load: -load.count):
         own = [each for each in load.processes if homes[each] == 1]
-        takes_turns = len(own) == 1
-        staying = frozenset(load.processes).difference(own if takes_turns else ())
-        key = (load.supply, staying, takes_turns)
+        swaps_gpus = len(own) == 1
+        staying = frozenset(load.processes).difference(own if swaps_gpus else ())
+        key = (load.supply, staying, swaps_gpus)
         if key not in names:
             numbers[load.supply] += 1
             names[key] = _pool_name(load.supply, numbers[load.supply])
@@ -172,13 +172,13 @@ def _with_pools(loads: Sequence[Load]) -> list[Load]:
 
 def thin_out(flow: Flow) -> Flow:
     """Return the flow with no more replicas of light stages than their seconds ask for."""
-    longest = HARMLESS * flow.period
+    longest = MAX_SLOWDOWN * flow.period
     for process in sorted(flow.seconds, key=flow.seconds.__getitem__):
         # A sampler keeps its GPUs, which it needs when the traffic turns to its model.
         if process.samples:
             continue
         for loads in _with_fewer(process, flow):
-            fewer = find_flow(loads, flow.rooms)
+            fewer = find_flow(loads, flow.budgets)
             cores = process.host_seconds / fewer.period
             is_light = fewer.seconds[process] <= LIGHT * fewer.period and cores <= fewer.replicas(process)
             if is_light and fewer.period <= longest:
@@ -198,10 +198,10 @@ def _with_fewer(process: Process, flow: Flow) -> Iterator[list[Load]]:
         left = count
         changed: list[Load] = []
         for load in loads:
-            kept = min(left, load.count) if load.pool == pool and process in load.processes else 0
-            left -= kept
+            retained = min(left, load.count) if load.pool == pool and process in load.processes else 0
+            left -= retained
             others = tuple(each for each in load.processes if each is not process)
-            changed.append(replace(load, count=kept))
-            changed.append(replace(load, count=load.count - kept, processes=others))
+            changed.append(replace(load, count=retained))
+            changed.append(replace(load, count=load.count - retained, processes=others))
         if not left:
             yield [load for load in changed if load.count and load.processes]

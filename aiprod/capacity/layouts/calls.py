@@ -22,7 +22,7 @@ ENCODING_CORES = 2  # CPU cores assumed to encode one video file
 def queued_seconds(family: Family, stage: str, needs: StageNeeds, gpu: GPUKind) -> float:
     """Return a stage's seconds per request under load, when the requests in a sampler's batch share its kernel launches."""
     together = USUAL_BATCH if stage in SAMPLING and family.architecture.stages[stage].batches else 1
-    return max(needs.card_seconds(gpu), needs.launch_seconds(gpu) / together)
+    return max(needs.gpu_seconds(gpu), needs.launch_seconds(gpu) / together)
 
 
 def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], sharing: Sharing) -> tuple[CallCost, ...]:

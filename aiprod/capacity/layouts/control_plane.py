@@ -43,7 +43,7 @@ class ControlPlane:
 
 def plan_control_plane(layout: Layout) -> ControlPlane:
     rate = layout.videos_per_hour / 3600
-    gpus = sum(pool.cards for pool in layout.pools)
+    gpus = sum(pool.max_gpus for pool in layout.pools)
     seconds = gpus / rate
     ingresses = _count_replicas(rate * (INGRESS_JOB + INGRESS_POLL * count_polls(seconds)))
     dispatchers = _count_replicas(rate * (DISPATCHER_JOB + DISPATCHER_REPORT * count_reports(seconds)))

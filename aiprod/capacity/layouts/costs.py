@@ -56,13 +56,13 @@ class StageCost(Strict):
         return sum(self.networks.values())
 
     @property
-    def least(self) -> float:
+    def min_bytes(self) -> float:
         """The minimum GPU memory that it needs, in bytes."""
         return self.weights + self.ways[-1].working
 
-    def way_in(self, room: float) -> Way:
+    def way_in(self, budget: float) -> Way:
         """Return the way that the stage runs with this much working memory."""
-        return next((way for way in self.ways if WORKSPACE * way.working <= room), self.ways[-1])
+        return next((way for way in self.ways if WORKSPACE * way.working <= budget), self.ways[-1])
 
 
 def stage_cost(

@@ -62,7 +62,7 @@ def plan_for_goal(
         raise InvalidRequestError(f"slo: {slo} needs the seconds of these cards, which are not known; {way_out}", field="slo")
     groups = plan_groups(costs, pools, machine=machine, node_gpus=node_gpus)
     layouts = [_fixed(each) for each in (plain.layout, *groups) if not (only_pools and each.has_shared_group)]
-    layout, goal = _keeping_most(costs, layouts, slo) if traffic is None else _keeping_traffic(costs, layouts, slo, traffic)
+    layout, goal = _best_at_highest_rate(costs, layouts, slo) if traffic is None else _best_for_traffic(costs, layouts, slo, traffic)
     other = layouts[0] if layout.has_groups else plain.other
     return with_latencies(Choice(layout, other, plain.source, goal=goal), costs, traffic)
 
@@ -79,12 +79,12 @@ def simulate_traffic(costs: Costs, layout: Layout, traffic: Traffic, slo: Slo | 
 
 def simulate_rate(costs: Costs, layout: Layout, videos_per_hour: float, slo: Slo | None = None) -> Latency:
     """Simulate requests that arrive independently. Every rate stretches the same pattern."""
-    count = min(max(ARRIVALS, ARRIVALS_A_GPU * len(layout.cards)), EXCERPT)
+    count = min(max(ARRIVALS, ARRIVALS_A_GPU * len(layout.gpu_kinds)), EXCERPT)
     rng = np.random.default_rng(0)
     gaps = rng.exponential(size=count)
     at = np.cumsum(gaps / gaps.mean()) * 3600 / videos_per_hour
-    shares = np.array([request.share for _, request in requests_of(costs)])
-    kinds = rng.choice(len(shares), size=count, p=shares / shares.sum())
+    fractions = np.array([request.share for _, request in requests_of(costs)])
+    kinds = rng.choice(len(fractions), size=count, p=fractions / fractions.sum())
     return _simulate(costs, layout, Columns(at, kinds, np.full(count, np.inf)), videos_per_hour, slo)
 
 
@@ -100,7 +100,7 @@ def _fixed(layout: Layout) -> Layout:
 
 
 def _errors(layout: Layout, latency: Latency, slo: Slo) -> tuple[str, ...]:
-    errors = slo.faults(latency.seconds)
+    errors = slo.violations(latency.seconds)
     if latency.videos_per_hour > layout.videos_per_hour:
         errors.append(f"{latency.videos_per_hour:,.0f} videos an hour arrive, and it makes {layout.videos_per_hour:,.0f}")
     return tuple(errors)
@@ -118,7 +118,7 @@ def _fastest(tried: Sequence[tuple[Layout, Latency]], slo: Slo) -> tuple[Layout,
     return layout, Goal(slo, _errors(layout, latency, slo))
 
 
-def _keeping_traffic(costs: Costs, layouts: Sequence[Layout], slo: Slo, traffic: Traffic) -> tuple[Layout, Goal]:
+def _best_for_traffic(costs: Costs, layouts: Sequence[Layout], slo: Slo, traffic: Traffic) -> tuple[Layout, Goal]:
     """Return the layout with the most videos among those that keep the goal for a traffic."""
 
     def preference(layout: Layout) -> tuple[int, int]:
@@ -134,7 +134,7 @@ def _keeping_traffic(costs: Costs, layouts: Sequence[Layout], slo: Slo, traffic:
     return _fastest(tried, slo)
 
 
-def _keeping_most(costs: Costs, layouts: Sequence[Layout], slo: Slo) -> tuple[Layout, Goal]:
+def _best_at_highest_rate(costs: Costs, layouts: Sequence[Layout], slo: Slo) -> tuple[Layout, Goal]:
     """Return the layout that keeps the goal at the highest rate of arrivals; of equal ones the first."""
     rates = [load * layouts[0].videos_per_hour for load in TRIED_LOADS]
     best: Layout | None = None

@@ -20,10 +20,10 @@ class Machine:
     """The single machine that has all GPUs: its cores, and the bytes of RAM available for weights."""
 
     cores: float = math.inf
-    main_memory: float = math.inf
+    ram: float = math.inf
 
 
-class Place(NamedTuple):
+class StageId(NamedTuple):
     """Identifies one stage of one model family, such as `wan.denoiser`."""
 
     family: str
@@ -37,13 +37,13 @@ class Place(NamedTuple):
 class Deployment:
     """A planned Serve deployment, with at most one replica on each GPU.
 
-    places       what it serves: equal stages of some families, or the stages of a shared process
+    stage_ids    what it serves: equal stages of some families, or the stages of a shared process
     replicas     how many there are in each pool that it may use; none for a stage that lacks its weights
     gpus         what each asks of a GPU; nothing beside a rank, which has asked for all of it
     busy         the fraction of its GPU's time that a replica takes
-    cards        the numbers of its GPUs, counted through the given pools
-    takes_turns  whether its pool's GPUs can pass between it and other deployments
-    room         bytes that a VAE's tiles may take
+    gpu_indices  the numbers of its GPUs, counted through the given pools
+    swaps_gpus   whether its pool's GPUs can pass between it and other deployments
+    budget       bytes that a VAE's tiles may take
     batch        the most requests in a sampler step that leave its neighbours their memory
     loaded       bytes of weights that a replica reads when it starts
     ranks        the GPUs of a replica, which its videos divide at each step
@@ -52,13 +52,13 @@ class Deployment:
     """
 
     name: str
-    places: tuple[Place, ...]
+    stage_ids: tuple[StageId, ...]
     replicas: Mapping[str, int]
     gpus: float
     busy: float
-    cards: tuple[int, ...] = ()
-    takes_turns: bool = False
-    room: float | None = None
+    gpu_indices: tuple[int, ...] = ()
+    swaps_gpus: bool = False
+    budget: float | None = None
     batch: int | None = None
     loaded: float = 0.0
     ranks: int = 1
@@ -74,17 +74,17 @@ class Deployment:
 class Layout:
     """Deployments on GPUs. All figures are computed for a queue that is never empty.
 
-    families  the args of each family, with the `options` that the planner has added
-    videos    the largest video that the memory is planned for, of each rehearsed family
-    pools     nodes of one GPU or one group of ranks, with the CPUs and the RAM that their stages need
-    cards     the kind of each given GPU, by its number
-    unused    how many GPUs of each given pool it leaves out
-    use       the fraction of all given GPUs that computes, weighted by their speed
-    limit     what keeps that below the goal, if anything does
-    moves     whether weights are swapped between a GPU and RAM
-    cores     that encode the files
-    slots     the jobs at once that keep the GPUs busy
-    is_fixed  whether all replicas run always: on one machine, and for a latency goal
+    families   the args of each family, with the `options` that the planner has added
+    videos     the largest video that the memory is planned for, of each rehearsed family
+    pools      nodes of one GPU or one group of ranks, with the CPUs and the RAM that their stages need
+    gpu_kinds  the kind of each given GPU, by its number
+    unused     how many GPUs of each given pool it leaves out
+    use        the fraction of all given GPUs that computes, weighted by their speed
+    limit      what keeps that below the goal, if anything does
+    moves      whether weights are swapped between a GPU and RAM
+    cores      that encode the files
+    slots      the jobs at once that keep the GPUs busy
+    is_fixed   whether all replicas run always: on one machine, and for a latency goal
     """
 
     form: Form
@@ -92,7 +92,7 @@ class Layout:
     options: Mapping[str, Mapping[str, Any]]
     videos: Mapping[str, str]
     pools: tuple[Pool, ...]
-    cards: tuple[GPUKind, ...]
+    gpu_kinds: tuple[GPUKind, ...]
     unused: Mapping[str, int]
     deployments: tuple[Deployment, ...]
     videos_per_hour: float
@@ -116,7 +116,7 @@ class Layout:
     def cost_per_hour(self) -> float | None:
         """The price of the GPUs that it takes; None unless all have one."""
         is_known = all(pool.price or pool.price_per_hour == 0 for pool in self.pools)
-        return sum(pool.price * pool.cards for pool in self.pools) if is_known else None
+        return sum(pool.price * pool.max_gpus for pool in self.pools) if is_known else None
 
     @property
     def cost_per_1000(self) -> float | None:
@@ -134,10 +134,10 @@ class Latency:
 
 @dataclass(frozen=True)
 class Goal:
-    """A latency goal, and the `faults` by which the layout misses it. Without a traffic file, it holds `up_to` this hourly rate."""
+    """A latency goal, and the `violations` by which the layout misses it. Without a traffic file, it holds `up_to` this hourly rate."""
 
     slo: Slo
-    faults: tuple[str, ...]
+    violations: tuple[str, ...]
     up_to: float | None = None
 
 

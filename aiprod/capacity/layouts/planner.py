@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from aiprod.capacity.gpus import format_bytes
 from aiprod.capacity.layouts.arrangements import arrangements
 from aiprod.capacity.layouts.costs import Costs, ModelCost, StageCost, Variant
-from aiprod.capacity.layouts.layout import GOAL, Choice, Form, Layout, Machine, Place
+from aiprod.capacity.layouts.layout import GOAL, Choice, Form, Layout, Machine, StageId
 from aiprod.capacity.layouts.processes import Process, shared_process, stage_processes
 from aiprod.capacity.layouts.rank_groups import group_arrangements, shared_groups
 from aiprod.capacity.layouts.sizes import size_layout
@@ -48,7 +48,7 @@ def plan_layout(
     found: dict[Form, Layout | str] = {}
     sacrifices: dict[Form, int] = {}
     for each in FORMS:
-        best = _best_within_main_memory(costs.models, supplies, each, machine)
+        best = _best_within_ram(costs.models, supplies, each, machine)
         if best is None:
             found[each] = _lack(costs.models, supplies, each, machine)
         else:
@@ -58,7 +58,7 @@ def plan_layout(
     if isinstance(chosen, str):
         raise ConfigError(chosen)
     (other,) = found.values()
-    is_timed = costs.is_measured or all(each.card.tflops for each in supplies)
+    is_timed = costs.is_measured or all(each.gpu_kind.tflops for each in supplies)
     return Choice(chosen, other, costs.source if is_timed else None)
 
 
@@ -78,14 +78,14 @@ def plan_groups(
     if machine is not None and len(supplies) > 1:  # Ray would give a rank any kind of GPU
         return []
     gpus = node_gpus or max(supplies, key=lambda each: each.speed).pool.gpus or 1
-    main_memory = math.inf if machine is None else machine.main_memory
-    pooled = _best_within_main_memory(costs.models, supplies, "pools", machine)
+    ram = math.inf if machine is None else machine.ram
+    pooled = _best_within_ram(costs.models, supplies, "pools", machine)
     choices = [] if pooled is None else _pools_with_groups(costs.models, pooled.variants, supplies, machine, node_gpus=gpus)
-    if len(costs.models) == 1 and (best := pooled or _best_within_main_memory(costs.models, supplies, "shared", machine)):
+    if len(costs.models) == 1 and (best := pooled or _best_within_ram(costs.models, supplies, "shared", machine)):
         sacrifice = best.variants[0].sacrifice
         groups = shared_groups(costs.models[0], supplies, sacrifice=sacrifice, node_gpus=gpus, is_one_machine=machine is not None)
         choices += [[Candidate([variant], find_flow(loads)) for loads in found] for variant, found in groups]
-    held = ([each for each in candidates if _beside(each) <= main_memory] for candidates in choices)
+    held = ([each for each in candidates if _beside(each) <= ram] for candidates in choices)
     chosen = [_choose(candidates, shifts=False) for candidates in held if candidates]
     return [size_layout(costs.models, each.variants, each.flow, supplies, machine) for each in chosen]
 
@@ -114,10 +114,10 @@ def _pools_with_groups(
 
 
 def _supply_of(pool: Pool, costs: Costs) -> Supply:
-    gpu = pool.card
+    gpu = pool.gpu_kind
     stages = [cost for model in costs.models for cost in model.variants[0].stages.values()]
     seconds = sum(cost.ways[0].seconds[gpu.sheet] for cost in stages)
-    return Supply(pool, gpu, pool.cards, 1 / max(seconds, MIN_SECONDS))
+    return Supply(pool, gpu, pool.max_gpus, 1 / max(seconds, MIN_SECONDS))
 
 
 def _better_form(
@@ -140,20 +140,20 @@ def _better_form(
     return "pools" if is_timed and is_slower else "shared"
 
 
-def _best_within_main_memory(
+def _best_within_ram(
     models: Sequence[ModelCost],
     supplies: Sequence[Supply],
     form: Form,
     machine: Machine | None,
 ) -> Candidate | None:
     """Return the best candidate. Where a machine cannot feed all of its GPUs, the slowest stay idle."""
-    main_memory = math.inf if machine is None else machine.main_memory
+    ram = math.inf if machine is None else machine.ram
     left = sorted(supplies, key=lambda each: -each.speed)
     while left:
         is_possible = False
         for candidates in _candidates_by_sacrifice(models, left, form):
             is_possible |= bool(candidates)
-            if held := [each for each in candidates if _beside(each) <= main_memory]:
+            if held := [each for each in candidates if _beside(each) <= ram]:
                 return _choose(held, shifts=machine is None and len(models) > 1)
         if not is_possible:
             break
@@ -174,7 +174,7 @@ def _beside(candidate: Candidate) -> float:
     total = 0.0
     for load in loads:
         for each in load.processes:
-            total += load.count * (each.waiting_on(load.supply.card) - (each.offloaded if is_last_resort else 0.0))
+            total += load.count * (each.waiting_on(load.supply.gpu_kind) - (each.offloaded if is_last_resort else 0.0))
     return total
 
 
@@ -196,7 +196,7 @@ def _candidates_by_sacrifice(
         able = [number for number, own in enumerate(left) if len(own) > len(tried[number])]
         if not able:
             return
-        largest = max(able, key=lambda number: max(cost.least for cost in tried[number][-1].stages.values()))
+        largest = max(able, key=lambda number: max(cost.min_bytes for cost in tried[number][-1].stages.values()))
         left[largest] = left[largest][len(tried[largest]) :]
 
 
@@ -207,16 +207,16 @@ def _first_and_last(variants: Sequence[Sequence[Variant]]) -> list[list[Variant]
     return [first] if first == last else [first, last]
 
 
-def _stages_of(models: Sequence[ModelCost], variants: Sequence[Variant]) -> dict[Place, StageCost]:
+def _stages_of(models: Sequence[ModelCost], variants: Sequence[Variant]) -> dict[StageId, StageCost]:
     pairs = zip(models, variants, strict=True)
-    return {Place(model.name, stage): cost for model, each in pairs for stage, cost in each.stages.items()}
+    return {StageId(model.name, stage): cost for model, each in pairs for stage, cost in each.stages.items()}
 
 
-def _process_sets(stages: Mapping[Place, StageCost], form: Form) -> Iterator[list[Process]]:
+def _process_sets(stages: Mapping[StageId, StageCost], form: Form) -> Iterator[list[Process]]:
     if form == "pools":
         yield stage_processes(stages)
         return
-    names = list(dict.fromkeys(place.family for place in stages))
+    names = list(dict.fromkeys(stage_id.family for stage_id in stages))
     yield [shared_process(stages, names)]
     if len(names) > 1:
         yield [shared_process(stages, [name]) for name in names]
@@ -254,9 +254,9 @@ def _choose(candidates: Sequence[Candidate], *, shifts: bool) -> Candidate:
     return min(_reaching(TIE, candidates), key=expense)
 
 
-def _reaching(share: float, candidates: Sequence[Candidate]) -> list[Candidate]:
+def _reaching(fraction: float, candidates: Sequence[Candidate]) -> list[Candidate]:
     shortest = min(each.flow.period for each in candidates)
-    return [each for each in candidates if share * each.flow.period <= shortest]
+    return [each for each in candidates if fraction * each.flow.period <= shortest]
 
 
 def _lack(
@@ -266,16 +266,16 @@ def _lack(
     machine: Machine | None,
 ) -> str:
     """Say which memory prevents every layout of a form, and the way out."""
-    gpu = max((each.card for each in supplies), key=lambda gpu: gpu.memory_gb)
+    gpu = max((each.gpu_kind for each in supplies), key=lambda gpu: gpu.memory_gb)
     processes = stage_processes(_stages_of(models, [model.variants[-1] for model in models]))
-    largest = max(processes, key=lambda each: each.least)
-    total = format_bytes(sum(each.least for each in processes))
+    largest = max(processes, key=lambda each: each.min_bytes)
+    total = format_bytes(sum(each.min_bytes for each in processes))
     size = f"{gpu.memory_gb:.4g} GB"
-    if not gpu.fits(largest.least):
-        problem = f"{largest.name} needs {format_bytes(largest.least)}, for which a GPU of {size} is too small"
-    elif machine is not None and _best_within_main_memory(models, supplies, form, None):
-        main_memory = f"{format_bytes(machine.main_memory)} of RAM"
-        problem = f"the stages need {total}, for which a GPU of {size} with {main_memory} is too small"
+    if not gpu.fits(largest.min_bytes):
+        problem = f"{largest.name} needs {format_bytes(largest.min_bytes)}, for which a GPU of {size} is too small"
+    elif machine is not None and _best_within_ram(models, supplies, form, None):
+        ram = f"{format_bytes(machine.ram)} of RAM"
+        problem = f"the stages need {total}, for which a GPU of {size} with {ram} is too small"
     else:
         count = sum(each.count for each in supplies)
         problem = f"the stages need {total} in processes of their own, for which {count} × {size} is too small"

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import StageCost, Way
-from aiprod.capacity.layouts.layout import Place
+from aiprod.capacity.layouts.layout import StageId
 from aiprod_components.devices.vae_memory import budget_in_pool, budget_in_shared_process
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.stage_table import SAMPLING, WITH_VAE
@@ -39,7 +39,7 @@ class Process:
     """
 
     name: str
-    stages: Mapping[Place, StageCost]
+    stages: Mapping[StageId, StageCost]
     is_shared: bool = False
     ranks: int = 1
     exchange: float = 0.0
@@ -54,9 +54,9 @@ class Process:
         return max(cost.ways[-1].working for cost in self.stages.values())
 
     @cached_property
-    def least(self) -> float:
+    def min_bytes(self) -> float:
         """The minimum GPU memory that it needs, in bytes. Only one stage computes at a time."""
-        return self.exchange + max(cost.least for cost in self.stages.values())
+        return self.exchange + max(cost.min_bytes for cost in self.stages.values())
 
     @cached_property
     def loras(self) -> float:
@@ -78,7 +78,7 @@ class Process:
 
     @cached_property
     def buffers(self) -> float:
-        return sum({place.stage: cost.buffers for place, cost in self.stages.items()}.values())
+        return sum({stage_id.stage: cost.buffers for stage_id, cost in self.stages.items()}.values())
 
     @cached_property
     def host_loras(self) -> float:
@@ -86,18 +86,18 @@ class Process:
 
     @cached_property
     def samples(self) -> bool:
-        return any(place.stage in SAMPLING for place in self.stages)
+        return any(stage_id.stage in SAMPLING for stage_id in self.stages)
 
     @cached_property
     def tiles(self) -> bool:
-        return any(place.stage in WITH_VAE for place in self.stages)
+        return any(stage_id.stage in WITH_VAE for stage_id in self.stages)
 
-    def time_on(self, gpu: GPUKind, room: float) -> Time:
-        """Return the time of an average video under load, with `room` bytes of working memory. A shared process computes its own."""
+    def time_on(self, gpu: GPUKind, budget: float) -> Time:
+        """Return the time of an average video under load, with `budget` bytes of working memory. A shared process computes its own."""
         computing = 0.0
         waiting = 0.0
         for cost in self.stages.values():
-            seconds = self.way_of(cost, gpu, room).seconds[gpu.sheet]
+            seconds = self.way_of(cost, gpu, budget).seconds[gpu.sheet]
             computing += seconds
             waiting += max(gpu.copy_seconds(cost.streamed) - seconds, 0)  # blocks arrive while others compute
         if computing and self.is_shared:
@@ -106,9 +106,9 @@ class Process:
             waiting += gpu.copy_seconds(self.moved_on(gpu)) / jobs
         return Time(computing, waiting)
 
-    def way_of(self, cost: StageCost, gpu: GPUKind, room: float) -> Way:
+    def way_of(self, cost: StageCost, gpu: GPUKind, budget: float) -> Way:
         """Return the way that one of its stages takes."""
-        return cost.way_in(self._room_of(cost, gpu) if self.is_shared else room)
+        return cost.way_in(self._budget_of(cost, gpu) if self.is_shared else budget)
 
     def peak_on(self, gpu: GPUKind) -> float:
         """Return the bytes that a shared process needs to keep all of its weights on a GPU."""
@@ -130,7 +130,7 @@ class Process:
         sizes = [cost.weights for cost in self.stages.values() if not cost.offloaded]
         return 0.0 if self.moves_on(gpu) else max(sizes, default=0.0)
 
-    def main_memory_on(self, gpu: GPUKind) -> float:
+    def ram_on(self, gpu: GPUKind) -> float:
         """Return the peak RAM of the process. It may load new weights while it serves."""
         return self.waiting_on(gpu) + self.loading_on(gpu) + self.buffers + self.host_loras
 
@@ -141,40 +141,40 @@ class Process:
     def leaving(self, gpu: GPUKind) -> dict[str, float]:
         """Return the networks that must leave the GPU in each round of the stages."""
         used = [cost for cost in self.stages.values() if cost.ways[0].seconds[gpu.sheet]]
-        kept: dict[str, float] = {}
+        resident: dict[str, float] = {}
         moved: dict[str, float] = {}
         for name, size in sorted(_networks(used).items(), key=lambda item: -item[1]):
-            tried = kept | {name: size}
+            tried = resident | {name: size}
             peaks = (sum({**tried, **cost.networks}.values()) + self._working_of(cost, gpu) for cost in used)
             if gpu.fits(self.exchange + max(peaks)):
-                kept = tried
+                resident = tried
             else:
                 moved[name] = size
         return moved
 
-    def _room_of(self, cost: StageCost, gpu: GPUKind) -> float:
+    def _budget_of(self, cost: StageCost, gpu: GPUKind) -> float:
         memory = gpu.memory_gb * 1e9
         return budget_in_shared_process(memory, weights=self.weights, own=cost.weights).planned
 
     def _working_of(self, cost: StageCost, gpu: GPUKind) -> float:
-        return cost.way_in(self._room_of(cost, gpu)).working
+        return cost.way_in(self._budget_of(cost, gpu)).working
 
 
 def _networks(costs: Iterable[StageCost]) -> dict[str, float]:
     return {name: size for cost in costs for name, size in cost.networks.items()}
 
 
-def stage_processes(stages: Mapping[Place, StageCost]) -> list[Process]:
+def stage_processes(stages: Mapping[StageId, StageCost]) -> list[Process]:
     """Return a process for each stage. Models share one where the networks are equal."""
-    equal: dict[tuple[str, ...], dict[Place, StageCost]] = {}
-    for place, cost in stages.items():
-        equal.setdefault((place.stage, *cost.networks), {})[place] = cost
+    equal: dict[tuple[str, ...], dict[StageId, StageCost]] = {}
+    for stage_id, cost in stages.items():
+        equal.setdefault((stage_id.stage, *cost.networks), {})[stage_id] = cost
     return [Process(str(next(iter(each))), each) for each in equal.values()]
 
 
-def shared_process(stages: Mapping[Place, StageCost], families: Sequence[str]) -> Process:
+def shared_process(stages: Mapping[StageId, StageCost], families: Sequence[str]) -> Process:
     """Return the process with all stages of these families."""
-    own = {place: cost for place, cost in stages.items() if place.family in families}
+    own = {stage_id: cost for stage_id, cost in stages.items() if stage_id.family in families}
     return Process("-".join(families), own, is_shared=True)
 
 
@@ -187,10 +187,10 @@ def fit_together(processes: Sequence[Process], gpu: GPUKind) -> bool:
 
 def _min_together(processes: Sequence[Process]) -> float:
     loras = sum(each.loras for each in processes) if len(processes) > 1 else 0.0
-    return sum(each.least for each in processes) + loras
+    return sum(each.min_bytes for each in processes) + loras
 
 
-def divide_room(processes: Sequence[Process], gpu: GPUKind) -> dict[Process, float]:
+def divide_memory(processes: Sequence[Process], gpu: GPUKind) -> dict[Process, float]:
     """Return the bytes beside its weights that each process on a GPU may take.
 
     VAEs get what their largest tiles need, the busiest first. The rest is divided among those that
@@ -198,14 +198,14 @@ def divide_room(processes: Sequence[Process], gpu: GPUKind) -> dict[Process, flo
     """
     minimum = _min_together(processes)
     spare = budget_in_pool(gpu.memory_gb * 1e9, weights=minimum, processes=len(processes)).limit
-    rooms = {each: each.working for each in processes}
+    budgets = {each: each.working for each in processes}
     for each in sorted(processes, key=lambda each: -each.work):
         if each.tiles:
             maximum = each.working + spare
             wanted = WORKSPACE * max(cost.way_in(maximum).working for cost in each.stages.values())
-            rooms[each] = min(wanted, maximum)
-            spare = maximum - rooms[each]
+            budgets[each] = min(wanted, maximum)
+            spare = maximum - budgets[each]
     growing = [each for each in processes if each.tiles or each.samples]
     for each in growing:
-        rooms[each] += spare / len(growing)
-    return rooms
+        budgets[each] += spare / len(growing)
+    return budgets

@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.applications import MIN_RANKS, accepted_calls
 from aiprod.capacity.layouts.costs import USUAL_BATCH, CallCost, Costs, ModelCost, RequestCost
-from aiprod.capacity.layouts.layout import Deployment, Layout, Place
-from aiprod.capacity.layouts.processes import Process, divide_room
+from aiprod.capacity.layouts.layout import Deployment, Layout, StageId
+from aiprod.capacity.layouts.processes import Process, divide_memory
 from aiprod.capacity.layouts.shared_group import shared_group
 from aiprod.capacity.layouts.throughput import MIN_SECONDS
 from aiprod.capacity.simulation.model import Line, Model, Seat, Visit
@@ -23,16 +23,16 @@ def requests_of(costs: Costs) -> list[tuple[ModelCost, RequestCost]]:
 
 def model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
     """Return the queueing model of a layout, with all of its replicas running."""
-    servers = [_Server(each, costs, layout) for each in layout.deployments if each.cards]
-    by_place = {place: (number, each) for number, each in enumerate(servers) for place in each.process.stages}
+    servers = [_Server(each, costs, layout) for each in layout.deployments if each.gpu_indices]
+    by_stage = {stage_id: (number, each) for number, each in enumerate(servers) for stage_id in each.process.stages}
     jobs: list[tuple[Visit, ...]] = []
     for model, request in requests_of(costs):
         calls = _split(request.calls, model.second) if "split" in layout.options[model.name] else request.calls
         visits: list[Visit] = []
         for call in calls:
-            place = Place(model.name, call.stage)
-            line, server = by_place[place]
-            visits.append(server.visit(line, place, call))
+            stage_id = StageId(model.name, call.stage)
+            line, server = by_stage[stage_id]
+            visits.append(server.visit(line, stage_id, call))
         jobs.append(tuple(visits))
     families = tuple(number for number, model in enumerate(costs.models) for _ in model.requests)
     return Model(tuple(each.line for each in servers), tuple(jobs), families, costs.overhead, slots=layout.slots, seed=seed)
@@ -43,11 +43,11 @@ class _Server:
 
     def __init__(self, deployment: Deployment, costs: Costs, layout: Layout) -> None:
         variants = {model.name: each for model in costs.models for each in model.variants if each.options == layout.options[model.name]}
-        stages = {place: variants[place.family].stages[place.stage] for place in deployment.places}
+        stages = {stage_id: variants[stage_id.family].stages[stage_id.stage] for stage_id in deployment.stage_ids}
         self.process = Process(deployment.name, stages, is_shared=deployment.is_shared)
         self._deployment = deployment
         self._layout = layout
-        self._gpu = layout.cards[deployment.cards[0]]
+        self._gpu = layout.gpu_kinds[deployment.gpu_indices[0]]
         self._is_shared_group = self.process.is_shared and deployment.ranks > 1
         if self._is_shared_group:
             (model,) = costs.models
@@ -57,21 +57,21 @@ class _Server:
     def line(self) -> Line:
         deployment = self._deployment
         ranks = deployment.ranks
-        groups = [deployment.cards[first : first + ranks] for first in range(0, len(deployment.cards), ranks)]
-        speeds = {gpu: self._seconds_on(self._gpu) / self._seconds_on(gpu) for gpu in set(self._layout.cards)}
+        groups = [deployment.gpu_indices[first : first + ranks] for first in range(0, len(deployment.gpu_indices), ranks)]
+        speeds = {gpu: self._seconds_on(self._gpu) / self._seconds_on(gpu) for gpu in set(self._layout.gpu_kinds)}
         return Line(
             deployment.name,
             deployment.count,
             accepts=accepted_calls(deployment, self._layout, is_single=self._layout.is_fixed and deployment.count == 1),
             batch=1 if self._is_shared_group else deployment.batch or MAX_TOGETHER,
-            seats=tuple(Seat(gpus, speeds[self._layout.cards[gpus[0]]]) for gpus in groups),
+            seats=tuple(Seat(gpus, speeds[self._layout.gpu_kinds[gpus[0]]]) for gpus in groups),
             is_shared=self.process.is_shared,
             min_ranks=MIN_RANKS if ranks > 1 and not self._is_shared_group else None,
         )
 
-    def visit(self, line: int, place: Place, call: CallCost) -> Visit:
+    def visit(self, line: int, stage_id: StageId, call: CallCost) -> Visit:
         gpu = self._gpu
-        cost = self.process.stages[place]
+        cost = self.process.stages[stage_id]
         alone = call.seconds[gpu.sheet]
         batched = call.batched.get(gpu.sheet, alone)
         on_ranks = {1: 1.0, **call.on_ranks.get(gpu.sheet, {})}
@@ -79,9 +79,9 @@ class _Server:
             alone = batched = call.seconds_on(gpu, ranks=self._deployment.ranks)
         if mean := cost.ways[0].seconds[gpu.sheet]:
             streaming = gpu.copy_seconds(cost.streamed) * batched / mean
-            slower = self.process.way_of(cost, gpu, self._room_on(gpu)).seconds[gpu.sheet] / mean
+            slower = self.process.way_of(cost, gpu, self._budget_on(gpu)).seconds[gpu.sheet] / mean
             if streaming:  # each rank fetches all offloaded weights
-                on_ranks = {size: max(share * alone, streaming) / max(alone, streaming) for size, share in on_ranks.items()}
+                on_ranks = {size: max(fraction * alone, streaming) / max(alone, streaming) for size, fraction in on_ranks.items()}
             alone = max(slower * alone, streaming)
             batched = max(slower * batched, streaming)
         leaving = self.process.leaving(gpu) if self.process.moves_on(gpu) else {}
@@ -93,21 +93,21 @@ class _Server:
             call.inputs,
             call.hop,
             call.steps,
-            kind=(place, call.units),
+            kind=(stage_id, call.units),
             shared=(1 - batched / alone) / (1 - 1 / USUAL_BATCH) if alone else 0.0,
             host=call.host,
             on_ranks=on_ranks,
-            place=str(place),
+            place=str(stage_id),
             moving=moving,
             load=gpu.copy_seconds(sum(leaving[name] for name in moving)),
         )
 
-    def _room_on(self, gpu: GPUKind) -> float:
-        stated = self._deployment.room
-        return divide_room([self.process], gpu)[self.process] if stated is None else stated
+    def _budget_on(self, gpu: GPUKind) -> float:
+        stated = self._deployment.budget
+        return divide_memory([self.process], gpu)[self.process] if stated is None else stated
 
     def _seconds_on(self, gpu: GPUKind) -> float:
-        return max(self.process.time_on(gpu, self._room_on(gpu)).total, MIN_SECONDS)
+        return max(self.process.time_on(gpu, self._budget_on(gpu)).total, MIN_SECONDS)
 
 
 def _split(calls: Sequence[CallCost], second: float) -> list[CallCost]:
@@ -125,9 +125,9 @@ def _split(calls: Sequence[CallCost], second: float) -> list[CallCost]:
     return divided
 
 
-def _part_of(call: CallCost, share: float) -> CallCost:
+def _part_of(call: CallCost, fraction: float) -> CallCost:
     def scaled(seconds: Mapping[str, float]) -> dict[str, float]:
-        return {sheet: share * each for sheet, each in seconds.items()}
+        return {sheet: fraction * each for sheet, each in seconds.items()}
 
-    steps = max(round(share * call.steps), 1)
+    steps = max(round(fraction * call.steps), 1)
     return call.model_copy(update={"steps": steps, "seconds": scaled(call.seconds), "batched": scaled(call.batched)})

@@ -13,14 +13,14 @@ from itertools import groupby
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.arrangements import apportion, arrangements, pack
 from aiprod.capacity.layouts.costs import ModelCost, Variant
-from aiprod.capacity.layouts.layout import Place
+from aiprod.capacity.layouts.layout import StageId
 from aiprod.capacity.layouts.processes import Process, fit_together, stage_processes
 from aiprod.capacity.layouts.shared_group import shared_group
 from aiprod.capacity.layouts.throughput import MIN_SECONDS, Load, Supply
 from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 
-WORTH = 0.9  # a group is planned only if it cuts a call's time to at most this fraction of its time on one GPU
+MAX_TIME_FRACTION = 0.9  # a group is planned only if it cuts a call's time to at most this fraction of its time on one GPU
 
 
 def group_arrangements(
@@ -35,21 +35,21 @@ def group_arrangements(
     fastest, *slower = sorted(supplies, key=lambda each: -each.speed)
     samplers = [each for each in processes if each.samples]
     others = [each for each in processes if not each.samples]
-    if not samplers or not all(fastest.card.fits(each.least) for each in samplers):
+    if not samplers or not all(fastest.gpu_kind.fits(each.min_bytes) for each in samplers):
         return
     by_name = {model.name: model for model in models}
     has_any_size = is_one_machine or fastest.count <= node_gpus
     possible = {size for size in range(2, fastest.count + 1) if has_any_size or node_gpus % size == 0}
-    sizes = {each: sorted(possible.intersection(_sizes_of(each, by_name, fastest.card))) for each in samplers}
-    share = sum(each.work for each in others) / max(sum(each.work for each in processes), MIN_SECONDS)
-    needed = math.ceil(share * fastest.count)
+    sizes = {each: sorted(possible.intersection(_sizes_of(each, by_name, fastest.gpu_kind))) for each in samplers}
+    fraction = sum(each.work for each in others) / max(sum(each.work for each in processes), MIN_SECONDS)
+    needed = math.ceil(fraction * fastest.count)
     for maximum in sorted({size for own in sizes.values() for size in own}):
-        for kept in sorted({0, 1, 2, needed, needed + 1}):
-            ranks = _choose_ranks(sizes, fastest, cards=fastest.count - kept, most=maximum)
+        for reserved in sorted({0, 1, 2, needed, needed + 1}):
+            ranks = _choose_ranks(sizes, fastest, gpu_count=fastest.count - reserved, max_ranks=maximum)
             if maximum not in ranks.values():
                 continue
-            grouped = [_with_ranks(each, fastest.card, ranks=count) for each, count in ranks.items()]
-            sampling = _fill(grouped, fastest, cards=fastest.count - kept)
+            grouped = [_with_ranks(each, fastest.gpu_kind, ranks=count) for each, count in ranks.items()]
+            sampling = _fill(grouped, fastest, gpu_count=fastest.count - reserved)
             left = replace(fastest, count=fastest.count - sum(load.count for load in sampling))
             if beside := _beside_ranks(sampling, others):
                 yield beside
@@ -69,7 +69,7 @@ def shared_groups(
     allowed = [each for each in model.variants if "split" not in each.options and (each.sacrifice <= sacrifice or each.offloads_blocks)]
     machine_gpus = fastest.count if is_one_machine else min(node_gpus, fastest.count)
     for size in sorted(model.ranks, reverse=True):
-        if size > machine_gpus or all(call.on_ranks[fastest.card.sheet][size] > WORTH for call in calls):
+        if size > machine_gpus or all(call.on_ranks[fastest.gpu_kind.sheet][size] > MAX_TIME_FRACTION for call in calls):
             continue
         groups = _SharedGroups(model, supplies, size, machine_gpus, is_one_machine)
         for _, variants in groupby(allowed, key=lambda each: each.sacrifice):
@@ -99,7 +99,7 @@ class _SharedGroups:
 
     def arrange(self, variants: Iterable[Variant]) -> Iterator[tuple[Variant, list[list[Load]]]]:
         """Yield the variants that fit, until one moves no weights. Light stages that do not fit on the first GPU get other GPUs."""
-        gpu = self._fastest.card
+        gpu = self._fastest.gpu_kind
         for variant in variants:
             whole = shared_group(self.model, variant, gpu, ranks=self.size)
             if whole.fits(gpu):
@@ -113,11 +113,11 @@ class _SharedGroups:
     def _apart(self, variant: Variant) -> list[list[Load]]:
         """Return the arrangements with the most groups beside pools for the light stages."""
         fastest = self._fastest
-        heavy = shared_group(self.model, variant, fastest.card, ranks=self.size, is_whole=False)
-        stages = {Place(self.model.name, stage): cost for stage, cost in variant.stages.items()}
-        light = stage_processes({place: cost for place, cost in stages.items() if place not in heavy.stages})
+        heavy = shared_group(self.model, variant, fastest.gpu_kind, ranks=self.size, is_whole=False)
+        stages = {StageId(self.model.name, stage): cost for stage, cost in variant.stages.items()}
+        light = stage_processes({stage_id: cost for stage_id, cost in stages.items() if stage_id not in heavy.stages})
         slower = [each for each in self.supplies if each is not fastest]
-        for groups in range(self._maximum, 0, -1) if heavy.fits(fastest.card) else ():
+        for groups in range(self._maximum, 0, -1) if heavy.fits(fastest.gpu_kind) else ():
             left = fastest.count - groups * self.size
             if groups > 1 and (rest := self.machine_gpus % self.size):
                 left = min(left, rest)  # more pods could land on one machine, and take a group's place
@@ -133,7 +133,7 @@ def _on_spare_gpus(processes: Sequence[Process], supplies: Sequence[Supply], *, 
     """Return the arrangements of processes on the GPUs that groups leave."""
     spare = [each for each in supplies if each.count]
     found = arrangements(processes, spare) if spare else ()
-    return [loads for loads in found if not is_one_machine or _is_placed_by_shares(loads)]
+    return [loads for loads in found if not is_one_machine or _is_placed_by_fractions(loads)]
 
 
 def _with_ranks(sampler: Process, gpu: GPUKind, *, ranks: int) -> Process:
@@ -144,30 +144,30 @@ def _sizes_of(sampler: Process, models: Mapping[str, ModelCost], gpu: GPUKind) -
     """Return the group sizes that speed a sampler up, and whose NCCL buffers fit. A pool that models share can have none."""
     if len(sampler.stages) > 1:
         return []
-    (place,) = sampler.stages
-    model = models[place.family]
+    (stage_id,) = sampler.stages
+    model = models[stage_id.family]
     # With `split`, the calls of both halves are those of the denoiser.
-    stages = {place.stage, place.stage.removesuffix("_2")}
+    stages = {stage_id.stage, stage_id.stage.removesuffix("_2")}
     calls = [call for request in model.requests for call in request.calls if call.stage in stages]
-    cost = sampler.stages[place]
-    if gpu.copy_seconds(cost.streamed) > WORTH * cost.ways[0].seconds[gpu.sheet]:  # each rank would fetch all offloaded weights
+    cost = sampler.stages[stage_id]
+    if gpu.copy_seconds(cost.streamed) > MAX_TIME_FRACTION * cost.ways[0].seconds[gpu.sheet]:  # each rank would fetch all offloaded weights
         return []
-    faster = [size for size in model.ranks if any(call.on_ranks[gpu.sheet][size] <= WORTH for call in calls)]
-    return [size for size in faster if gpu.fits(_with_ranks(sampler, gpu, ranks=size).least)]
+    faster = [size for size in model.ranks if any(call.on_ranks[gpu.sheet][size] <= MAX_TIME_FRACTION for call in calls)]
+    return [size for size in faster if gpu.fits(_with_ranks(sampler, gpu, ranks=size).min_bytes)]
 
 
-def _choose_ranks(sizes: Mapping[Process, Sequence[int]], supply: Supply, *, cards: int, most: int) -> dict[Process, int]:
+def _choose_ranks(sizes: Mapping[Process, Sequence[int]], supply: Supply, *, gpu_count: int, max_ranks: int) -> dict[Process, int]:
     """Give each sampler the largest group within its fraction of the GPUs. Empty: there are too few."""
-    loads = apportion([(each,) for each in sizes], [replace(supply, count=max(cards, 0))], lambda *_: True)
-    shares = {load.processes[0]: min(load.count, most) for load in loads}
-    return {each: max((size for size in sizes[each] if size <= share), default=1) for each, share in shares.items()}
+    loads = apportion([(each,) for each in sizes], [replace(supply, count=max(gpu_count, 0))], lambda *_: True)
+    allotted = {load.processes[0]: min(load.count, max_ranks) for load in loads}
+    return {each: max((size for size in sizes[each] if size <= limit), default=1) for each, limit in allotted.items()}
 
 
-def _fill(samplers: Sequence[Process], supply: Supply, *, cards: int) -> list[Load]:
+def _fill(samplers: Sequence[Process], supply: Supply, *, gpu_count: int) -> list[Load]:
     """Give each sampler a group, and the slowest one more while there are GPUs for that."""
-    seconds = {each: max(each.time_on(supply.card, math.inf).total, MIN_SECONDS) for each in samplers}
+    seconds = {each: max(each.time_on(supply.gpu_kind, math.inf).total, MIN_SECONDS) for each in samplers}
     counts = {each: each.ranks for each in samplers}
-    while (slowest := min(samplers, key=lambda each: counts[each] / seconds[each])).ranks <= cards - sum(counts.values()):
+    while (slowest := min(samplers, key=lambda each: counts[each] / seconds[each])).ranks <= gpu_count - sum(counts.values()):
         counts[slowest] += slowest.ranks
     loads: list[Load] = []
     for number, each in enumerate(samplers, start=1):
@@ -185,20 +185,20 @@ def _beside_ranks(sampling: Sequence[Load], others: Sequence[Process]) -> list[L
     (sampler,) = host.processes
     if sampler.ranks == 1:
         return []
-    largest = max((load.processes[0] for load in sampling), key=lambda each: each.least)
-    packs = pack(sorted(others, key=lambda each: -each.work), (largest,), host.supply.card)
+    largest = max((load.processes[0] for load in sampling), key=lambda each: each.min_bytes)
+    packs = pack(sorted(others, key=lambda each: -each.work), (largest,), host.supply.gpu_kind)
     node = replace(host.supply, count=sampler.ranks)
     loads: list[Load] = []
     first = 0
-    for load in apportion(packs, [node], lambda group, _: fit_together((largest, *group), node.card)):
+    for load in apportion(packs, [node], lambda group, _: fit_together((largest, *group), node.gpu_kind)):
         positions = tuple(range(first, first + load.count))
         first += load.count
         loads.append(Load(host.supply, load.count * host.count // sampler.ranks, (sampler, *load.processes), host.pool, positions))
     # Their memory budgets are planned beside this sampler.
-    return [*loads, *rest] if loads and sampler.least == largest.least else []
+    return [*loads, *rest] if loads and sampler.min_bytes == largest.min_bytes else []
 
 
-def _is_placed_by_shares(loads: Sequence[Load]) -> bool:
+def _is_placed_by_fractions(loads: Sequence[Load]) -> bool:
     """Return whether Ray puts these stages as planned: all that share a GPU share the same one."""
     shared = [load for load in loads if len(load.processes) > 1]
     alone = {load.processes[0] for load in loads if len(load.processes) == 1}

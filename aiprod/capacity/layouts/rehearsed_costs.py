@@ -35,7 +35,7 @@ class Rehearsed:
 
     request: VideoRequest
     rehearsal: Rehearsal
-    share: float = 1.0
+    fraction: float = 1.0
     body: Mapping[str, Any] = field(default_factory=dict[str, Any])
 
 
@@ -48,7 +48,7 @@ def rehearse_models(
 ) -> Costs:
     """Return the costs of the models with these args; `with_ranks` adds their times on several GPUs. Raises AiprodError."""
     families = [make_family_for_layout(args) for args in models]
-    source = computed_from(pool.card for pool in with_gpus(pools))
+    source = computed_from(pool.gpu_kind for pool in with_gpus(pools))
     return costs_of(rehearse_work(models, families, pools, requests, with_ranks=with_ranks), source=source)
 
 
@@ -61,15 +61,15 @@ def rehearse_work(
     with_ranks: bool = False,
 ) -> list[ModelWork]:
     """Rehearse each request, and return the work of each model. Raises AiprodError."""
-    gpus = [pool.card for pool in with_gpus(pools)]
+    gpus = [pool.gpu_kind for pool in with_gpus(pools)]
     largest = max(gpus, key=lambda gpu: gpu.memory_gb)
     planned = plan_requests(requests, families)
     bodies = chain((body for body, _ in requests), repeat(dict[str, Any]()))  # the rest are default videos
     named = list(zip(planned, bodies, strict=False))
     works: list[ModelWork] = []
     for args, family in zip(models, families, strict=True):
-        own = [(each, share, body) for (each, share), body in named if each.family.name == family.name]
-        done = [Rehearsed(each.request, Rehearsal(family, each.plan, largest), share, body) for each, share, body in own]
+        own = [(each, fraction, body) for (each, fraction), body in named if each.family.name == family.name]
+        done = [Rehearsed(each.request, Rehearsal(family, each.plan, largest), fraction, body) for each, fraction, body in own]
         works.append(work_of(args, family, done, gpus, with_ranks=with_ranks))
     return works
 
@@ -86,12 +86,12 @@ def work_of(
     stages: dict[str, StageWork] = {}
     decoded = [*requests, *_with_vae(family, requests, gpus)]
     for stage in requests[0].rehearsal.stages:
-        needs = [(each.rehearsal.stages[stage], each.share) for each in requests]
+        needs = [(each.rehearsal.stages[stage], each.fraction) for each in requests]
         stages[stage] = StageWork(
             weights=max(each.weights for each, _ in needs) / stored_fractions(family).get(stage, 1),
             ways=_ways(family, stage, decoded if stage == DecodeVideo.stage else requests, gpus),
-            host_seconds=sum(share * each.host_cpu_seconds for each, share in needs),
-            passes=sum(each.share * each.rehearsal.passes_of(stage) for each in requests),
+            host_seconds=sum(fraction * each.host_cpu_seconds for each, fraction in needs),
+            passes=sum(each.fraction * each.rehearsal.passes_of(stage) for each in requests),
         )
     if (encoder := stages.get("vae_encoder")) and not encoder.ways[0].working:
         # Other requests may bring an image.
@@ -102,8 +102,8 @@ def work_of(
     video = f"{largest.width}x{largest.height}x{largest.num_frames}"
     sharing = sharing_of(family) if with_ranks else Sharing()
     timed = [gpu for gpu in _timed(gpus) if any(gpu.sheet == each.sheet for each in gpus)]
-    costs = [RequestCost(body=each.body, share=each.share, calls=calls_of(family, each.rehearsal, timed, sharing)) for each in requests]
-    return ModelWork(args, family, stages, _second_share(family, requests), video, tuple(costs), sharing.sizes, sharing.halved)
+    costs = [RequestCost(body=each.body, share=each.fraction, calls=calls_of(family, each.rehearsal, timed, sharing)) for each in requests]
+    return ModelWork(args, family, stages, _second_fraction(family, requests), video, tuple(costs), sharing.sizes, sharing.halved)
 
 
 def _with_vae(family: Family, requests: Sequence[Rehearsed], gpus: Sequence[GPUKind]) -> Iterator[Rehearsed]:
@@ -113,7 +113,7 @@ def _with_vae(family: Family, requests: Sequence[Rehearsed], gpus: Sequence[GPUK
         *earlier, last = plan.steps
         if isinstance(last.call, DecodeTiny):
             exact = replace(plan, steps=(*earlier, replace(last, call=DecodeVideo(**vars(last.call)))))
-            yield Rehearsed(each.request, Rehearsal(family, exact, max(gpus, key=lambda gpu: gpu.memory_gb)), share=0.0)
+            yield Rehearsed(each.request, Rehearsal(family, exact, max(gpus, key=lambda gpu: gpu.memory_gb)), fraction=0.0)
 
 
 def _timed(gpus: Sequence[GPUKind]) -> list[GPUKind]:
@@ -131,26 +131,26 @@ def _ways(
     sizes = [gpu.memory_gb * 1e9 for gpu in gpus]
     ways = [_way_in(family, budget_on_own_gpu(family, max(sizes)), stage, requests, gpus)]
     while stage in WITH_VAE and ways[-1].working > SMALL_TILES * min(sizes):
-        room = WORKSPACE * ways[-1].working / 2
-        smaller = _way_in(family, MemoryBudget(room, room), stage, requests, gpus)
+        budget = WORKSPACE * ways[-1].working / 2
+        smaller = _way_in(family, MemoryBudget(budget, budget), stage, requests, gpus)
         if smaller.working < ways[-1].working:
             ways.append(smaller)
-        if smaller.working > room:  # these are its smallest tiles
+        if smaller.working > budget:  # these are its smallest tiles
             break
     return tuple(ways)
 
 
-def _way_in(family: Family, room: MemoryBudget, stage: str, requests: Sequence[Rehearsed], gpus: Sequence[GPUKind]) -> Way:
-    needs = [(each.rehearsal.needs_in(room, stage), each.share) for each in requests if each.rehearsal.calls(stage)]
+def _way_in(family: Family, budget: MemoryBudget, stage: str, requests: Sequence[Rehearsed], gpus: Sequence[GPUKind]) -> Way:
+    needs = [(each.rehearsal.needs_in(budget, stage), each.fraction) for each in requests if each.rehearsal.calls(stage)]
 
     def seconds_on(gpu: GPUKind) -> float:
-        return sum(share * queued_seconds(family, stage, each, gpu) for each, share in needs)
+        return sum(fraction * queued_seconds(family, stage, each, gpu) for each, fraction in needs)
 
     seconds = {gpu.sheet: seconds_on(gpu) for gpu in _timed(gpus)}
     return Way(working=max((each.working for each, _ in needs), default=0), seconds=seconds)
 
 
-def _second_share(family: Family, requests: Sequence[Rehearsed]) -> float:
+def _second_fraction(family: Family, requests: Sequence[Rehearsed]) -> float:
     """Return the fraction of the sampling that the second of two transformers does."""
     if not family.can_split:
         return 0.0
@@ -159,5 +159,5 @@ def _second_share(family: Family, requests: Sequence[Rehearsed]) -> float:
     for each in requests:
         for task in graph_of(each.request.plan(split)).tasks:
             if task.stage in units:
-                units[task.stage] += each.share * task.units
+                units[task.stage] += each.fraction * task.units
     return units["denoiser_2"] / (sum(units.values()) or 1)

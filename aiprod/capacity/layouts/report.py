@@ -23,8 +23,8 @@ def describe_choice(choice: Choice) -> dict[str, Any]:
     if (goal := choice.goal) is not None:
         described |= {
             "slo": str(goal.slo),
-            "holds": not goal.faults,
-            "faults": list(goal.faults),
+            "holds": not goal.violations,
+            "faults": list(goal.violations),
             "holds_up_to_videos_per_hour": goal.up_to,
         }
     return described | {"alternative": other, "times": choice.source}
@@ -53,7 +53,7 @@ def _describe(layout: Layout, *, is_timed: bool) -> dict[str, Any]:
     deployments = [
         {
             "name": each.name,
-            "serves": [str(place) for place in each.places],
+            "serves": [str(stage_id) for stage_id in each.stage_ids],
             "replicas": each.replicas,
             "ranks": each.ranks,
             "busy": each.busy if is_timed else None,
@@ -100,7 +100,7 @@ def lines_of(choice: Choice) -> list[str]:
 
 def _title_of(pool: Pool) -> str:
     nodes = f", {pool.gpus} to a node" if pool.gpus > 1 else ""
-    return f"{pool.name} ({pool.cards} × {pool.card.name}{nodes})"
+    return f"{pool.name} ({pool.max_gpus} × {pool.gpu_kind.name}{nodes})"
 
 
 def _line_of(deployment: Deployment, choice: Choice) -> str:
@@ -110,8 +110,8 @@ def _line_of(deployment: Deployment, choice: Choice) -> str:
         line += f", {deployment.ranks} ranks each"
     if choice.source is not None:
         line += f", {deployment.busy:.0%} busy"
-    if choice.layout.form == "pools" and len(deployment.places) > 1:
-        others = (place.stage if deployment.is_shared else place.family for place in deployment.places[1:])
+    if choice.layout.form == "pools" and len(deployment.stage_ids) > 1:
+        others = (stage_id.stage if deployment.is_shared else stage_id.family for stage_id in deployment.stage_ids[1:])
         line += f", also for {', '.join(others)}"
     return line
 
@@ -137,15 +137,15 @@ def figures_of(choice: Choice) -> list[str]:
 
 def check_goal(choice: Choice) -> None:
     """Raise AiprodError if the best layout misses its latency goal."""
-    if choice.goal is not None and choice.goal.faults:
+    if choice.goal is not None and choice.goal.violations:
         way_out = "allow more time, plan for a smaller request, or use more or faster GPUs"
         raise AiprodError(f"{_line_of_goal(choice.goal)}, in the best layout ({summary_of(choice.layout)}); {way_out}")
 
 
 def _line_of_goal(goal: Goal) -> str:
     """Say whether a goal holds, and up to which rate or why not."""
-    if goal.faults:
-        return goal.slo.describe_miss(goal.faults)
+    if goal.violations:
+        return goal.slo.describe_miss(goal.violations)
     return f"{goal.slo} holds" + ("" if goal.up_to is None else f" up to {_rounded(goal.up_to)} videos an hour")
 
 

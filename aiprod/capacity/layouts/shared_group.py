@@ -10,7 +10,7 @@ from functools import cached_property
 
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import ModelCost, StageCost, Variant, Way
-from aiprod.capacity.layouts.layout import Place
+from aiprod.capacity.layouts.layout import StageId
 from aiprod.capacity.layouts.processes import Process, Time
 from aiprod_components.devices.vae_memory import budget_in_shared_process, exchange_bytes
 from aiprod_components.stage_table import SAMPLING
@@ -27,14 +27,14 @@ class SharedGroup(Process):
     @cached_property
     def follower(self) -> Process:
         """The stages that every rank but the first holds."""
-        return Process(self.name, {place: cost for place, cost in self.stages.items() if place.stage in ON_RANKS})
+        return Process(self.name, {stage_id: cost for stage_id, cost in self.stages.items() if stage_id.stage in ON_RANKS})
 
     def fits(self, gpu: GPUKind) -> bool:
-        return gpu.fits(self.least) and gpu.fits(self.exchange + self.follower.weights + self.follower.working)
+        return gpu.fits(self.min_bytes) and gpu.fits(self.exchange + self.follower.weights + self.follower.working)
 
-    def time_on(self, gpu: GPUKind, room: float) -> Time:
+    def time_on(self, gpu: GPUKind, budget: float) -> Time:
         """Return the GPU time of a video, which occupies all ranks. Time beyond the work of a single GPU counts as waiting."""
-        held = self.ranks * super().time_on(gpu, room).total
+        held = self.ranks * super().time_on(gpu, budget).total
         return Time(min(self.one_gpu, held), max(held - self.one_gpu, 0.0))
 
     def waiting_on(self, gpu: GPUKind) -> float:
@@ -43,7 +43,7 @@ class SharedGroup(Process):
     def loading_on(self, gpu: GPUKind) -> float:
         return self._mean(super().loading_on(gpu), self.follower.loading_on(gpu))
 
-    def _room_of(self, cost: StageCost, gpu: GPUKind) -> float:
+    def _budget_of(self, cost: StageCost, gpu: GPUKind) -> float:
         memory = gpu.memory_gb * 1e9 - exchange_bytes(self.ranks)  # as a replica counts, which knows nothing of its link
         return budget_in_shared_process(memory, weights=self.weights, own=max(cost.weights, self.follower.weights)).planned
 
@@ -53,14 +53,14 @@ class SharedGroup(Process):
 
 def shared_group(model: ModelCost, variant: Variant, gpu: GPUKind, *, ranks: int, is_whole: bool = True) -> SharedGroup:
     """Return the process of a model on this many of these GPUs. Unless it `is_whole`, it has only the stages that use all ranks."""
-    shares = _shares_of_seconds(model, gpu, ranks=ranks)
-    own = {Place(model.name, stage): cost for stage, cost in variant.stages.items() if is_whole or stage in ON_RANKS}
+    fractions = _time_fractions(model, gpu, ranks=ranks)
+    own = {StageId(model.name, stage): cost for stage, cost in variant.stages.items() if is_whole or stage in ON_RANKS}
     # Halves of the ranks that take a pass each divide its tokens among fewer, and have NCCL's buffers of their own.
     groups = [ranks, ranks // 2] if ranks in model.halved else [ranks]
     parts = max(min(groups) // 2, 1)  # a rank's exchanges take about as much memory as its fraction of the tokens
     stages = {
-        place: _on_ranks(cost, share=shares.get(place.stage, 1.0), parts=parts if place.stage in SAMPLING else 1)
-        for place, cost in own.items()
+        stage_id: _on_ranks(cost, fraction=fractions.get(stage_id.stage, 1.0), parts=parts if stage_id.stage in SAMPLING else 1)
+        for stage_id, cost in own.items()
     }
     return SharedGroup(
         model.name if is_whole else str(next(iter(own))),
@@ -72,7 +72,7 @@ def shared_group(model: ModelCost, variant: Variant, gpu: GPUKind, *, ranks: int
     )
 
 
-def _shares_of_seconds(model: ModelCost, gpu: GPUKind, *, ranks: int) -> Mapping[str, float]:
+def _time_fractions(model: ModelCost, gpu: GPUKind, *, ranks: int) -> Mapping[str, float]:
     """Return each stage's seconds on the ranks, over its seconds on one GPU while a queue lets it batch. Ranks take no batches."""
     alone: dict[str, float] = {}
     together: dict[str, float] = {}
@@ -84,9 +84,9 @@ def _shares_of_seconds(model: ModelCost, gpu: GPUKind, *, ranks: int) -> Mapping
     return {stage: together[stage] / seconds for stage, seconds in alone.items() if seconds}
 
 
-def _on_ranks(cost: StageCost, *, share: float, parts: int) -> StageCost:
-    """Return a stage with this `share` of its seconds, and one of this many `parts` of its working memory."""
+def _on_ranks(cost: StageCost, *, fraction: float, parts: int) -> StageCost:
+    """Return a stage with this `fraction` of its seconds, and one of this many `parts` of its working memory."""
     ways = [
-        Way(working=way.working / parts, seconds={sheet: share * seconds for sheet, seconds in way.seconds.items()}) for way in cost.ways
+        Way(working=way.working / parts, seconds={sheet: fraction * seconds for sheet, seconds in way.seconds.items()}) for way in cost.ways
     ]
     return cost.model_copy(update={"ways": tuple(ways)})

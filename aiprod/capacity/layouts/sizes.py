@@ -8,7 +8,7 @@ from itertools import accumulate, islice
 from aiprod.capacity.gpus import format_bytes
 from aiprod.capacity.layouts.arrangements import thin_out
 from aiprod.capacity.layouts.costs import ModelCost, Variant
-from aiprod.capacity.layouts.layout import GOAL, HOST, MAX_THREADS, Deployment, Layout, Machine, Place
+from aiprod.capacity.layouts.layout import GOAL, HOST, MAX_THREADS, Deployment, Layout, Machine, StageId
 from aiprod.capacity.layouts.processes import JOBS_A_GPU, Process
 from aiprod.capacity.layouts.throughput import Flow, Load, Supply
 from aiprod.capacity.memory.host_memory import node_bytes
@@ -17,7 +17,7 @@ from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB
 from deployments.config.defaults import MAX_TOGETHER
 
 RAY_UNITS = 10_000  # Ray counts a GPU in this many units
-TURN = 0.6  # GPU fraction of replicas that replace each other on a GPU; above half, so that Ray never puts two on one
+SWAPPING_FRACTION = 0.6  # GPU fraction of replicas that replace each other on a GPU; above half, so that Ray never puts two on one
 BATCH_SLOTS = MAX_TOGETHER + 2  # job slots for a full batch, plus one job that is being encoded and one that is being decoded
 GROUPS_LIMIT = "the groups of ranks, which divide the cards in larger parts than single replicas"
 SHARED_GROUP_LIMIT = "the ranks' exchanges, and the stages that use no ranks"
@@ -45,13 +45,13 @@ def size_layout(
         limits.append(f"the host: encoding needs {needed_cores:.1f} cores, and has {cores:g}")
 
     pairs = list(zip(models, variants, strict=True))
-    order = [Place(model.name, stage) for model, variant in pairs for stage in variant.stages]
+    order = [StageId(model.name, stage) for model, variant in pairs for stage in variant.stages]
     processes = sorted(flow.seconds, key=lambda each: order.index(next(iter(each.stages))))
     deployments = [_deployment(each, flow, full, supplies, period=period) for each in processes]
     is_shared = all(each.is_shared for each in processes)
     if not is_shared:
-        unloaded = [Place(model.name, stage) for model in models for stage in model.unloaded]
-        deployments += [Deployment(str(place), (place,), {}, gpus=0, busy=0) for place in unloaded]
+        unloaded = [StageId(model.name, stage) for model in models for stage in model.unloaded]
+        deployments += [Deployment(str(stage_id), (stage_id,), {}, gpus=0, busy=0) for stage_id in unloaded]
     gpus = sum(load.count for load in flow.loads)
     return Layout(
         form="shared" if is_shared else "pools",
@@ -59,14 +59,14 @@ def size_layout(
         options={model.name: variant.options for model, variant in pairs},
         videos={model.name: model.video for model in models if model.video},
         pools=tuple(_pool(name, flow, full) for name in sorted({load.pool for load in flow.loads})),
-        cards=tuple(each.card for each in supplies for _ in range(each.count)),
+        gpu_kinds=tuple(each.gpu_kind for each in supplies for _ in range(each.count)),
         unused=_unused(flow, supplies),
         deployments=tuple(deployments),
         videos_per_hour=3600 / period,
         use=use,
         bottleneck=HOST if period > flow.period else _slowest_stage(flow),
         limit="; ".join(limits) or None,
-        moves=any(each.moves_on(load.supply.card) for load in flow.loads for each in load.processes),
+        moves=any(each.moves_on(load.supply.gpu_kind) for load in flow.loads for each in load.processes),
         cores=needed_cores,
         slots=max(JOBS_A_GPU * gpus + math.ceil(min(needed_cores, gpus)), BATCH_SLOTS),
         is_fixed=machine is not None,
@@ -94,23 +94,23 @@ def _slowest_stage(flow: Flow) -> str:
     process = flow.bottleneck
     if not process.is_shared:
         return process.name
-    sheet = next(load.supply.card.sheet for load in flow.loads if process in load.processes)
-    return str(max(process.stages, key=lambda place: process.stages[place].ways[0].seconds[sheet]))
+    sheet = next(load.supply.gpu_kind.sheet for load in flow.loads if process in load.processes)
+    return str(max(process.stages, key=lambda stage_id: process.stages[stage_id].ways[0].seconds[sheet]))
 
 
 def _memory_limit(flow: Flow, supplies: Sequence[Supply], machine: Machine | None) -> str:
     """Say which lack of memory keeps the GPUs idle. If everything fitted on each GPU, none would be."""
-    gpu = min((each.card for each in supplies), key=lambda gpu: gpu.memory_gb)
+    gpu = min((each.gpu_kind for each in supplies), key=lambda gpu: gpu.memory_gb)
     processes = list(flow.seconds)
     idle = sum(_unused(flow, supplies).values())
     is_shared = flow.bottleneck.is_shared
-    peaks = [each.peak_on(gpu) if is_shared else each.least for each in processes]
+    peaks = [each.peak_on(gpu) if is_shared else each.min_bytes for each in processes]
     offloaded = sum(each.offloaded for each in processes)
-    if idle and not all(gpu.fits(each.least) for each in processes):
+    if idle and not all(gpu.fits(each.min_bytes) for each in processes):
         effect = f"so {idle} of the GPUs can take no work"
     elif idle and machine is not None and (offloaded or flow.bottleneck.moves_on(gpu)):
-        main_memory = format_bytes(machine.main_memory)
-        effect = f"and {main_memory} of RAM cannot hold the weights for {idle} of the GPUs"
+        ram = format_bytes(machine.ram)
+        effect = f"and {ram} of RAM cannot hold the weights for {idle} of the GPUs"
     elif offloaded:
         effect = "so it waits for offloaded weights"
     elif len(processes) == 1:
@@ -135,24 +135,24 @@ def _deployment(
     own = [load for load in flow.loads if process in load.processes]
     positions = tuple(sorted({each for load in own for each in load.positions}))
     pools = {load.pool for load in flow.loads if not load.positions}
-    in_turn = {pool for pool in pools if process in _members(pool, flow, full)[1]}
-    on_gpus = Counter(dict.fromkeys(in_turn, 0))
+    swapping = {pool for pool in pools if process in _members(pool, flow, full)[1]}
+    on_gpus = Counter(dict.fromkeys(swapping, 0))
     for load in own:
         on_gpus[load.pool] += load.count
     replicas = {pool: count // process.ranks for pool, count in on_gpus.items()}
-    cards = [gpu for load, numbers in _number_gpus(flow, supplies) if process in load.processes for gpu in numbers]
-    gpus = int(process.ranks > 1) if positions else min(_share_of(process, pool, flow, full) for pool in replicas)
-    room = flow.rooms[process]
+    gpu_indices = [gpu for load, numbers in _number_gpus(flow, supplies) if process in load.processes for gpu in numbers]
+    gpus = int(process.ranks > 1) if positions else min(_fraction_of(process, pool, flow, full) for pool in replicas)
+    budget = flow.budgets[process]
     return Deployment(
         name=process.name,
-        places=tuple(process.stages),
+        stage_ids=tuple(process.stages),
         replicas=dict(sorted(replicas.items())),
         gpus=gpus,
         busy=flow.seconds[process] / period if process.work else 0.0,
-        cards=tuple(sorted(cards)),
-        takes_turns=bool(in_turn),
-        room=room if process.tiles and gpus < 1 else None,
-        batch=_largest_batch(process, room) if process.samples and gpus < 1 else None,
+        gpu_indices=tuple(sorted(gpu_indices)),
+        swaps_gpus=bool(swapping),
+        budget=budget if process.tiles and gpus < 1 else None,
+        batch=_largest_batch(process, budget) if process.samples and gpus < 1 else None,
         loaded=max(process.weights, process.offloaded),
         ranks=process.ranks,
         positions=() if process.ranks > 1 else positions,
@@ -195,27 +195,27 @@ def _members(pool: str, flow: Flow, full: Flow) -> tuple[set[Process], set[Proce
     return present & everywhere, present.union(*possible) - everywhere
 
 
-def _share_of(process: Process, pool: str, flow: Flow, full: Flow) -> float:
+def _fraction_of(process: Process, pool: str, flow: Flow, full: Flow) -> float:
     """Return a fraction of a GPU with which all replicas find a GPU, in whatever order they start."""
-    together, in_turn = _members(pool, flow, full)
-    if process in in_turn:
-        return TURN if together else 1
-    return equal_share(len(together), of=1 - TURN if in_turn else 1)
+    together, swapping = _members(pool, flow, full)
+    if process in swapping:
+        return SWAPPING_FRACTION if together else 1
+    return equal_fraction(len(together), of=1 - SWAPPING_FRACTION if swapping else 1)
 
 
-def equal_share(count: int, *, of: float = 1) -> float:
+def equal_fraction(count: int, *, of: float = 1) -> float:
     """Divide a fraction of a GPU, rounding down."""
     return round(RAY_UNITS * of) // count / RAY_UNITS
 
 
-def _largest_batch(process: Process, room: float) -> int:
+def _largest_batch(process: Process, budget: float) -> int:
     """Return the largest batch that stays within a memory budget.
 
     A replica admits requests by the memory that is free at the moment. So without a limit a batch
     could take what a neighbour needs meanwhile.
     """
     batch = MAX_TOGETHER
-    while batch > 1 and batch * process.working > room:
+    while batch > 1 and batch * process.working > budget:
         batch //= 2  # a replica tries powers of two
     return batch
 
@@ -231,17 +231,17 @@ def _pool(name: str, flow: Flow, full: Flow) -> Pool:
             [each for each, maximum in positions.items() for _ in range(gpus if each.ranks > 1 else min(maximum, flow.replicas(each)))]
         ]
     else:
-        together, in_turn = _members(name, flow, full)
-        nodes = [[*together, each] for each in in_turn] or [list(together)]
-    size = max(node_bytes(each.main_memory_on(given.card) for each in node) for node in nodes)
+        together, swapping = _members(name, flow, full)
+        nodes = [[*together, each] for each in swapping] or [list(together)]
+    size = max(node_bytes(each.ram_on(given.gpu_kind) for each in node) for node in nodes)
     cores = 1 + max(sum(_cores(each, flow) for each in node) for node in nodes)
     count = sum(load.count for load in loads) // gpus
-    kept = count * given.min // given.max
+    given_min = count * given.min // given.max
     sizes = {
         "name": name,
         "part_of": given.part_of or (given.name if name != given.name else None),
         "gpus": gpus,
-        "min": max(min(len(nodes), count), kept),
+        "min": max(min(len(nodes), count), given_min),
         "max": count,
         "cpus": gpus * (_cpus_a_gpu(given) or 0) or cores,
         "memory": f"{max(math.ceil(size / 2**30), gpus * given.gibibytes_a_gpu)}Gi",

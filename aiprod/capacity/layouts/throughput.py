@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from aiprod.capacity.gpus import GPUKind
-from aiprod.capacity.layouts.processes import Process, Time, divide_room
+from aiprod.capacity.layouts.processes import Process, Time, divide_memory
 from aiprod.capacity.pools import Pool
 
 MIN_SECONDS = 1e-9  # time assumed for a stage without work
@@ -22,7 +22,7 @@ class Supply:
     """The GPUs available in one of the user's pools. `speed` is the videos a second that one would make with unlimited memory."""
 
     pool: Pool
-    card: GPUKind
+    gpu_kind: GPUKind
     count: int
     speed: float
 
@@ -45,13 +45,13 @@ class Load:
 class Flow:
     """The steady state of an arrangement, which finishes one video every `period` seconds.
 
-    rooms      the bytes beside its weights that a process has on each of its GPUs
+    budgets    the bytes beside its weights that a process has on each of its GPUs
     seconds    what each replica of a process takes of its GPU in one `period`
     computing  the speeds of all GPUs, each times the fraction of the time for which it computes
     """
 
     loads: Sequence[Load]
-    rooms: Mapping[Process, float]
+    budgets: Mapping[Process, float]
     seconds: Mapping[Process, float]
     period: float
     bottleneck: Process
@@ -61,14 +61,14 @@ class Flow:
         return sum(load.count for load in self.loads if process in load.processes)
 
 
-def find_flow(loads: Sequence[Load], rooms: Mapping[Process, float] | None = None) -> Flow:
+def find_flow(loads: Sequence[Load], budgets: Mapping[Process, float] | None = None) -> Flow:
     """Compute the steady state. By default the processes on each GPU divide its free memory."""
-    rooms = rooms or _min_rooms(loads)
+    budgets = budgets or _min_budgets(loads)
     times: dict[tuple[Process, Supply], Time] = {}
     rates = defaultdict[Process, list[tuple[Load, float]]](list)
     for load in loads:
         for process in load.processes:
-            time = times[process, load.supply] = process.time_on(load.supply.card, rooms[process])
+            time = times[process, load.supply] = process.time_on(load.supply.gpu_kind, budgets[process])
             rates[process].append((load, load.count / max(time.total, MIN_SECONDS)))
     seconds = {process: 1 / sum(rate for _, rate in own) for process, own in rates.items()}
 
@@ -76,19 +76,19 @@ def find_flow(loads: Sequence[Load], rooms: Mapping[Process, float] | None = Non
     computed = 0.0
     for process, own in rates.items():
         for load, rate in own:
-            share = rate * seconds[process]  # of the process's work, which these GPUs do
+            fraction = rate * seconds[process]  # of the process's work, which these GPUs do
             slices = sum(min(seconds[each], seconds[process]) for each in load.processes)
-            periods[process] += share * slices
-            computed += share * times[process, load.supply].computing * load.supply.speed
+            periods[process] += fraction * slices
+            computed += fraction * times[process, load.supply].computing * load.supply.speed
     bottleneck = max(periods, key=periods.__getitem__)
     period = max(periods[bottleneck], computed / sum(load.count * load.supply.speed for load in loads))
-    return Flow(loads, rooms, seconds, period, bottleneck, computed / period)
+    return Flow(loads, budgets, seconds, period, bottleneck, computed / period)
 
 
-def _min_rooms(loads: Sequence[Load]) -> dict[Process, float]:
+def _min_budgets(loads: Sequence[Load]) -> dict[Process, float]:
     """Return the memory budget of each process on its fullest GPU, since its replicas have one config."""
-    rooms: dict[Process, float] = {}
+    budgets: dict[Process, float] = {}
     for load in loads:
-        for process, room in divide_room(load.processes, load.supply.card).items():
-            rooms[process] = min(room, rooms.get(process, math.inf))
-    return rooms
+        for process, budget in divide_memory(load.processes, load.supply.gpu_kind).items():
+            budgets[process] = min(budget, budgets.get(process, math.inf))
+    return budgets

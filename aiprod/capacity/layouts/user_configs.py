@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from aiprod.capacity.layouts.applications import Options
-from aiprod.capacity.layouts.layout import Place
+from aiprod.capacity.layouts.layout import StageId
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.stage_table import STAGES
 from deployments.config.defaults import FAMILY_BUILDER, SHARED, SHARED_BUILDER
@@ -15,32 +15,32 @@ def keep_user_configs(given: Sequence[Options], planned: Sequence[Options]) -> N
 
     Raises InvalidRequestError for a setting that models with one pool cannot share.
     """
-    own = {place: each.get("user_config") or {} for place, each in _stages(given)}
-    for place, deployment in _stages(planned):
-        is_newly_split = place.stage == "denoiser_2" and place not in own
-        source = Place(place.family, "denoiser") if is_newly_split else place
-        _merge(own.get(source, {}), deployment, place)
+    own = {stage_id: each.get("user_config") or {} for stage_id, each in _stages(given)}
+    for stage_id, deployment in _stages(planned):
+        is_newly_split = stage_id.stage == "denoiser_2" and stage_id not in own
+        source = StageId(stage_id.family, "denoiser") if is_newly_split else stage_id
+        _merge(own.get(source, {}), deployment, stage_id)
 
 
-def _stages(applications: Sequence[Options]) -> Iterator[tuple[Place, Options]]:
+def _stages(applications: Sequence[Options]) -> Iterator[tuple[StageId, Options]]:
     """Yield each stage with the deployment that serves it."""
     for application in applications:
         args = application["args"]
         for deployment in application.get("deployments") or []:
             if application["import_path"] == FAMILY_BUILDER:
-                yield Place(args["name"], deployment["name"]), deployment
+                yield StageId(args["name"], deployment["name"]), deployment
             elif application["import_path"] == SHARED_BUILDER:
                 for family in args["families"]:
                     for stage in args.get("stages") or STAGES:
-                        yield Place(family["name"], stage), deployment
+                        yield StageId(family["name"], stage), deployment
 
 
-def _merge(settings: Mapping[str, Any], deployment: Options, place: Place) -> None:
+def _merge(settings: Mapping[str, Any], deployment: Options, stage_id: StageId) -> None:
     is_shared = deployment["name"] == SHARED
     applies = {
         "threads": False,
         "min_ranks": False,
-        "prompts": place.stage == "text_encoder",
+        "prompts": stage_id.stage == "text_encoder",
         "jobs_per_round": is_shared,
     }
     for name, value in settings.items():
@@ -53,7 +53,7 @@ def _merge(settings: Mapping[str, Any], deployment: Options, place: Place) -> No
         elif name == "batch":
             merged[name] = min(present, value)
         elif present != value or (name == "weights" and is_shared):
-            problem = f"{place}.user_config.{name} is {value!r}, and other models share its pool"
+            problem = f"{stage_id}.user_config.{name} is {value!r}, and other models share its pool"
             way_out = "name them in the family's args" if name == "weights" else "give all the same"
             raise InvalidRequestError(f"config: {problem}; {way_out}", field="config")
         else:

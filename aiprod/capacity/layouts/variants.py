@@ -181,11 +181,11 @@ def _variant(
         work = works[stage]
         stored = work.weights * stored_fractions(family).get(stage, 1)
         networks: dict[str, float] = {}
-        for name, share in _network_shares(family, stage).items():
+        for name, fraction in _network_fractions(family, stage).items():
             key = keys.get((stage, name), f"{family.name}.{stage}.{name}")
             if (form := family.options.of_network(name)) != model.family.options.of_network(name):
                 key = f"{key} {form}"
-            networks[key] = share * stored
+            networks[key] = fraction * stored
         stages[stage] = stage_cost(
             stage,
             networks,
@@ -200,7 +200,7 @@ def _variant(
     return Variant(options=options, stages=stages)
 
 
-def _network_shares(family: Family, stage: str) -> dict[str, float]:
+def _network_fractions(family: Family, stage: str) -> dict[str, float]:
     networks = networks_in(family, stage)
     if len(networks) < 2:
         return {networks[0].name if networks else stage: 1.0}

@@ -8,7 +8,7 @@ from typing import Any
 from aiprod.capacity.calibration import COMPLETED, Receipt
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import CallCost, Way
-from aiprod.capacity.layouts.layout import Place
+from aiprod.capacity.layouts.layout import StageId
 from aiprod.capacity.layouts.variants import ModelWork, StageWork
 from aiprod.capacity.sample_requests import PROMPT, grey_image
 from aiprod.capacity.timing.times import Times
@@ -16,7 +16,7 @@ from aiprod.capacity.traffic import Traffic
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import WITH_MEDIA
-from aiprod_components.plan import split_place
+from aiprod_components.plan import split_stage
 from deployments.jobs.work import graph_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RENAMED, PlannedRequest, RequestReader
@@ -29,7 +29,7 @@ Job = Mapping[str, Any]  # a job as the API returns it
 class Seconds:
     """A stage's measured seconds on the GPU and on the host, for an average video of the traffic."""
 
-    card: float = 0.0
+    gpu: float = 0.0
     host: float = 0.0
 
 
@@ -49,8 +49,8 @@ def plan_requests(
     requests = requests or [({"model": name}, 1.0) for name in names]
     total = sum(weight for _, weight in requests)
     planned = [(_plan({"model": names[0], **body}, reader), weight / total) for body, weight in requests]
-    asked = {each.family.name for each, _ in planned}
-    return planned + [(_plan({"model": name}, reader), 0.0) for name in names if name not in asked]
+    requested = {each.family.name for each, _ in planned}
+    return planned + [(_plan({"model": name}, reader), 0.0) for name in names if name not in requested]
 
 
 def _plan(body: Mapping[str, Any], reader: RequestReader) -> PlannedRequest:
@@ -101,14 +101,14 @@ def _model_of(job: Job) -> str:
     return job["model"].partition("/")[0]
 
 
-def seconds_of_jobs(jobs: Sequence[Job]) -> dict[Place, Seconds]:
+def seconds_of_jobs(jobs: Sequence[Job]) -> dict[StageId, Seconds]:
     """Return the mean of the receipts. Steps that were found in the cache count as no work."""
-    seconds = defaultdict[Place, Seconds](Seconds)
+    seconds = defaultdict[StageId, Seconds](Seconds)
     for job in jobs:
         for receipt in map(Receipt.model_validate, job["stages"]):
-            mean = seconds[Place(*split_place(receipt.stage, family=_model_of(job)))]
+            mean = seconds[StageId(*split_stage(receipt.stage, family=_model_of(job)))]
             if not receipt.cache_hit:
-                mean.card += receipt.run_seconds / len(jobs)
+                mean.gpu += receipt.run_seconds / len(jobs)
                 mean.host += receipt.host_seconds / len(jobs)
     return dict(seconds)
 
@@ -117,26 +117,26 @@ def seconds_of_times(
     times: Times,
     requests: Sequence[Typical],
     families: Sequence[Family],
-) -> dict[Place, Seconds]:
+) -> dict[StageId, Seconds]:
     """Return what the requests take in the stages that a file of times has."""
-    seconds = defaultdict[Place, Seconds](Seconds)
-    for planned, share in plan_requests(requests, families):
+    seconds = defaultdict[StageId, Seconds](Seconds)
+    for planned, fraction in plan_requests(requests, families):
         for task in graph_of(planned.plan).tasks:
             if time := times.stages.get(task.family, {}).get(task.stage):
-                mean = seconds[Place(task.family, task.stage)]
-                mean.card += share * time.seconds(task.units)
-                mean.host += share * time.host_seconds(task.units)
+                mean = seconds[StageId(task.family, task.stage)]
+                mean.gpu += fraction * time.seconds(task.units)
+                mean.host += fraction * time.host_seconds(task.units)
     return dict(seconds)
 
 
-def with_measured(model: ModelWork, seconds: Mapping[Place, Seconds], gpu: GPUKind) -> ModelWork:
+def with_measured(model: ModelWork, seconds: Mapping[StageId, Seconds], gpu: GPUKind) -> ModelWork:
     """Return the model with the seconds that were measured on a GPU. Other GPUs keep their proportion."""
-    own = {place.stage: each for place, each in seconds.items() if place.family == model.family.name}
+    own = {stage_id.stage: each for stage_id, each in seconds.items() if stage_id.family == model.family.name}
     if "denoiser_2" in own and "denoiser_2" not in model.stages:  # measured with `split`
         first = own.get("denoiser", Seconds())
         second = own["denoiser_2"]
-        own["denoiser"] = Seconds(first.card + second.card, first.host + second.host)
-        model = replace(model, second=second.card / (own["denoiser"].card or 1))
+        own["denoiser"] = Seconds(first.gpu + second.gpu, first.host + second.host)
+        model = replace(model, second=second.gpu / (own["denoiser"].gpu or 1))
     stages = dict(model.stages)
     for stage in stages.keys() & own.keys():
         stages[stage] = _corrected(stages[stage], own[stage], gpu)
@@ -149,7 +149,7 @@ def with_measured(model: ModelWork, seconds: Mapping[Place, Seconds], gpu: GPUKi
         if call.stage not in own or not means[call.stage]:
             return call
         part = call.seconds[gpu.sheet] / means[call.stage]
-        return _timed_call(call, gpu, seconds=part * own[call.stage].card, host=part * own[call.stage].host)
+        return _timed_call(call, gpu, seconds=part * own[call.stage].gpu, host=part * own[call.stage].host)
 
     return _with_calls(replace(model, stages=stages), scaled)
 
@@ -184,8 +184,8 @@ def _with_calls(model: ModelWork, change: Callable[[CallCost], CallCost]) -> Mod
 def _corrected(work: StageWork, measured: Seconds, gpu: GPUKind) -> StageWork:
     first = work.ways[0]
     if computed := first.seconds[gpu.sheet]:
-        ways = work.scaled(measured.card / computed).ways
+        ways = work.scaled(measured.gpu / computed).ways
     else:
-        ways = (Way(working=first.working, seconds=dict.fromkeys(first.seconds, measured.card)),)
+        ways = (Way(working=first.working, seconds=dict.fromkeys(first.seconds, measured.gpu)),)
     # A receipt has the time on the clock, in which several cores may have worked.
     return replace(work, ways=ways, host_seconds=max(work.host_seconds, measured.host))

@@ -8,7 +8,7 @@ from typing import Any
 
 from aiprod.capacity.gpus import GPUS, GPUKind, format_bytes
 from aiprod.capacity.layouts.costs import Way, stage_cost
-from aiprod.capacity.layouts.layout import Place
+from aiprod.capacity.layouts.layout import StageId
 from aiprod.capacity.layouts.processes import Process, shared_process
 from aiprod.capacity.layouts.variants import ModelWork, StageWork, own_costs, streamed_bytes
 from aiprod.capacity.memory.placed_stages import divides_tokens
@@ -44,7 +44,7 @@ class StageFit:
     peak: float
     main_memory: float
     fits: bool
-    cards: tuple[str, ...]
+    fitting_gpus: tuple[str, ...]
     ways_out: tuple[str, ...]
     loras: float
     streamed: float = 0.0
@@ -84,7 +84,7 @@ class ProcessFit:
     main_memory: float
 
 
-def fit(rehearsal: Rehearsal, family: Family, card: GPUKind) -> list[StageFit]:
+def fit(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> list[StageFit]:
     """Return for each stage whether it fits on a GPU of its own."""
 
     def fitted(stage: str, needs: StageNeeds) -> StageFit:
@@ -92,9 +92,9 @@ def fit(rehearsal: Rehearsal, family: Family, card: GPUKind) -> list[StageFit]:
         # On a smaller GPU a VAE takes smaller tiles.
         minimum = peak if GPUS[0].fits(peak) else memory_of(family, stage, rehearsal.needs_in(NO_BUDGET, stage))[0]
         gpus = tuple(each.name for each in GPUS if each.fits(minimum))
-        ways_out = () if card.fits(peak) else tuple(_ways_out(stage, needs, rehearsal, family, card))
+        ways_out = () if gpu.fits(peak) else tuple(_ways_out(stage, needs, rehearsal, family, gpu))
         streamed = streamed_bytes(family, stage, weights=needs.weights, passes=rehearsal.passes_of(stage))
-        return StageFit(stage, needs, peak, main_memory, card.fits(peak), gpus, ways_out, loras_on_gpu(family, stage), streamed)
+        return StageFit(stage, needs, peak, main_memory, gpu.fits(peak), gpus, ways_out, loras_on_gpu(family, stage), streamed)
 
     return [fitted(stage, needs) for stage, needs in rehearsal.stages.items()]
 
@@ -107,10 +107,10 @@ def fit_together(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> ProcessF
         weights=process.weights,
         peak=process.peak_on(gpu),
         moves=process.moves_on(gpu),
-        loras=sum(added[place.stage] * cost.loras for place, cost in process.stages.items()),
+        loras=sum(added[stage_id.stage] * cost.loras for stage_id, cost in process.stages.items()),
         host_loras=process.host_loras,
         waiting=process.buffers,
-        main_memory=process.main_memory_on(gpu),
+        main_memory=process.ram_on(gpu),
     )
 
 
@@ -133,21 +133,21 @@ def _shared_process(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Proce
             weights = needs.weights / stored_fractions(family).get(stage, 1)
             works[stage] = StageWork(weights, (way,), passes=rehearsal.passes_of(stage))
         costs = own_costs(ModelWork({}, family, works))
-        return shared_process({Place(family.name, stage): cost for stage, cost in costs.items()}, [family.name])
+        return shared_process({StageId(family.name, stage): cost for stage, cost in costs.items()}, [family.name])
 
     process = process_with(rehearsal.stages)
     decoder = rehearsal.stages.get("vae_decoder")
     if decoder is None or not gpu.fits(process.weights) or not process.moves_on(gpu):
         return process
-    room = budget_in_shared_process(gpu.memory_gb * 1e9, weights=process.weights, own=decoder.weights)
-    return process_with({stage: rehearsal.needs_in(room, stage) for stage in rehearsal.stages})
+    budget = budget_in_shared_process(gpu.memory_gb * 1e9, weights=process.weights, own=decoder.weights)
+    return process_with({stage: rehearsal.needs_in(budget, stage) for stage in rehearsal.stages})
 
 
 def memory_of(family: Family, stage: str, needs: StageNeeds) -> tuple[float, float]:
     """Return a stage's peak GPU memory and peak RAM, in bytes."""
     way = Way(working=needs.working, seconds={})
     cost = stage_cost(stage, {stage: needs.weights}, [way], resident=resident_fractions(family).get(stage, 1))
-    return cost.least, cost.offloaded
+    return cost.min_bytes, cost.offloaded
 
 
 def find_enough(savings: Sequence[Saving], fits: Callable[[Sequence[Saving]], bool]) -> Iterator[Sequence[Saving]]:
@@ -219,12 +219,12 @@ def describe(fits: list[StageFit], gpu: GPUKind) -> list[dict[str, Any]]:
             "moved_gb": round(each.needs.moved / 1e9, 3),
             "launches": round(each.needs.launches),
             "seconds": known(each.seconds(gpu)),
-            "card_seconds": known(each.needs.card_seconds(gpu)),
+            "card_seconds": known(each.needs.gpu_seconds(gpu)),
             "launch_seconds": known(each.needs.launch_seconds(gpu)),
             "offload_seconds": known(gpu.copy_seconds(each.streamed)),
             "host_cpu_seconds": round(each.needs.host_cpu_seconds, 2),
             "fits": each.fits,
-            "cards": list(each.cards),
+            "cards": list(each.fitting_gpus),
             "ways_out": list(each.ways_out),
         }
         for each in fits

@@ -42,7 +42,7 @@ def find_warnings(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iter
         needs = _needs_of(group, family, rehearsal, gpu)
         if not _fits(needs, gpu):
             problem = f"the default video of {family.name} ({request.video.describe()}) may run out of memory on {_title(gpu)}"
-            taken = f"it needs {format_bytes(sum(each.least for each in _processes(needs)))} and a margin"
+            taken = f"it needs {format_bytes(sum(each.min_bytes for each in _processes(needs)))} and a margin"
             yield f"{describe_group(group)}: {problem}, {taken}; ask for smaller videos, or {_way_out(group, family, rehearsal, gpu)}"
 
 
@@ -61,10 +61,10 @@ def _needs_of(
     processes = sum(each.replicas for each in group)
     for each in group:
         if each.family == family.name and rehearsal.calls(each.stage):
-            room = budget_in_pool(gpu.memory_gb * 1e9, weights=weights, fraction=each.gpus, processes=processes)
-            if each.room is not None:
-                room = MemoryBudget(each.room, each.room)
-            needs[each] = rehearsal.needs_in(room, each.stage, (changed or {}).get(each.stage))
+            budget = budget_in_pool(gpu.memory_gb * 1e9, weights=weights, fraction=each.gpus, processes=processes)
+            if each.budget is not None:
+                budget = MemoryBudget(each.budget, each.budget)
+            needs[each] = rehearsal.needs_in(budget, each.stage, (changed or {}).get(each.stage))
     return needs
 
 
@@ -96,8 +96,10 @@ def _fitting_options(group: Group, family: Family, rehearsal: Rehearsal, gpu: GP
 
     def fits(chosen: Sequence[Saving]) -> bool:
         changed = {stage: with_saving(family, saving) for saving in chosen if saving is not OFFLOAD for stage in saving.stages}
-        shares = family.offload_fractions if OFFLOAD in chosen else {}
-        placed = [replace(each, resident=shares.get(each.stage, each.resident)) if each.family == family.name else each for each in group]
+        fractions = family.offload_fractions if OFFLOAD in chosen else {}
+        placed = [
+            replace(each, resident=fractions.get(each.stage, each.resident)) if each.family == family.name else each for each in group
+        ]
         return _fits(_needs_of(placed, family, rehearsal, gpu, changed), gpu)
 
     for offered in (savings, [*savings, OFFLOAD]) if family.options.can_offload else (savings,):

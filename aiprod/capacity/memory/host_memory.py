@@ -29,6 +29,6 @@ def node_bytes(processes: Iterable[float]) -> float:
     return (PROCESS_BYTES + sum(PROCESS_BYTES + each for each in processes)) / USABLE
 
 
-def room_for_weights() -> float:
+def ram_for_weights() -> float:
     """Return the bytes of this machine's RAM that weights may take."""
     return FOR_WEIGHTS * total_bytes()

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import Way, stage_cost
-from aiprod.capacity.layouts.layout import Place
+from aiprod.capacity.layouts.layout import StageId
 from aiprod.capacity.layouts.processes import Process
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import added_fractions, resident_fractions, stored_fractions, weight_bytes
@@ -34,8 +34,8 @@ class PlacedStage:
     is_certain: bool  # whether it starts with the server, and keeps all its weights on the GPU while it computes
     shared: str | None = None  # name of its shared process, in which one stage computes at a time and the others can be swapped out
     added: float = 1.0  # fraction of its weights that no earlier stage of that process has
-    cards: str = ""  # the GPUs that its deployment names, if any
-    room: float | None = None  # the memory budget that its deployment states, if any
+    named_gpus: str = ""  # the GPUs that its deployment names, if any
+    budget: float | None = None  # the memory budget that its deployment states, if any
     processes: int = 1  # ranks of all replicas that it starts with
     is_in_group: bool = False  # whether it uses the ranks of a shared process
     groups: Sequence[int] = field(default=(), hash=False)  # sizes of the groups of ranks in which it computes
@@ -48,13 +48,13 @@ class PlacedStage:
         """Return a replica with this stage alone. `working` is what all of its ranks need beside the weights."""
         way = Way(working=working / self.ranks, seconds={})
         cost = stage_cost(self.stage, {self.name: weights}, [way], resident=self.resident)
-        return Process(self.name, {Place(self.family, self.stage): cost})
+        return Process(self.name, {StageId(self.family, self.stage): cost})
 
 
-class MainMemory(NamedTuple):
+class WeightsInRAM(NamedTuple):
     """The bytes of weights in a machine's RAM: the minimum, those that are `waiting` there, and more while all are `loading`."""
 
-    least: float
+    min_bytes: float
     waiting: float
     loading: float
 
@@ -78,39 +78,39 @@ def find_placed_stages(config: ServeConfig, families: Sequence[Family]) -> list[
         process: list[PlacedStage] = []
         for deployment, family in product(shared.deployments, (by_name[each.name] for each in shared.args.families)):
             process += _place(family, shared.args.stages_of(family), deployment, shared=shared.name)
-        shares = added_fractions([(by_name[each.family], each.stage) for each in process])
-        placed += [replace(each, added=added) for each, added in zip(process, shares, strict=True)]
+        fractions = added_fractions([(by_name[each.family], each.stage) for each in process])
+        placed += [replace(each, added=added) for each, added in zip(process, fractions, strict=True)]
     return placed
 
 
 def _place(family: Family, stages: Sequence[str], deployment: Deployment, *, shared: str | None = None) -> list[PlacedStage]:
     gpus = deployment.ray_actor_options.num_gpus
     ranks = deployment.ranks
-    shares = stored_fractions(family)
+    fractions = stored_fractions(family)
     offloaded = resident_fractions(family)
-    cards = deployment.variables.get(GPUS, "")
-    room = read_vae_memory(deployment.variables.get(VAE_MEMORY))
+    named_gpus = deployment.variables.get(GPUS, "")
+    budget = read_vae_memory(deployment.variables.get(VAE_MEMORY))
     groups = (ranks,) if deployment.stage_config.min_ranks is None else subgroup_sizes(ranks)
     fewest = deployment.stage_config.min_ranks or ranks
     return [
         PlacedStage(
             family.name,
             stage,
-            weights=weight_bytes(family, stage) * shares.get(stage, 1),
+            weights=weight_bytes(family, stage) * fractions.get(stage, 1),
             resident=offloaded.get(stage, 1),
             gpus=gpus,
-            replicas=1 if deployment.is_autoscaled or cards else max(min(deployment.first_replicas, int(1 / gpus)), 1),
+            replicas=1 if deployment.is_autoscaled or named_gpus else max(min(deployment.first_replicas, int(1 / gpus)), 1),
             ranks=fewest if divides_tokens(family, stage, ranks=fewest) else 1,
             is_certain=not deployment.is_autoscaled and not offloaded,
             shared=shared,
-            cards=cards,
-            room=room and room.planned,
+            named_gpus=named_gpus,
+            budget=budget and budget.planned,
             processes=deployment.first_replicas * (ranks if stages_on_ranks(family, [stage]) else 1),
             is_in_group=shared is not None and ranks > 1 and bool(stages_on_ranks(family, [stage])),
             groups=groups,
         )
         for stage in stages
-        if (gpus or cards) and stage in stages_of(family) and stage not in family.missing_weights
+        if (gpus or named_gpus) and stage in stages_of(family) and stage not in family.missing_weights
     ]
 
 
@@ -121,10 +121,10 @@ def divides_tokens(family: Family, stage: str, *, ranks: int) -> bool:
     return family.division.can_split_tokens(ranks) and not family.division.divides_passes(ranks)
 
 
-def certain_groups(placed: Sequence[PlacedStage], *, cards: int) -> list[list[PlacedStage]]:
+def certain_groups(placed: Sequence[PlacedStage], *, gpu_count: int) -> list[list[PlacedStage]]:
     """Return the stages that are on a GPU together wherever Ray puts them: all on a single GPU, and each by itself on several."""
     certain = [each for each in placed if each.is_certain]
-    return _at_once(certain) if cards == 1 else [[each] for each in certain]
+    return _at_once(certain) if gpu_count == 1 else [[each] for each in certain]
 
 
 def rank_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
@@ -139,10 +139,10 @@ def likely_groups(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
     """Return the stages that share a GPU: those that name it, and the others as Ray packs them."""
     on_gpu: dict[str, list[PlacedStage]] = {}
     for each in placed:
-        for gpu in filter(None, each.cards.split(",")):
+        for gpu in filter(None, each.named_gpus.split(",")):
             on_gpu.setdefault(gpu, []).append(each)
     named = [group for stages in dict.fromkeys(map(tuple, on_gpu.values())) for group in _at_once(stages)]
-    return named + _packed([each for each in placed if not each.cards])
+    return named + _packed([each for each in placed if not each.named_gpus])
 
 
 def _packed(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
@@ -165,7 +165,7 @@ def _by_process(placed: Sequence[PlacedStage]) -> list[list[PlacedStage]]:
     return list(processes.values())
 
 
-def main_memory_of(placed: Sequence[PlacedStage], gpu: GPUKind) -> MainMemory:
+def ram_of(placed: Sequence[PlacedStage], gpu: GPUKind) -> WeightsInRAM:
     """Add up the weights of all processes.
 
     The least is that of one GPU, since replicas share the weights that come from the start cache.
@@ -185,9 +185,9 @@ def main_memory_of(placed: Sequence[PlacedStage], gpu: GPUKind) -> MainMemory:
             follower = _process_of(on_ranks, is_shared=False)
             waiting += (on_ranks[0].processes - whole) * follower.waiting_on(gpu)
             loading += (on_ranks[0].processes - whole) * follower.loading_on(gpu)
-    return MainMemory(minimum, waiting, loading)
+    return WeightsInRAM(minimum, waiting, loading)
 
 
 def _process_of(stages: Sequence[PlacedStage], *, is_shared: bool) -> Process:
     alone = [each.process(weights=each.added * each.weights) for each in stages]
-    return Process(stages[0].name, {place: cost for each in alone for place, cost in each.stages.items()}, is_shared=is_shared)
+    return Process(stages[0].name, {stage_id: cost for each in alone for stage_id, cost in each.stages.items()}, is_shared=is_shared)

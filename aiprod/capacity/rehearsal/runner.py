@@ -66,7 +66,7 @@ class StageNeeds:
     def launches(self) -> float:
         return sum(count for each, count in self.operations.items() if not each.is_replayed)
 
-    def card_seconds(self, gpu: GPUKind) -> float:
+    def gpu_seconds(self, gpu: GPUKind) -> float:
         """Return how long a GPU computes."""
         return sum(each.seconds(gpu) * count for each, count in self.operations.items())
 
@@ -76,7 +76,7 @@ class StageNeeds:
 
     def seconds(self, gpu: GPUKind) -> float:
         """Return how long the stage takes with its weights on the GPU. The host launches while the GPU computes."""
-        return max(self.card_seconds(gpu), self.launch_seconds(gpu))
+        return max(self.gpu_seconds(gpu), self.launch_seconds(gpu))
 
     def beside(self, other: "StageNeeds") -> "StageNeeds":
         """Return the needs of two calls to one stage, one after the other."""
@@ -126,10 +126,10 @@ class Rehearsal:
         steps = [step for step in self._plan.steps if step.call.stage == stage]
         return sum(self._plan.work_of(step).network_calls for step in steps)
 
-    def needs_in(self, room: MemoryBudget, stage: str, family: Family | None = None) -> StageNeeds:
+    def needs_in(self, budget: MemoryBudget, stage: str, family: Family | None = None) -> StageNeeds:
         """Return what a stage needs when its VAE, if it runs one, has this memory budget."""
-        if stage in WITH_VAE and self.calls(stage) and room != memory_budget_of(self._family, META):
-            return self.needs_of(stage, replace(family or self._family, vae_budget=room))
+        if stage in WITH_VAE and self.calls(stage) and budget != memory_budget_of(self._family, META):
+            return self.needs_of(stage, replace(family or self._family, vae_budget=budget))
         return self.needs_of(stage, family)
 
     def calls(self, stage: str) -> bool:

@@ -12,14 +12,14 @@ from typing import Any
 
 from aiprod.capacity.simulation.model import Machine
 
-Happen = Callable[[Any, float], None]  # an event's callback; takes the event's subject and the current time
+Callback = Callable[[Any, float], None]  # an event's callback; takes the event's subject and the current time
 
 
 class Clock:
     """The virtual clock and event queue of one machine. With `machine=None` it runs at constant speed."""
 
     def __init__(self, machine: Machine | None) -> None:
-        self.events: list[tuple[float, int, Happen, Any]] = []
+        self.events: list[tuple[float, int, Callback, Any]] = []
         self._machine, self._numbers = machine, count()  # the counter breaks ties between events
         self._wanted, self._pace = 0.0, 1.0  # cores in demand, and the clock's resulting speed
         self._reading, self._since = 0.0, 0.0  # the clock's reading when its speed last changed, and the time of that
@@ -31,18 +31,18 @@ class Clock:
         """Return the time of the next event."""
         return self._since + (self.events[0][0] - self._reading) / self._pace if self.events else inf
 
-    def at(self, reading: float, happen: Happen, subject: Any) -> None:
-        heappush(self.events, (reading, next(self._numbers), happen, subject))
+    def at(self, reading: float, callback: Callback, subject: Any) -> None:
+        heappush(self.events, (reading, next(self._numbers), callback, subject))
 
-    def delay(self, seconds: float, now: float, happen: Happen, subject: Any) -> None:
+    def delay(self, seconds: float, now: float, callback: Callback, subject: Any) -> None:
         """Schedule an event after `seconds` of work that occupies one core."""
         if self._machine is None:
-            self.at(now + seconds, happen, subject)
+            self.at(now + seconds, callback, subject)
             return
 
         def end(subject: Any, now: float) -> None:
             self.want(-1, now)
-            happen(subject, now)
+            callback(subject, now)
 
         self.want(1, now)
         self.at(self.read(now) + seconds, end, subject)
@@ -66,35 +66,35 @@ class GPUClock:
 
     def __init__(self, base: Clock, gpus: Sequence[GPU], *, speed: float) -> None:
         self._base = base
-        self._cards = gpus
+        self._gpus = gpus
         self._speed = speed
         self._pace = speed
         self._reading = 0.0
         self._since = 0.0
-        self._event: tuple[float, Happen, Any] | None = None
+        self._event: tuple[float, Callback, Any] | None = None
         self._version = 0
 
     def read(self, now: float) -> float:
         return self._reading + (now - self._since) * self._pace
 
-    def at(self, reading: float, happen: Happen, subject: Any) -> None:
-        self._event = reading, happen, subject
+    def at(self, reading: float, callback: Callback, subject: Any) -> None:
+        self._event = reading, callback, subject
         self._version += 1
         self._base.at(self._since + (reading - self._reading) / self._pace, self._happen, self._version)
 
     def want(self, threads: float, now: float) -> None:
         """Take a slice of each GPU, or with a negative number give it back."""
-        for gpu in self._cards:
+        for gpu in self._gpus:
             if threads > 0:
                 gpu.append(self)
             else:
                 gpu.remove(self)
-        for gpu in self._cards:
+        for gpu in self._gpus:
             for clock in gpu:
                 clock._set_pace(now)
 
     def _set_pace(self, now: float) -> None:
-        pace = self._speed / max(map(len, self._cards))
+        pace = self._speed / max(map(len, self._gpus))
         if pace != self._pace:
             self._reading = self.read(now)
             self._since = now
@@ -104,5 +104,5 @@ class GPUClock:
 
     def _happen(self, version: int, now: float) -> None:
         if version == self._version and self._event is not None:
-            _, happen, subject = self._event
-            happen(subject, now)
+            _, callback, subject = self._event
+            callback(subject, now)

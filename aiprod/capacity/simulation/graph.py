@@ -21,11 +21,11 @@ def plan_of(request: Mapping[str, Any], *, reader: RequestReader) -> Plan:
 def plans_of(traffic: Traffic, families: Mapping[str, Family]) -> tuple[Plan, ...]:
     """Plan a request of each class. Raises InvalidRequestError naming the class that the server would refuse."""
     reader, plans = RequestReader(families), list[Plan]()
-    for place, each in enumerate(traffic.classes):
+    for index, each in enumerate(traffic.classes):
         try:
             plans.append(plan_of(each.request, reader=reader))
         except InvalidRequestError as error:
-            field = f"classes.{place}.request"
+            field = f"classes.{index}.request"
             raise InvalidRequestError(f"traffic: {field} would be refused: {error.message}", field=field) from error
     return tuple(plans)
 

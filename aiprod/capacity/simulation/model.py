@@ -32,7 +32,7 @@ class Machine:
 class Seat:
     """The GPUs of one replica, one for each rank, and their speed relative to the GPU that the visits were timed on."""
 
-    cards: tuple[int, ...]
+    gpu_indices: tuple[int, ...]
     speed: float = 1.0
 
 
@@ -105,7 +105,7 @@ class Model:
         """Draw the duration of every job's visit, by class and visit. The seed is fixed, so all plans see the same draws."""
         counts = np.bincount(columns.kind, minlength=len(self.jobs))
         return [
-            [_draw(visit, int(count), np.random.default_rng([self.seed, kind, place])) for place, visit in enumerate(visits)]
+            [_draw(visit, int(count), np.random.default_rng([self.seed, kind, index])) for index, visit in enumerate(visits)]
             for kind, (visits, count) in enumerate(zip(self.jobs, counts, strict=True))
         ]
 
@@ -140,9 +140,9 @@ class Outcome:
         """Latencies of the completed jobs."""
         return (self.done - self.columns.at)[self.completed]
 
-    def quantile(self, share: float) -> float:
+    def quantile(self, fraction: float) -> float:
         latency = self.latency
-        return float(np.quantile(latency, share)) if len(latency) else float("nan")
+        return float(np.quantile(latency, fraction)) if len(latency) else float("nan")
 
     def quantiles(self, quantiles: Iterable[float]) -> dict[float, float]:
         return {each: self.quantile(each) for each in quantiles}

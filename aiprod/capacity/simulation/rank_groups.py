@@ -5,7 +5,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from functools import cached_property
 
-from aiprod.capacity.simulation.replicas import NO_HISTORY, ONE_TENANT, Call, Replica, Replicas, Turn
+from aiprod.capacity.simulation.replicas import NO_HISTORY, ONE_TENANT, Call, Replica, Replicas, Task
 from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.ranks import assign_ranks, divide_ranks
 
@@ -23,13 +23,13 @@ class Ranked:
     min_ranks: int
     expected: float = 0.0
     ranks: range = range(0)
-    turn: Turn | None = None
+    task: Task | None = None
     due: float = math.inf
     priority: JobPriority = ONE_TENANT
 
     @property
     def is_computing(self) -> bool:
-        return self.turn is not None
+        return self.task is not None
 
 
 class RankGroups(Replicas):
@@ -48,8 +48,8 @@ class RankGroups(Replicas):
         self._go_on(replica, now)
 
     def _interrupt(self, call: Call, replica: Replica, now: float) -> None:
-        if (turn := self._ranked[call].turn) is not None:
-            self._stop(turn, turn.steps_done(now), now)
+        if (task := self._ranked[call].task) is not None:
+            self._stop(task, task.steps_done(now), now)
         self._ranked.pop(call, None)
         self._go_on(replica, now)
 
@@ -58,7 +58,7 @@ class RankGroups(Replicas):
         if not replica.calls:
             super()._go_on(replica, now)
             return
-        count = len(self._line.seats[replica.number].cards)
+        count = len(self._line.seats[replica.number].gpu_indices)
         calls = [self._ranked[call] for call in replica.calls]
         for each in calls:
             left = each.call.left - self._steps_done(each.call, now)
@@ -67,26 +67,26 @@ class RankGroups(Replicas):
         for each, ranks in starting:
             call = each.call
             each.ranks = ranks
-            each.turn = self._begin(replica, [call], call.left, call.step_seconds * call.visit.on_ranks[len(ranks)], now, ranks)
-        shares = dict(divide_ranks(calls, NO_HISTORY, count=count, now=now)) if len(calls) > 1 else {calls[0]: count}
-        turns = {each: each.turn for each in calls if each.turn is not None}
-        is_settled = shares == {each: len(each.ranks) for each in turns}
+            each.task = self._begin(replica, [call], call.left, call.step_seconds * call.visit.on_ranks[len(ranks)], now, ranks)
+        allotted = dict(divide_ranks(calls, NO_HISTORY, count=count, now=now)) if len(calls) > 1 else {calls[0]: count}
+        tasks = {each: each.task for each in calls if each.task is not None}
+        is_settled = allotted == {each: len(each.ranks) for each in tasks}
         if not is_settled or _may_overtake(calls):
-            for turn in turns.values():
-                self._shorten(turn, now - ROUNDING)  # videos in step with each other end their steps together
+            for task in tasks.values():
+                self._shorten(task, now - ROUNDING)  # videos in step with each other end their steps together
 
     def _steps_done(self, call: Call, now: float) -> int:
-        turn = self._ranked[call].turn
-        return turn.steps_done(now) if turn else 0
+        task = self._ranked[call].task
+        return task.steps_done(now) if task else 0
 
-    def _is_under_way(self, turn: Turn) -> bool:
-        ranked = self._ranked.get(turn.calls[0])
-        return ranked is not None and ranked.turn is turn
+    def _is_under_way(self, task: Task) -> bool:
+        ranked = self._ranked.get(task.calls[0])
+        return ranked is not None and ranked.task is task
 
-    def _stop(self, turn: Turn, steps: int, now: float) -> None:
-        super()._stop(turn, steps, now)
-        (call,) = turn.calls
-        self._ranked[call].turn = None
+    def _stop(self, task: Task, steps: int, now: float) -> None:
+        super()._stop(task, steps, now)
+        (call,) = task.calls
+        self._ranked[call].task = None
         if not call.left:
             del self._ranked[call]
 

@@ -10,7 +10,7 @@ from itertools import chain
 from random import Random
 from typing import Any
 
-from aiprod.capacity.simulation.clock import GPU, Clock, GPUClock, Happen
+from aiprod.capacity.simulation.clock import GPU, Callback, Clock, GPUClock
 from aiprod.capacity.simulation.model import Line, Visit
 from deployments.replica.execution.batch_sizes import BatchSizes
 from deployments.scheduling.job_priority import JobPriority
@@ -56,12 +56,12 @@ class Replica:
 
     number: int
     calls: list[Call] = field(default_factory=list[Call])
-    turn: "Turn | None" = None
+    task: "Task | None" = None
     accepted: int = 0
 
 
 @dataclass(slots=True, eq=False)
-class Turn:
+class Task:
     """A batch of calls that takes `steps` of `seconds` each, from the time `began` on. The first begins at the `clock`'s `reading`."""
 
     replica: Replica
@@ -80,8 +80,8 @@ class Turn:
 class Replicas:
     """The replicas of a line. `answer` gets each finished call; `busy` counts their seconds of work."""
 
-    def __init__(self, line: Line, clock: Clock, answer: Happen, *, seed: int, cards: Mapping[int, GPU]) -> None:
-        self._cards = cards
+    def __init__(self, line: Line, clock: Clock, answer: Callback, *, seed: int, gpus: Mapping[int, GPU]) -> None:
+        self._gpus = gpus
         self.clock, self.busy = clock, 0.0
         self._line, self._answer, self._random = line, answer, Random(seed).random
         self._sizes = BatchSizes(line.batch)
@@ -100,17 +100,17 @@ class Replicas:
 
     def _wake(self, replica: Replica, now: float) -> None:
         """Let a replica choose among its calls as soon as it can."""
-        if (turn := replica.turn) is None:
+        if (task := replica.task) is None:
             self._occupied[replica.number] = replica
             self._go_on(replica, now)
         else:
-            self._shorten(turn, now)
+            self._shorten(task, now)
 
-    def _shorten(self, turn: Turn, now: float) -> None:
+    def _shorten(self, task: Task, now: float) -> None:
         """End a task after its current step."""
-        if (steps := turn.steps_done(now) + 1) < turn.steps:
-            turn.steps = steps
-            turn.clock.at(turn.reading + steps * turn.seconds, self._end, turn)
+        if (steps := task.steps_done(now) + 1) < task.steps:
+            task.steps = steps
+            task.clock.at(task.reading + steps * task.seconds, self._end, task)
 
     def cancel(self, call: Call, now: float) -> None:
         if (replica := call.replica) is None:
@@ -124,8 +124,8 @@ class Replicas:
         self._interrupt(call, replica, now)
 
     def _interrupt(self, call: Call, replica: Replica, now: float) -> None:
-        if (turn := replica.turn) is not None and call in turn.calls:
-            self._stop(turn, turn.steps_done(now), now)
+        if (task := replica.task) is not None and call in task.calls:
+            self._stop(task, task.steps_done(now), now)
             self._go_on(replica, now)
 
     def resize(self, count: int, now: float) -> None:
@@ -163,8 +163,8 @@ class Replicas:
 
     def _steps_done(self, call: Call, now: float) -> int:
         """Return the steps that a call has taken in the running task."""
-        turn = call.replica and call.replica.turn
-        return turn.steps_done(now) if turn and call in turn.calls else 0
+        task = call.replica and call.replica.task
+        return task.steps_done(now) if task and call in task.calls else 0
 
     def _accept(self, call: Call, replica: Replica, now: float) -> None:
         call.replica, call.since = replica, now
@@ -198,7 +198,7 @@ class Replicas:
             steps = first.left if stays_first else 1
         if first.visit.shared:
             self._sizes.note(first.visit.kind, len(together), seconds)
-        replica.turn = self._begin(replica, together, steps, seconds, now)
+        replica.task = self._begin(replica, together, steps, seconds, now)
 
     def _rank(self, replica: Replica, now: float) -> list[Call]:
         return rank(replica.calls, NO_HISTORY, now=now)
@@ -210,42 +210,42 @@ class Replicas:
         """Return the seconds before the first step of a task."""
         return 0.0
 
-    def _begin(self, replica: Replica, calls: list[Call], steps: int, seconds: float, now: float, ranks: range = range(1)) -> Turn:
+    def _begin(self, replica: Replica, calls: list[Call], steps: int, seconds: float, now: float, ranks: range = range(1)) -> Task:
         clock = self.clock
         if self._line.seats:
             seat = self._line.seats[replica.number]
-            clock = GPUClock(self.clock, [self._cards[seat.cards[each]] for each in ranks], speed=seat.speed)
+            clock = GPUClock(self.clock, [self._gpus[seat.gpu_indices[each]] for each in ranks], speed=seat.speed)
         clock.want(self._line.threads, now)
-        turn = Turn(replica, calls, steps, seconds, now, clock.read(now) + self._prepare(replica, calls, now), clock)
-        clock.at(turn.reading + steps * seconds, self._end, turn)
-        return turn
+        task = Task(replica, calls, steps, seconds, now, clock.read(now) + self._prepare(replica, calls, now), clock)
+        clock.at(task.reading + steps * seconds, self._end, task)
+        return task
 
-    def _is_under_way(self, turn: Turn) -> bool:
-        return turn.replica.turn is turn
+    def _is_under_way(self, task: Task) -> bool:
+        return task.replica.task is task
 
-    def _stop(self, turn: Turn, steps: int, now: float) -> None:
-        turn.replica.turn = None
-        turn.clock.want(-self._line.threads, now)
-        self.busy += now - turn.began
-        for call in turn.calls:
+    def _stop(self, task: Task, steps: int, now: float) -> None:
+        task.replica.task = None
+        task.clock.want(-self._line.threads, now)
+        self.busy += now - task.began
+        for call in task.calls:
             call.left -= steps
-            call.worked += now - turn.began
+            call.worked += now - task.began
 
-    def _end(self, turn: Turn, now: float) -> None:
-        if not self._is_under_way(turn):
+    def _end(self, task: Task, now: float) -> None:
+        if not self._is_under_way(task):
             return  # it was cut short
-        self._stop(turn, turn.steps, now)
-        for call in turn.calls:
+        self._stop(task, task.steps, now)
+        for call in task.calls:
             if call.left:
                 continue
-            turn.replica.calls.remove(call)
+            task.replica.calls.remove(call)
             if call.visit.host:
                 call.worked += call.visit.host
                 self.clock.delay(call.visit.host, now, self._finish, call)
             else:
-                self._release(turn.replica, now)
+                self._release(task.replica, now)
                 self._answer(call, now)
-        self._go_on(turn.replica, now)
+        self._go_on(task.replica, now)
 
     def _finish(self, call: Call, now: float) -> None:
         if call.replica is not None:  # else it was cancelled

@@ -81,11 +81,14 @@ class Setting:
         counts = [UNLIMITED] * len(self.deployments) if replicas is None else replicas
 
         def line(deployment: Deployment, count: int) -> Line:
-            pool, share = self.pools.of(deployment[1]), self.pools.share(deployment[1])
+            pool, resources = self.pools.of(deployment[1]), self.pools.resources_of(deployment[1])
             machine = shared.index(pool) if pool in shared else None
             limits = self.limits.get(deployment, ReplicaLimits())
-            accepts, batch = limits.accepts or STAGES[deployment[1]].ongoing, limits.batch or (MAX_TOGETHER if 0 < share.gpus <= 1 else 1)
-            return Line(".".join(deployment), count, machine, float(share.threads), accepts, batch)
+            accepts, batch = (
+                limits.accepts or STAGES[deployment[1]].ongoing,
+                limits.batch or (MAX_TOGETHER if 0 < resources.gpus <= 1 else 1),
+            )
+            return Line(".".join(deployment), count, machine, float(resources.threads), accepts, batch)
 
         lines = tuple(line(deployment, count) for deployment, count in zip(self.deployments, counts, strict=True))
         jobs = tuple(
@@ -124,7 +127,7 @@ class Setting:
     @property
     def memory_gb(self) -> float:
         """Memory of the weights of all stages that the traffic needs."""
-        return sum(self.pools.share(stage).memory_gb for _, stage in self.deployments)
+        return sum(self.pools.resources_of(stage).memory_gb for _, stage in self.deployments)
 
 
 def work_of(model: Model, columns: Columns) -> list[float]:

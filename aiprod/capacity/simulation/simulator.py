@@ -46,7 +46,7 @@ class Simulation:
         clocks = [self._clocks[0 if line.machine is None else line.machine + 1] for line in model.lines]
         gpus = defaultdict[int, GPU](list)
         self._lines = [
-            _kind_of(line)(line, clock, self._answer, seed=model.seed * len(clocks) + number, cards=gpus)
+            _kind_of(line)(line, clock, self._answer, seed=model.seed * len(clocks) + number, gpus=gpus)
             for number, (line, clock) in enumerate(zip(model.lines, clocks, strict=True))
         ]
         # For each class and visit: the visits that need its result, as often as they use it.

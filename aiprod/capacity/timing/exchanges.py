@@ -82,11 +82,11 @@ class Sharing:
         alone = self.division.ranks_of_single(ranks), (2 - passes) / passes
         on_gpu = 0.0
         on_host = steps * (STEP_VOTES + has_halves * HALF_VOTES) * vote_seconds(ranks)
-        for tokens, share in (in_pairs, alone):
-            on_gpu += share * needs.card_seconds(gpu) / tokens
-            on_host += share * needs.launch_seconds(gpu)  # a fraction of the tokens takes as many kernels as all
-            if self.transformer is not None and tokens > 1 and share:
-                count = share * work.network_calls
+        for tokens, fraction in (in_pairs, alone):
+            on_gpu += fraction * needs.gpu_seconds(gpu) / tokens
+            on_host += fraction * needs.launch_seconds(gpu)  # a fraction of the tokens takes as many kernels as all
+            if self.transformer is not None and tokens > 1 and fraction:
+                count = fraction * work.network_calls
                 own = count * self.transformer.exchanged_bytes * work.tokens / tokens
                 moves = MOVES + self.has_graphs * GRAPH_MOVES
                 on_gpu += _sending_seconds(own * (1 - 1 / tokens), gpu) + gpu.seconds(flops=0, moved=moves * own)
@@ -107,7 +107,7 @@ def vote_seconds(ranks: int) -> float:
 def decoding_seconds(video: VideoShape, needs: StageNeeds, gpu: GPUKind, *, ranks: int) -> float:
     """Return how long a decoder's ranks take. Each is taken to launch as many kernels as one GPU, and sends its pixels in 16 bits."""
     sending = _sending_seconds(TILE_WORK * 3 * 2 * video.pixels * (1 - 1 / ranks), gpu)
-    return max(TILE_WORK * needs.card_seconds(gpu) / ranks + sending, needs.launch_seconds(gpu)) + ORDER_SECONDS
+    return max(TILE_WORK * needs.gpu_seconds(gpu) / ranks + sending, needs.launch_seconds(gpu)) + ORDER_SECONDS
 
 
 def sharing_of(family: Family) -> Sharing:

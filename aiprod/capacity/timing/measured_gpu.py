@@ -44,12 +44,12 @@ def read_report(path: str) -> MeasuredGPU:
     try:
         gpu = MeasuredGPU.model_validate(figures)
     except ValidationError as error:
-        fault = error.errors()[0]
-        place = ".".join(map(str, ("card", *fault["loc"])))
-        raise InvalidRequestError(f"{path}: {place}: {fault['msg']}; {MEASURE_AGAIN}", field="card") from error
-    for place, figure in _needed_figures(gpu).items():
+        first_error = error.errors()[0]
+        key = ".".join(map(str, ("card", *first_error["loc"])))
+        raise InvalidRequestError(f"{path}: {key}: {first_error['msg']}; {MEASURE_AGAIN}", field="card") from error
+    for key, figure in _needed_figures(gpu).items():
         if figure is None or not 0 < figure < math.inf:
-            raise InvalidRequestError(f"{path}: card.{place} must be above 0, got {figure}; {MEASURE_AGAIN}", field="card")
+            raise InvalidRequestError(f"{path}: card.{key} must be above 0, got {figure}; {MEASURE_AGAIN}", field="card")
     return gpu
 
 

@@ -22,7 +22,7 @@ OF_ARITHMETIC = 0.85
 OF_BANDWIDTH = 0.59
 
 # The speeds of isolated kernels, as fractions of the GPU's sustained 16-bit matmul speed.
-ATTENTION_SHARES: Mapping[Generation, Mapping[str, float]] = {
+ATTENTION_FRACTIONS: Mapping[Generation, Mapping[str, float]] = {
     "Ampere": {DEFAULT: 0.77, "flash": 0.77, "efficient": 0.48},
     "Ada": {DEFAULT: 0.9, "flash": 0.9, "efficient": 0.57, "sage": 1.9},
     "Hopper": {DEFAULT: 0.77, "cudnn": 0.77, "flash": 0.48, "flash3": 0.84, "sage": 0.84},
@@ -30,9 +30,9 @@ ATTENTION_SHARES: Mapping[Generation, Mapping[str, float]] = {
     "GeForce 50": {DEFAULT: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 2.5},
     "RTX PRO": {DEFAULT: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 1.6},
 }
-CONVOLUTION_SHARE = 0.875
-FLOAT8_SHARE = 0.9  # FP8 reaches this fraction of the peak utilization that 16-bit matmuls sustain
-COPY_SHARE = 0.9  # fraction of the data sheet's memory bandwidth that kernels reach
+CONVOLUTION_FRACTION = 0.875
+FLOAT8_FRACTION = 0.9  # FP8 reaches this fraction of the peak utilization that 16-bit matmuls sustain
+COPY_FRACTION = 0.9  # fraction of the data sheet's memory bandwidth that kernels reach
 
 MIN_SECONDS = 5e-6  # the shortest time of any GPU kernel
 COPY_SPEED = 10e9  # bytes a second from RAM that is not pinned; assumed
@@ -89,6 +89,6 @@ def speeds_of_sheet(peaks: Mapping[Numbers, float], *, bandwidth: float, sustain
     """Return the speeds of a GPU that sustains this fraction of its peak TFLOP/s."""
     products: dict[Numbers, float] = {numbers: sustained * peak for numbers, peak in peaks.items()}
     if "float8" in products:
-        products["float8"] *= FLOAT8_SHARE
-    attention = {backend: share * products["16 bits"] for backend, share in ATTENTION_SHARES[generation].items()}
-    return Speeds(products, attention, CONVOLUTION_SHARE * products["16 bits"], COPY_SHARE * bandwidth)
+        products["float8"] *= FLOAT8_FRACTION
+    attention = {backend: fraction * products["16 bits"] for backend, fraction in ATTENTION_FRACTIONS[generation].items()}
+    return Speeds(products, attention, CONVOLUTION_FRACTION * products["16 bits"], COPY_FRACTION * bandwidth)

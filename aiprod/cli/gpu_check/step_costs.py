@@ -7,7 +7,7 @@ from time import perf_counter
 
 import torch
 
-from aiprod.capacity.gpus import GPUKind, card_of, find_gpu
+from aiprod.capacity.gpus import GPUKind, find_gpu, kind_of_measured
 from aiprod.capacity.rehearsal.runner import StageNeeds
 from aiprod.capacity.timing.measured_gpu import MeasuredGPU
 from aiprod_components.errors import InvalidRequestError
@@ -62,7 +62,7 @@ def _count_refusals() -> int:
 
 def compute_costs(steps: Mapping[str, StageNeeds], device: torch.device, measured: MeasuredGPU | None) -> dict[str, ComputedCost]:
     """Return the costs of rehearsed steps on this device."""
-    reached = None if measured is None else card_of(measured)
+    reached = None if measured is None else kind_of_measured(measured)
     sheet = None
     if device.type == "cuda":
         with suppress(InvalidRequestError):

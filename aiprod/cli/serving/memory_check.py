@@ -18,7 +18,7 @@ from aiprod.capacity.memory.placed_stages import (
     describe_group,
     find_placed_stages,
     likely_groups,
-    main_memory_of,
+    ram_of,
     rank_groups,
 )
 from aiprod.cli.serving import generated_config
@@ -45,7 +45,7 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
     for family in families:
         if family.name in sampling:
             generated_config.check_bfloat16(family, gpus)
-    gpu, groups = max(gpus, key=lambda gpu: gpu.memory_gb), certain_groups(placed, cards=len(gpus))
+    gpu, groups = max(gpus, key=lambda gpu: gpu.memory_gb), certain_groups(placed, gpu_count=len(gpus))
     resident = [group for group in rank_groups(placed) if all(each.is_certain for each in group)]
     fullest = max([*groups, *resident], key=lambda group: sum(each.weights for each in group), default=())
     if (size := sum(each.weights for each in fullest)) > gpu.memory_gb * 1e9:
@@ -53,7 +53,7 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
             f"{describe_group(fullest)}: {size / 1e9:.0f} GB of weights do not fit on {gpu.name} with {gpu.memory_gb:.0f} GB; "
             "see `aiprod fit` for the options and the cards with which they do"
         )
-    if (minimum := main_memory_of(placed, gpu).least) > host_memory.total_bytes():
+    if (minimum := ram_of(placed, gpu).min_bytes) > host_memory.total_bytes():
         raise ServerError(_ram_shortage(f"at least {format_bytes(minimum)}", families))
     if tight := [group for group in groups if _max_weights(group, families) + MIN_WORKING_BYTES > gpu.memory_gb * 1e9]:
         with start_rehearsal(REFUSALS, _question(config, tight, gpu), is_urgent=True) as findings:
@@ -68,10 +68,10 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
 def memory_warnings(config: ServeConfig, families: Sequence[Family], gpu: GPUKind, warn: Callable[[str], None]) -> Iterator[None]:
     """Rehearse each family's default video while the block runs, and call `warn` from a thread for each GPU that is too small."""
     placed = find_placed_stages(config, families)
-    _, waiting, loading = main_memory_of(placed, gpu)
-    if waiting > host_memory.room_for_weights():
+    _, waiting, loading = ram_of(placed, gpu)
+    if waiting > host_memory.ram_for_weights():
         warn(f"warning: {_ram_shortage(f'up to {format_bytes(waiting)}', families)}")
-    elif waiting + loading > host_memory.room_for_weights():
+    elif waiting + loading > host_memory.ram_for_weights():
         warn(f"warning: {_ram_shortage_while_loading(waiting + loading)}")
     with start_rehearsal(WARNINGS, _question(config, likely_groups(placed), gpu), is_urgent=False) as findings:
 

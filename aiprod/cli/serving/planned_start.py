@@ -16,7 +16,7 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import Costs
 from aiprod.capacity.layouts.report import figures_of, lines_of
 from aiprod.capacity.layouts.variants import costs_of, estimate_work, make_family_for_layout
-from aiprod.capacity.memory.host_memory import room_for_weights
+from aiprod.capacity.memory.host_memory import ram_for_weights
 from aiprod.capacity.slo import parse_slo
 from aiprod.cli.serving import generated_config
 from aiprod.cli.serving.rehearsal_process import COSTS, FAILURE, start_rehearsal, typical_requests
@@ -75,7 +75,7 @@ def planned_config(
     estimate = costs_of([estimate_work(args, smallest) for args in models], source=None)
     is_wide = any(args.get("precision") == "float32" for args in models)  # the estimate counts two bytes for a weight
     waits = pools or bool(request) or goal is not None or is_wide or needs_rehearsal(estimate, used)
-    make = partial(generated_config.make_config, gpus=gpus, ram=room_for_weights(), pools=pools, goal=goal)
+    make = partial(generated_config.make_config, gpus=gpus, ram=ram_for_weights(), pools=pools, goal=goal)
     question = {"families": models, "gpus": [asdict(gpu) for gpu in used], "request": request, "with_ranks": goal is not None}
     ended = threading.Event()
     with start_rehearsal(COSTS, question, is_urgent=waits) as findings:

@@ -188,7 +188,7 @@ def _simulate(
         else:
             _print(report)
     if not made.verdict.holds:
-        raise AiprodError(promised.describe_miss(made.verdict.faults))
+        raise AiprodError(promised.describe_miss(made.verdict.violations))
 
 
 @capacity.command()

@@ -150,12 +150,12 @@ def _make_config(
     from aiprod.capacity.layouts.costs import computed_from
     from aiprod.capacity.layouts.rehearsed_costs import work_of
     from aiprod.capacity.layouts.variants import costs_of
-    from aiprod.capacity.memory.host_memory import room_for_weights
+    from aiprod.capacity.memory.host_memory import ram_for_weights
     from aiprod.cli.serving.generated_config import gpus_to_use, make_config
 
     costs = costs_of([work_of(args, family, [typical], gpus_to_use(here or gpus))], source=computed_from(here or gpus))
     if here:
-        return make_config(costs, here, ram=room_for_weights(), pools=pools)
+        return make_config(costs, here, ram=ram_for_weights(), pools=pools)
     return make_config(costs, gpus, cpus=math.inf, pools=pools)
 
 

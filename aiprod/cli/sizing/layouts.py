@@ -46,14 +46,14 @@ def find_costs(
     """
     _refuse_both(request=request, traffic=traffic, server=server)
     _refuse_both(server=server, times=times)
-    gpu = with_gpus(pools)[0].card
+    gpu = with_gpus(pools)[0].gpu_kind
     families = families or [make_family_for_layout(args) for args in models]
     for family in families:
-        check_bfloat16(family, [pool.card for pool in with_gpus(pools)])
+        check_bfloat16(family, [pool.gpu_kind for pool in with_gpus(pools)])
     names = [family.name for family in families]
     requests: list[workload.Typical] = [({"model": name, **(request or {})}, 1) for name in names]
     measured = {}
-    source = computed_from(pool.card for pool in with_gpus(pools))
+    source = computed_from(pool.gpu_kind for pool in with_gpus(pools))
     if traffic is not None:
         requests = workload.requests_of_traffic(read_model(traffic, Traffic))
     if server is not None:

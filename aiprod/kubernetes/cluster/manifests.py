@@ -35,8 +35,8 @@ class Manifest:
 
     def needed_secrets(self) -> Iterator[tuple[str, str | None]]:
         """Yield name and key of each Secret without which a pod cannot start; the key is None where any will do."""
-        for place in _maps(self.body):
-            match place:
+        for location in _maps(self.body):
+            match location:
                 case (_, {"optional": True}) | ("envFrom", {"secretRef": {"optional": True}}):
                     pass
                 case ("secretKeyRef", {"name": str(name), "key": str(key)}):
@@ -51,14 +51,14 @@ class Manifest:
         return {str(each["runtimeClassName"]) for _, each in _maps(self.body) if each.get("runtimeClassName")}
 
 
-def references(node: Any, kind: str, place: str = "") -> Iterator[tuple[str, Object]]:
+def references(node: Any, kind: str, location: str = "") -> Iterator[tuple[str, Object]]:
     """Yield each reference by which variables come from a ConfigMap or a Secret, with its JSON pointer."""
     prefix = kind[0].lower() + kind[1:]
-    if isinstance(node, dict) and place.endswith((f"/{prefix}Ref", f"/{prefix}KeyRef")) and "name" in node:
-        yield place, node
+    if isinstance(node, dict) and location.endswith((f"/{prefix}Ref", f"/{prefix}KeyRef")) and "name" in node:
+        yield location, node
     elif isinstance(node, dict | list):
         for key, value in node.items() if isinstance(node, dict) else enumerate(node):
-            yield from references(value, kind, f"{place}/{key}")
+            yield from references(value, kind, f"{location}/{key}")
 
 
 def read_manifests(source: str, *, namespace: str) -> list[Manifest]:

@@ -13,18 +13,18 @@ def resize_pools(server: ApiServer, service: Service) -> Iterator[str]:
     """Resize the pools of the pending cluster, or else the active one, and yield a message for each pool that differed."""
     wanted = {pool.name: pool for pool in service.pools}
     for cluster in filter(None, [service.pending or service.active]):
-        for place, pool in enumerate(cluster.pools):
+        for index, pool in enumerate(cluster.pools):
             goal, subject = wanted.get(pool.name, pool), f"raycluster.ray.io/{cluster.name} pool {pool.name}"
             if (goal.minimum, goal.maximum) != (pool.minimum, pool.maximum):
-                _resize(server, cluster, namespace=service.namespace, place=place, minimum=goal.minimum, maximum=goal.maximum)
+                _resize(server, cluster, namespace=service.namespace, index=index, minimum=goal.minimum, maximum=goal.maximum)
                 yield f"{subject}: min {pool.minimum} -> {goal.minimum}, max {pool.maximum} -> {goal.maximum}"
             if goal.tolerations != pool.tolerations:
                 yield f"{subject} keeps its tolerations: changed ones reach only a new cluster, which any other change of the pods starts"
 
 
-def _resize(server: ApiServer, cluster: Cluster, *, namespace: str, place: int, minimum: int, maximum: int) -> None:
+def _resize(server: ApiServer, cluster: Cluster, *, namespace: str, index: int, minimum: int, maximum: int) -> None:
     # Patch single fields: the autoscaler owns `replicas` and the pods to delete, and KubeRay keeps `replicas` between min and max.
-    group, name = f"/spec/workerGroupSpecs/{place}", cluster.pools[place].name
+    group, name = f"/spec/workerGroupSpecs/{index}", cluster.pools[index].name
     patch = [
         {"op": "test", "path": f"{group}/groupName", "value": name},
         {"op": "add", "path": f"{group}/minReplicas", "value": minimum},

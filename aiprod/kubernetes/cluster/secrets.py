@@ -28,12 +28,12 @@ def write_secret(
     root = f"/api/v1/namespaces/{quote(namespace)}"
     path = f"{root}/secrets/{NAME}"
     found = server.find(path)
-    kept: dict[str, str] = (found or {}).get("data") or {}
-    if PEPPER in kept and PEPPER in given and kept[PEPPER] != _encode(given[PEPPER]):
+    existing: dict[str, str] = (found or {}).get("data") or {}
+    if PEPPER in existing and PEPPER in given and existing[PEPPER] != _encode(given[PEPPER]):
         problem = f"the Secret has another {PEPPER}, without which no API key is valid"
         raise InvalidRequestError(f"{problem}; to replace it anyway, use kubectl", field=PEPPER)
 
-    missing = _needed_keys(manifests) - kept.keys() - given.keys()
+    missing = _needed_keys(manifests) - existing.keys() - given.keys()
     stores = [manifest for manifest in manifests if str(manifest) in TRIAL_STORES]
     if unknown := " ".join(sorted(missing - _needed_keys(stores) - {PEPPER})):
         way_out = f"export them, and run `aiprod k8s secret OVERLAY {unknown}`"
@@ -51,7 +51,7 @@ def write_secret(
         # With the version, so that a pepper which somebody has just written is not replaced.
         metadata = {"resourceVersion": found["metadata"]["resourceVersion"]}
         server.patch(path, {"metadata": metadata, "data": data}, content_type=MERGE_PATCH)
-    outcomes = {"kept": kept, "generated": missing, "set": given}
+    outcomes = {"kept": existing, "generated": missing, "set": given}
     return {key: outcome for outcome, keys in outcomes.items() for key in keys}
 
 

@@ -31,7 +31,7 @@ OWN_PODS = "app.kubernetes.io/part-of=aiprod,ray.io/cluster"
 TAKES_CALLS = "ray.io/serve"  # KubeRay puts this label on every worker, and the Service selects pods by it
 GATE = {"name": "aiprod-handover"}  # a scheduling gate, which keeps a cluster's new pods from taking GPUs
 STARTING = ("ContainerCreating", "PodInitializing")
-AFTERWORD = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # the irrelevant end of a scheduler's message
+SCHEDULER_SUFFIX = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # the irrelevant end of a scheduler's message
 WAITS = "waits:"  # prefix of the problem of a pod that cannot start
 LATE = timedelta(minutes=1)
 SIZES = ("replicas", "minReplicas", "maxReplicas", "tolerations")  # changing these fields makes KubeRay start no new cluster
@@ -66,7 +66,7 @@ class Pod:
     has_started: bool = True
     has_api: bool = False
     address: str | None = None
-    cards: int = 0
+    gpus: int = 0
     placement: str = ""
     is_gated: bool = False
     takes_calls: bool = True
@@ -79,16 +79,16 @@ class Pod:
 
     @property
     def holds_gpus(self) -> bool:
-        return bool(self.cards and self.node) and self.phase not in ("Succeeded", "Failed") and not self.is_overdue
+        return bool(self.gpus and self.node) and self.phase not in ("Succeeded", "Failed") and not self.is_overdue
 
     @property
     def resources(self) -> Resources:
-        return Resources({**self.requests, GPU: self.cards})
+        return Resources({**self.requests, GPU: self.gpus})
 
     @property
     def lacks(self) -> Resources:
         """What a pod with GPUs asks for, of the resources for which the scheduler lets it wait."""
-        if self.node or self.is_ending or not self.cards:
+        if self.node or self.is_ending or not self.gpus:
             return Resources()
         return Resources({name: max(self.resources[name], 1) for name in UNITS if f"Insufficient {name}" in (self.waits_for or "")})
 
@@ -99,7 +99,7 @@ class Pod:
             return None
         if self.ended:
             return "; ".join(f"container {name} has ended: {why}" for name, why in self.ended.items())
-        return None if self.waits_for in (None, *STARTING) else f"{WAITS} {AFTERWORD.sub('', self.waits_for)}"
+        return None if self.waits_for in (None, *STARTING) else f"{WAITS} {SCHEDULER_SUFFIX.sub('', self.waits_for)}"
 
     def shares_nodes_with(self, other: "Pod") -> bool:
         return self.pool == other.pool or self.placement == other.placement
@@ -114,13 +114,13 @@ class Pool:
     minimum: int
     maximum: int
     tolerations: Sequence[Object]
-    cards: int = 0
+    gpus: int = 0
     gates: Sequence[Object] = ()
     placement: str = ""
 
     def suits(self, pod: Pod) -> bool:
         """Return whether a pod of another cluster can use this pool's GPUs."""
-        return bool(self.cards) and (self.name == pod.pool or self.placement == pod.placement)
+        return bool(self.gpus) and (self.name == pod.pool or self.placement == pod.placement)
 
 
 @dataclass(frozen=True)
@@ -360,7 +360,7 @@ def parse_pod(pod: Object) -> Pod:
         has_started=any(each["name"] == first and each.get("started") for each in containers),
         has_api=API_LABEL.items() <= labels.items(),
         address=status.get("podIP"),
-        cards=_cards(spec),
+        gpus=_count_gpus(spec),
         placement=_placement(spec),
         is_overdue=due is not None and datetime.fromisoformat(due) + LATE < datetime.now(UTC),
         takes_calls=labels.get(TAKES_CALLS) == "true",
@@ -411,7 +411,7 @@ def _pools(spec: Object) -> list[Pool]:
         desired = min(max(group.get("replicas", 0), minimum), maximum)  # as KubeRay counts
         pod = group["template"].get("spec", {})
         tolerations, gates = pod.get("tolerations") or [], pod.get("schedulingGates") or []
-        return Pool(group["groupName"], desired, minimum, maximum, tolerations, _cards(pod), gates, _placement(pod))
+        return Pool(group["groupName"], desired, minimum, maximum, tolerations, _count_gpus(pod), gates, _placement(pod))
 
     return [pool(group) for group in spec.get("workerGroupSpecs") or []]
 
@@ -426,7 +426,7 @@ def _placement(pod: Object) -> str:
     return json.dumps([pod.get("nodeSelector"), pod.get("affinity", {}).get("nodeAffinity")], sort_keys=True)
 
 
-def _cards(pod: Object) -> int:
+def _count_gpus(pod: Object) -> int:
     return sum(int(each.get("resources", {}).get("limits", {}).get(GPU, 0)) for each in pod.get("containers", ()))
 
 

@@ -46,10 +46,10 @@ def keep_digests(server: ApiServer, service: Manifest) -> None:
     applied = annotations_of(head_of(service.body))
     digests = {annotation: applied.get(annotation) for annotation in ANNOTATIONS.values()}
     path = ray_path(service.namespace, "rayservices", service.name)
-    if kept := {annotation: digest for annotation, digest in digests.items() if digest}:
-        body = {"apiVersion": service.api_version, "kind": service.kind, "metadata": {"name": service.name}, **in_head(kept)}
+    if present := {annotation: digest for annotation, digest in digests.items() if digest}:
+        body = {"apiVersion": service.api_version, "kind": service.kind, "metadata": {"name": service.name}, **in_head(present)}
         server.patch(path, body, content_type=APPLY, fieldManager=DIGESTS_MANAGER, force="true")
-    if (digests.keys() - kept.keys()) & annotations_of(head_of(server.find(path) or {})).keys():
+    if (digests.keys() - present.keys()) & annotations_of(head_of(server.find(path) or {})).keys():
         server.patch(path, in_head(digests), content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
 
 

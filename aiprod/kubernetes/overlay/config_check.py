@@ -54,7 +54,7 @@ class Demand:
     selector: Mapping[str, str]
     groups: Sequence[Group]
 
-    def room_in(self, group: Group) -> float:
+    def capacity_in(self, group: Group) -> float:
         """Return how many replicas a group would hold if it had no others."""
         counts = [self.per_node]
         for name, amount in self.needs.items():
@@ -145,17 +145,17 @@ def _selected(deployment: Deployment, groups: Sequence[Group]) -> list[Group]:
 
 def _placement_errors(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterator[str]:
     for demand in demands:
-        room = sum(map(demand.room_in, demand.groups))
+        capacity = sum(map(demand.capacity_in, demand.groups))
         if not demand.groups:
             selector = ", ".join(f"{key}: {value}" for key, value in demand.selector.items())
             yield f"{demand.at} selects {selector}, which no pool has; the pools are {_names(groups)}"
-        elif not room:
+        elif not capacity:
             pods = ", ".join(f"{each.name} has {_amounts(each.resources)}" for each in demand.groups)
             problem = f"{demand.at} needs {_amounts(demand.needs)}, and a pod of {pods}"
             yield f"{problem}; ask for less, or enlarge the pods in pools.yaml"
-        elif room < demand.replicas:
+        elif capacity < demand.replicas:
             problem = f"{demand.at} starts with {demand.replicas} replicas"
-            yield f"{problem}, and {room:g} fit in {_names(demand.groups)}; raise max in pools.yaml"
+            yield f"{problem}, and {capacity:g} fit in {_names(demand.groups)}; raise max in pools.yaml"
 
 
 def _unknown_pools(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterator[str]:

@@ -157,7 +157,7 @@ def _cpu_pools(layout: Layout, given: Pools) -> list[Pool]:
     """Return the given pools without GPUs, and one for the API unless it has one."""
     pools: dict[str, Pool] = {}
     for pool in given.pools:
-        if not pool.cards:
+        if not pool.max_gpus:
             sizes = {"cpus": pool.cpus or API_POOL.cpus, "memory": pool.memory or API_POOL.memory}
             pools[pool.name] = pool.model_copy(update=sizes)
     if not any(pool.api for pool in (*pools.values(), *layout.pools)):

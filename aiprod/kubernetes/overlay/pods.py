@@ -98,7 +98,7 @@ class Pods:
         spec = pod["spec"]
         container = spec["containers"][0]
         amounts = {"cpu": str(pool.cpus), "memory": str(pool.memory)}
-        if gpus := pool.cards // pool.max:
+        if gpus := pool.max_gpus // pool.max:
             amounts[GPU] = str(gpus)
             _tolerate(spec, key=GPU, operator="Exists")
             if self.pools.runtime_class:
@@ -116,9 +116,9 @@ class Pods:
             container["lifecycle"]["preStop"]["exec"]["command"][-1] = str(pool.notice_seconds)
         _add_variables(spec, self._credentials(pool))
         self._mount_weights(spec)
-        if kept := self.pools.start_cache:
-            _mount(spec, kept.claim, "/start-cache")
-            limit = _variable(start_cache.LIMIT, str(kept.gigabytes))
+        if converted := self.pools.start_cache:
+            _mount(spec, converted.claim, "/start-cache")
+            limit = _variable(start_cache.LIMIT, str(converted.gigabytes))
             _add_variables(spec, [_variable(start_cache.FOLDER, "/start-cache"), limit])
         return pod
 

@@ -44,14 +44,14 @@ POOL_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 # Strings that need quotes. Kubernetes parses more as numbers, dates or booleans than PyYAML does: 12e4567, 0X1f, 0o17, 1_0e3, 2027-1-2,
 # y.
 # So this matches anything that consists only of their characters.
-LIKE_NO_TEXT = re.compile(r"[-+.\d][-+.,:_ \da-fotxz]*|[-+]?\.(inf|nan)|[yn]", re.IGNORECASE)
+NEEDS_QUOTES = re.compile(r"[-+.\d][-+.,:_ \da-fotxz]*|[-+]?\.(inf|nan)|[yn]", re.IGNORECASE)
 CONFIG_DIGEST = "aiprod-config"
 # Options of a deployment that Serve changes without replacing its replicas.
 IN_PLACE = (
     *("num_replicas", "autoscaling_config", "user_config", "max_ongoing_requests", "max_queued_requests"),
     *("graceful_shutdown_timeout_s", "graceful_shutdown_wait_loop_s", "health_check_period_s", "health_check_timeout_s"),
 )
-JOB_KEPT_SECONDS = 3600  # a finished download Job stays this long, for its log; a later apply reruns it for missing files
+JOB_TTL_SECONDS = 3600  # a finished download Job stays this long, for its log; a later apply reruns it for missing files
 
 
 def render(overlay: Path, *, warn: Callable[[str], None], force: bool = False) -> list[str]:
@@ -245,8 +245,8 @@ def _supervisor(pods: Pods) -> Iterator[Object]:
 
 def _budgets(pools: Pools) -> Iterator[Object]:
     """Protect the head and each pool's minimum. Percentages do not work for KubeRay's pods."""
-    kept = {"head": 1} | {pool.name: pool.min for pool in pools.pools if pool.min}
-    for name, count in kept.items():
+    minimums = {"head": 1} | {pool.name: pool.min for pool in pools.pools if pool.min}
+    for name, count in minimums.items():
         spec = {"minAvailable": count, "selector": {"matchLabels": PART_OF | {LABEL: name}}}
         yield manifest("policy/v1", "PodDisruptionBudget", f"aiprod-{name}", spec=spec)
 
@@ -266,7 +266,7 @@ def _weights(pods: Pods, *, images: object) -> Iterator[Object]:
         # The pod of a Job cannot change, so other weights or another image need another name.
         text = json.dumps([pod, images], sort_keys=True, default=str)  # a tag may read as a date
         digest = hashlib.sha256(text.encode()).hexdigest()
-        spec = {"ttlSecondsAfterFinished": JOB_KEPT_SECONDS, "template": pod}
+        spec = {"ttlSecondsAfterFinished": JOB_TTL_SECONDS, "template": pod}
         yield manifest("batch/v1", "Job", f"aiprod-weights-{digest[:8]}", spec=spec)
 
 
@@ -278,7 +278,7 @@ class _Dumper(yaml.SafeDumper):
 
 
 def _text(dumper: yaml.SafeDumper, text: str) -> yaml.Node:
-    style = "'" if LIKE_NO_TEXT.fullmatch(text) else None
+    style = "'" if NEEDS_QUOTES.fullmatch(text) else None
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, "|" if "\n" in text else style)
 
 

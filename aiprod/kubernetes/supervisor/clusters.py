@@ -58,7 +58,7 @@ def close_gates(server: ApiServer, service: Service, cluster: Cluster, pools: Se
 
     Lowering a pool's maximum would not do: Ray's autoscaler would end pods of its own choice.
     """
-    _set_gates(server, service, cluster, {pool.name for pool in pools if pool.cards}, is_closed=True)
+    _set_gates(server, service, cluster, {pool.name for pool in pools if pool.gpus}, is_closed=True)
 
 
 def open_gates(server: ApiServer, service: Service, cluster: Cluster) -> None:
@@ -156,9 +156,9 @@ def pod_path(service: Service, pod: Pod) -> str:
 
 def _set_gates(server: ApiServer, service: Service, cluster: Cluster, pools: Collection[str], *, is_closed: bool) -> None:
     patch: list[Object] = []
-    for place, pool in enumerate(cluster.pools):
+    for index, pool in enumerate(cluster.pools):
         if pool.name in pools and (GATE in pool.gates) != is_closed:
-            group = f"/spec/workerGroupSpecs/{place}"
+            group = f"/spec/workerGroupSpecs/{index}"
             gates = [each for each in pool.gates if each != GATE] + [GATE] * is_closed
             patch.append({"op": "test", "path": f"{group}/groupName", "value": pool.name})
             patch.append({"op": "add", "path": f"{group}/template/spec/schedulingGates", "value": gates})

@@ -21,7 +21,7 @@ ROUTING_SECONDS = 10.0  # until all nodes route new connections to the cluster t
 MOVING_SECONDS = 15.0  # until keep-alive connections have moved, and the proxies' metrics show it
 
 
-class Spell:
+class ConditionTimer:
     """Measures how long a condition has been true at every check."""
 
     def __init__(self) -> None:
@@ -40,7 +40,7 @@ class Spell:
         self._began = monotonic()
 
 
-class Yielding:
+class GPUTransfer:
     """Takes GPUs from one cluster, step by step, while its role stays the same. A restarted supervisor rebuilds this state."""
 
     def __init__(self, server: ApiServer, *, say: Callable[[str], None]) -> None:
@@ -52,8 +52,8 @@ class Yielding:
         self._pods_due = 0  # scheduled pods that the favoured cluster will have once it uses all that was freed
         self._lacked: set[str] = set()  # the resources that were freed for them
         self._reached = Counter[str]()  # the pending cluster's highest count of each milestone
-        self._idle = Spell()
-        self._settled, self._stuck, self._faulty, self._retired, self._moved = (Spell() for _ in range(5))
+        self._idle = ConditionTimer()
+        self._settled, self._stuck, self._faulty, self._retired, self._moved = (ConditionTimer() for _ in range(5))
 
     def step(self, service: Service, cluster: Cluster, favoured: Cluster, *, is_downloading: bool = False) -> None:
         """Take the next step. Raises KubernetesError."""

@@ -76,7 +76,7 @@ def has_proven_itself(cluster: Cluster, pods: Sequence[Pod]) -> bool:
     states = list(cluster.states())
     is_built = bool(states) and {state.application for state in states if state.deployment} == cluster.applications.keys()
     api_runs = all(state.status == "HEALTHY" for state in states if state.deployment in (INGRESS, DISPATCHER))
-    return is_built and (api_runs or any(pod.has_api and pod.cards and pod.node is None for pod in pods))
+    return is_built and (api_runs or any(pod.has_api and pod.gpus and pod.node is None for pod in pods))
 
 
 def is_stuck(cluster: Cluster, pods: Sequence[Pod], replicas: Sequence[Replica]) -> bool:
@@ -117,12 +117,12 @@ def make_offers(
     held.sort(key=lambda pod: (sum(replica.address == pod.address for replica in replicas), pod.name))
     gone = {pod.address for pod in pods if pod.is_ending}  # their replicas are no reserve
     offers: dict[str, Offer] = {}
-    for taker in sorted(takers, key=lambda pod: -pod.cards):
+    for taker in sorted(takers, key=lambda pod: -pod.gpus):
         choices: list[tuple[int, int, Offer]] = []
         for node in dict.fromkeys(pod.node or "" for pod in held if taker.shares_nodes_with(pod)):
             before = offers.get(node, Offer(node))
             on_node = [pod for pod in held if pod.node == node]
-            offer = _make_room(replace(before, takers=(*before.takers, taker)), on_node, replicas, gone=gone, may_stop=may_stop)
+            offer = _add_givers(replace(before, takers=(*before.takers, taker)), on_node, replicas, gone=gone, may_stop=may_stop)
             is_emptied = len(offer.givers) == len(on_node)
             fits = node not in nodes or _total(pod.resources for pod in offer.takers) <= nodes[node]
             if fits and (not offer.missing or (is_emptied and _may_suffice(offer, takers))):
@@ -135,10 +135,10 @@ def make_offers(
 
 
 def gpus_of(pods: Sequence[Pod]) -> int:
-    return sum(pod.cards for pod in pods if pod.holds_gpus)
+    return sum(pod.gpus for pod in pods if pod.holds_gpus)
 
 
-def _make_room(offer: Offer, pods: Sequence[Pod], replicas: Sequence[Replica], *, gone: set[str | None], may_stop: bool) -> Offer:
+def _add_givers(offer: Offer, pods: Sequence[Pod], replicas: Sequence[Replica], *, gone: set[str | None], may_stop: bool) -> Offer:
     """Add those of a node's pods that can go, until nothing is missing."""
     for pod in pods:
         leaving = gone | {each.address for each in (*offer.givers, pod)}
@@ -149,7 +149,7 @@ def _make_room(offer: Offer, pods: Sequence[Pod], replicas: Sequence[Replica], *
 
 def _may_suffice(offer: Offer, takers: Sequence[Pod]) -> bool:
     """Return whether an emptied node may hold an offer's takers. It has fewer GPUs free than any pod that waits for them asks for."""
-    return all(offer.missing[GPU] < pod.cards for pod in takers if pod.lacks[GPU] and pod.shares_nodes_with(offer.takers[0]))
+    return all(offer.missing[GPU] < pod.gpus for pod in takers if pod.lacks[GPU] and pod.shares_nodes_with(offer.takers[0]))
 
 
 def _is_spare(pod: Pod, replicas: Sequence[Replica], *, leaving: set[str | None], may_stop: bool) -> bool:

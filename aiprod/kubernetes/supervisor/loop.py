@@ -25,7 +25,7 @@ from aiprod.kubernetes.cluster.replicas import read_replicas
 from aiprod.kubernetes.cluster.service import HEAD, Cluster, Pod, Resources, Service, find_service, read_node
 from aiprod.kubernetes.cluster.variables import CONFIG_MAP, Variables, note_first_digests
 from aiprod.kubernetes.supervisor import clusters
-from aiprod.kubernetes.supervisor.gpu_transfer import Spell, Yielding
+from aiprod.kubernetes.supervisor.gpu_transfer import ConditionTimer, GPUTransfer
 from aiprod.kubernetes.supervisor.handover import has_proven_itself
 from aiprod.kubernetes.supervisor.lost_state import ASK_SECONDS, StateWatch
 from aiprod.kubernetes.supervisor.watcher import watch_service
@@ -42,14 +42,14 @@ class Supervisor:
         self._server, self._namespace, self._name = server, namespace, name
         self._say = say
         self._errors: dict[str, str] = {}
-        self._changed_variables = Spell()
-        self._unobserved = Spell()
+        self._changed_variables = ConditionTimer()
+        self._unobserved = ConditionTimer()
         self._state_watches: dict[str, StateWatch] = {}  # of the active cluster
         self._nodes: dict[str, Resources | None] = {}
         self._is_downloading = False
         self.is_idle = False  # whether nothing is to do until an object changes
         self._promising: str | None = None  # the pending cluster, if it is favoured
-        self._yielding: dict[tuple[str, str, bool], Yielding] = {}
+        self._transfers: dict[tuple[str, str, bool], GPUTransfer] = {}
 
     def run(self, *, on_round: Callable[[], None]) -> NoReturn:
         changed = watch_service(self._server, namespace=self._namespace, name=self._name)
@@ -93,12 +93,12 @@ class Supervisor:
         others = [each for each in (*service.retiring, *service.clusters.values()) if each is not favoured and not each.is_deleted]
         with self._trying("nodes"):
             service = replace(service, nodes=self._read_nodes(service, others))
-        earlier, self._yielding = self._yielding, {}
+        earlier, self._transfers = self._transfers, {}
         for cluster in others:
             situation = (cluster.name, favoured.name, cluster in service.retiring)
-            self._yielding[situation] = earlier.get(situation) or Yielding(self._server, say=self._say)
+            self._transfers[situation] = earlier.get(situation) or GPUTransfer(self._server, say=self._say)
             with self._trying(f"cluster {cluster.name}"):
-                self._yielding[situation].step(service, cluster, favoured, is_downloading=self._is_downloading)
+                self._transfers[situation].step(service, cluster, favoured, is_downloading=self._is_downloading)
 
     def _tend(self, service: Service, pod: Pod) -> None:
         if pod.is_ending:
@@ -109,7 +109,7 @@ class Supervisor:
             if set(pod.ended) == {"autoscaler"}:
                 self._server.delete(clusters.pod_path(service, pod))
                 self._say(f"pod {pod.name} is replaced: {pod.problem}")
-        elif pod.cards and pod.takes_calls and not (pod.has_api or pod.is_ready):  # a ready one may have kept connections
+        elif pod.gpus and pod.takes_calls and not (pod.has_api or pod.is_ready):  # a ready one may have kept connections
             clusters.keep_from_calls(self._server, service, pod)
 
     def _follow_variables(self, service: Service) -> None:
@@ -133,7 +133,7 @@ class Supervisor:
 
     def _read_nodes(self, service: Service, others: Sequence[Cluster]) -> dict[str, Resources]:
         """Return the resources of the nodes that these clusters could free. Each is read once."""
-        names = {pod.node for cluster in others for pod in service.pods_in(cluster) if pod.node and pod.cards}
+        names = {pod.node for cluster in others for pod in service.pods_in(cluster) if pod.node and pod.gpus}
         self._nodes = {name: self._nodes[name] if name in self._nodes else read_node(self._server, name) for name in names}
         return {name: resources for name, resources in self._nodes.items() if resources is not None}
 

@@ -12,7 +12,7 @@ from aiprod.kubernetes.cluster.replicas import HeadState, read_head_state
 from aiprod.kubernetes.cluster.service import HEAD, Cluster, Service, annotations_of, ray_path
 from aiprod.kubernetes.cluster.variables import head_of, in_head
 from aiprod.kubernetes.supervisor import clusters
-from aiprod.kubernetes.supervisor.gpu_transfer import Spell
+from aiprod.kubernetes.supervisor.gpu_transfer import ConditionTimer
 
 ASK_SECONDS = 120.0  # interval between checks of the head; nothing announces that Redis has lost its data
 DOUBT_SECONDS = 20.0  # the interval while its state is in doubt
@@ -29,10 +29,10 @@ class StateWatch:
     def __init__(self, server: ApiServer, *, say: Callable[[str], None]) -> None:
         self._server, self._say = server, say
         self._state: HeadState | None = None  # None: it has no ready head
-        self._unasked = Spell()
-        self._down = Spell()
-        self._forgotten = Spell()
-        self._replaced: Spell | None = None  # since the last replacement
+        self._unasked = ConditionTimer()
+        self._down = ConditionTimer()
+        self._forgotten = ConditionTimer()
+        self._replaced: ConditionTimer | None = None  # since the last replacement
 
     @property
     def is_in_doubt(self) -> bool:
@@ -70,7 +70,7 @@ class StateWatch:
     def _replace(self, service: Service, line: str) -> None:
         if self._replaced is not None and self._replaced.seconds(True) < RETRY_SECONDS:
             return
-        self._replaced = Spell()
+        self._replaced = ConditionTimer()
         self._replaced.restart()
         if start_replacement(self._server, service):
             self._say(line)

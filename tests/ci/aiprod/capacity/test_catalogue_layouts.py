@@ -30,15 +30,15 @@ def check_placement(costs, layout, count):
     replicas = replicas_of(cluster_applications(layout, scales=False))
     random.shuffle(replicas)
     stages = stages_in(costs, layout)
-    rooms = {each.name: each.room or 0 for each in layout.deployments}
-    gpus = {pool.name: pool.card for pool in layout.pools}
+    rooms = {each.name: each.budget or 0 for each in layout.deployments}
+    gpus = {pool.name: pool.gpu_kind for pool in layout.pools}
     for (pool, _), names in place_on_nodes(replicas, layout.pools, random).items():
         own = {name: stages[name.partition(".")[2]] for name in names}
-        peak = sum(max(own[name].least, own[name].weights + rooms[name]) for name in names)
+        peak = sum(max(own[name].min_bytes, own[name].weights + rooms[name]) for name in names)
         assert gpus[pool].fits(peak - 1, processes=len(names)), names
     replicas = replicas_of(machine_applications(layout, range(count), threads=1))
     random.shuffle(replicas)
-    unused = count - sum(pool.cards for pool in layout.pools)
+    unused = count - sum(pool.max_gpus for pool in layout.pools)
     assert place_on_one_node(replicas, count).count(1) == unused
 
 
@@ -67,7 +67,7 @@ def test_a_layout_uses_95_percent_of_the_gpus_or_names_the_memory(name, stride):
 def test_pools_on_mixed_gpus_start_in_any_order(name, gpus):
     pools = parse_gpus(gpus)
     layout = plan_layout(recorded(name), pools, form="pools").layout
-    check_placement(recorded(name), layout, sum(pool.cards for pool in pools))
+    check_placement(recorded(name), layout, sum(pool.max_gpus for pool in pools))
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 5, 8, 16])

@@ -17,7 +17,7 @@ from aiprod.capacity.memory.placed_stages import (
     certain_groups,
     find_placed_stages,
     likely_groups,
-    main_memory_of,
+    ram_of,
     rank_groups,
     weight_bytes,
 )
@@ -157,7 +157,7 @@ def test_two_shared_processes_on_a_gpu_have_one_stage_each_there():
     halves = [sharing({"name": "miniature"}, gpus=0.5, name=name)["applications"][0] for name in ("one", "other")]
     halves[0]["args"]["stages"], halves[1]["args"]["stages"] = ["denoiser"], ["text_encoder", "vae_decoder"]
     placed = find_placed_stages(ServeConfig({"applications": halves}), [MINIATURE])
-    for groups in (likely_groups(placed), certain_groups(placed, cards=1)):
+    for groups in (likely_groups(placed), certain_groups(placed, gpu_count=1)):
         assert [[each.stage for each in group] for group in groups] == [["denoiser", "text_encoder"], ["denoiser", "vae_decoder"]]
 
 
@@ -195,7 +195,7 @@ def test_the_other_ranks_of_a_shared_group_hold_its_heavy_stages_together_and_no
 
     placed = [stage("text_encoder", 50, 1), stage("denoiser", 66, 8), stage("vae_decoder", 6, 8)]
     assert [[each.stage for each in group] for group in rank_groups(placed)] == [["denoiser", "vae_decoder"]]
-    assert main_memory_of(placed, H100).waiting == (50 + 66 + 6) * 1e9
+    assert ram_of(placed, H100).waiting == (50 + 66 + 6) * 1e9
 
 
 def test_a_warning_counts_the_buffers_of_nccl():

@@ -12,7 +12,7 @@ from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.rehearsal.meter import Meter
 from aiprod.capacity.rehearsal.operations import Operation
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds, cut_after
-from aiprod.capacity.timing.speeds import CONVOLUTION_SHARE, FLOAT8_SHARE, OF_ARITHMETIC
+from aiprod.capacity.timing.speeds import CONVOLUTION_FRACTION, FLOAT8_FRACTION, OF_ARITHMETIC
 from aiprod_components.architectures import make_family
 from aiprod_components.kernels.fused import Kernel
 from aiprod_components.pipelines import parse_request
@@ -46,10 +46,10 @@ def scaled_product(x: Tensor, weight: Tensor) -> Tensor:
         (F.linear, torch.bfloat16, 989),
         (F.linear, torch.float16, 989),
         (F.linear, torch.float32, 67),
-        (lambda x, weight: F.conv1d(x[..., None], weight[..., None]), torch.float32, 495 * CONVOLUTION_SHARE),
+        (lambda x, weight: F.conv1d(x[..., None], weight[..., None]), torch.float32, 495 * CONVOLUTION_FRACTION),
         (lambda x, weight: empty(ROWS, OUTPUTS).addmm_(x, weight.T), torch.bfloat16, 989),
         (lambda x, weight: torch._addmm_activation(empty(OUTPUTS), x, weight.T, use_gelu=True), torch.bfloat16, 989),
-        (scaled_product, torch.float8_e4m3fn, 1979 * FLOAT8_SHARE),
+        (scaled_product, torch.float8_e4m3fn, 1979 * FLOAT8_FRACTION),
     ],
 )
 def test_a_product_is_priced_at_the_speed_of_its_numbers(product: Callable[..., Any], dtype: torch.dtype, tflops: float):
@@ -71,7 +71,7 @@ def test_a_stage_of_small_kernels_takes_as_long_as_the_host_launches_them():
     plain, _ = one_kernel(torch.neg, empty(8))
     fused, _ = one_kernel(Kernel(torch.neg, module="", trials=()), empty(8))
     needs = StageNeeds(0, 0, {plain: 50, fused: 32})  # as many as a block of LTX-2.3 has
-    assert needs.card_seconds(H100) < 0.001
+    assert needs.gpu_seconds(H100) < 0.001
     assert 0.008 < needs.seconds(H100) < 0.011  # the least and the median time of that block on the null card
 
 

@@ -133,7 +133,7 @@ def test_a_goal_that_nothing_keeps_is_named_with_the_best_latency():
 def test_a_traffic_gets_the_smallest_groups_that_keep_the_goal(limit, per_second, ranks, holds):
     asked = traffic(arrival={"kind": "bursts", "every": 1 / per_second, "size": 1}, seconds=1001, request={})
     choice = plan_for_goal(WAN, EIGHT, parse_slo(f"p95={limit}s"), traffic=asked, node_gpus=8)
-    assert (max(each.ranks for each in choice.layout.deployments), not choice.goal.faults) == (ranks, holds)
+    assert (max(each.ranks for each in choice.layout.deployments), not choice.goal.violations) == (ranks, holds)
 
 
 @pytest.mark.parametrize(("gpus", "slo"), [("A10G 48GB:8", "p95=60s"), ("H100:8", "errors=1%")])
@@ -183,11 +183,11 @@ def test_groups_take_each_gpu_once_and_no_gpu_gets_more_than_it_holds(costs, mac
     costs = with_requests(costs, steps=4, on_ranks=PUBLISHED)
     stages = costs.models[0].variants[0].stages
     for layout in plan_groups(costs, parse_gpus(f"H100:{count}"), machine=machine, node_gpus=8):
-        assert sum(pool.cards for pool in layout.pools) <= count
-        assert all(len(set(each.cards)) == each.count * each.ranks > 0 for each in layout.deployments)
+        assert sum(pool.max_gpus for pool in layout.pools) <= count
+        assert all(len(set(each.gpu_indices)) == each.count * each.ranks > 0 for each in layout.deployments)
         for gpu in range(count):
-            here = [each for each in layout.deployments if gpu in each.cards]
-            assert sum(stages[each.places[0].stage].weights for each in here) < 85e9
+            here = [each for each in layout.deployments if gpu in each.gpu_indices]
+            assert sum(stages[each.stage_ids[0].stage].weights for each in here) < 85e9
             assert sum(each.gpus for each in here) <= 1
         assert layout.videos_per_hour <= 1.001 * count * 3600 / sum(each.ways[0].seconds["H100"] for each in stages.values())
 
@@ -199,7 +199,7 @@ def shared_groups(costs, **more):
 def test_stages_that_would_divide_the_gpus_share_one_group_under_a_goal():
     costs = with_requests(costs_by_hand(text_encoder=(10, 0.1), denoiser=(25, 40), refiner=(25, 40), vae_decoder=(5, 1)), on_ranks=EVEN)
     choice = plan_for_goal(costs, EIGHT, parse_slo("p50=12s"), node_gpus=8)
-    assert (choice.layout.form, choice.goal.faults, choice.layout.unused) == ("shared", (), {})
+    assert (choice.layout.form, choice.goal.violations, choice.layout.unused) == ("shared", (), {})
     assert choice.latencies[0].seconds[0.5] == pytest.approx(0.1 + 5 + 5 + 1, rel=0.01)
     assert choice.layout.videos_per_hour == pytest.approx(3600 / 11.1)
     assert plan_for_goal(costs, EIGHT, parse_slo("p50=12s"), node_gpus=8, only_pools=True).layout.form == "pools"
@@ -214,10 +214,10 @@ def test_the_first_rank_makes_room_for_the_encoder_and_the_others_hold_all_their
         with_requests(costs_by_hand(text_encoder=(50, 0.1), denoiser=(size, 80), vae_decoder=(5, 1)), on_ranks=EVEN) for size in (60, 73)
     )
     largest, *_ = shared_groups(fitting)
-    moving = EIGHT[0].card.copy_seconds(110e9)
+    moving = EIGHT[0].gpu_kind.copy_seconds(110e9)
     assert largest.moves and latency.simulate_rate(fitting, largest, 0.001).seconds[0.5] == pytest.approx(11.1 + moving, rel=0.01)
     assert [each.deployments[0].ranks for each in shared_groups(too_large)] == [4, 2]  # eight have no room for NCCL's buffers
-    assert not shared_groups(fitting, machine=Machine(main_memory=100e9))
+    assert not shared_groups(fitting, machine=Machine(ram=100e9))
 
 
 # MiniMax H3 has 56 heads, and no GPU of 80 GB holds both its text encoder and its denoiser.
@@ -241,7 +241,7 @@ def lone_seconds(costs, layout):
 def test_the_encoder_gets_the_eighth_gpu_where_moving_weights_would_take_longer(place):
     choice = plan_for_goal(H3, EIGHT, parse_slo("p50=10s"), **place)
     layout = choice.layout
-    assert [(each.ranks, len(each.cards)) for each in layout.deployments] == [(1, 1), (7, 7)] and not layout.moves
+    assert [(each.ranks, len(each.gpu_indices)) for each in layout.deployments] == [(1, 1), (7, 7)] and not layout.moves
     assert lone_seconds(H3, layout) == pytest.approx(0.1 + 287 / 7)  # eight ranks take 36 s, and 11.8 s to move weights
     assert mentions(" ".join(lines_of(choice)), "one group ... 7 ranks each ... also for vae_decoder")
     for pooled, shared in (machine_applications(layout, range(8), threads=1), cluster_applications(layout)):
@@ -259,7 +259,7 @@ def test_pools_take_seven_ranks_of_one_machine():
 def test_groups_find_their_machines_wherever_the_single_gpus_land(count):
     for layout in plan_groups(H3, parse_gpus(f"H100:{count}"), node_gpus=8):
         (group,) = [each for each in layout.deployments if each.ranks > 1]
-        singles = sum(pool.cards for pool in layout.pools if pool.gpus == 1)
+        singles = sum(pool.max_gpus for pool in layout.pools if pool.gpus == 1)
         machines = [min(8, count - first) for first in range(0, count, 8)]
         assert sum(size // group.ranks for size in machines) >= group.count
         if group.ranks == 7 and group.count > 1:

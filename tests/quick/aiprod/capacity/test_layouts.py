@@ -23,7 +23,7 @@ def planned(costs, gpus, **options):
 
 
 def counts(layout):
-    return {each.places[0].stage: each.count for each in layout.deployments}
+    return {each.stage_ids[0].stage: each.count for each in layout.deployments}
 
 
 def test_a_choice_has_videos_price_bottleneck_and_the_loser():
@@ -82,7 +82,7 @@ def test_a_gpu_of_unknown_speed_gets_a_layout_and_no_figures():
     [
         ("8GB", {}, "it.text_encoder ... 11.0 GB ... 8 GB"),
         ("L4", {"form": "pools"}, "29.0 GB ... 1 × 23.6 GB"),
-        ("L4", {"machine": Machine(main_memory=16e9)}, "29.0 GB ... 16.0 GB of RAM"),
+        ("L4", {"machine": Machine(ram=16e9)}, "29.0 GB ... 16.0 GB of RAM"),
     ],
 )
 def test_a_refusal_names_the_memory(gpus, options, said):
@@ -102,12 +102,12 @@ def test_a_refusal_names_the_memory(gpus, options, said):
     ],
 )
 def test_weights_move_before_they_are_narrowed_or_offloaded(gpus, main_memory, options):
-    layout = planned(recorded("ltx2.3"), gpus, machine=Machine(main_memory=main_memory * 1e9))
+    layout = planned(recorded("ltx2.3"), gpus, machine=Machine(ram=main_memory * 1e9))
     assert layout.options == {"ltx2": options}
 
 
 def test_gpus_stay_idle_whose_offloaded_weights_have_no_main_memory():
-    layout = planned(recorded("ltx2.3"), "16GB:8", form="shared", machine=Machine(main_memory=300e9))
+    layout = planned(recorded("ltx2.3"), "16GB:8", form="shared", machine=Machine(ram=300e9))
     assert layout.deployments[0].count == 2 and "RAM" in layout.limit
 
 
@@ -172,12 +172,12 @@ def test_two_gpus_without_a_comma_are_not_taken_for_one(text):
 
 
 def test_a_gpus_name_may_have_numbers():
-    assert [each.cards for each in parse_gpus("RTX 4090,80 GB,A100 40GB,80:2")] == [1, 1, 1, 2]
+    assert [each.max_gpus for each in parse_gpus("RTX 4090,80 GB,A100 40GB,80:2")] == [1, 1, 1, 2]
 
 
 def test_gpus_are_read_with_counts_and_prices():
     pools = parse_gpus("h100:8, L4@0.5,H100:2@2")
-    assert [(each.name, each.cards, each.price) for each in pools] == [("h100", 8, 3.95), ("l4", 1, 0.5), ("h100-2", 2, 2)]
+    assert [(each.name, each.max_gpus, each.price) for each in pools] == [("h100", 8, 3.95), ("l4", 1, 0.5), ("h100-2", 2, 2)]
 
 
 @pytest.mark.parametrize("text", ["", "H100:0", "H100:-1", "H100:two", "H100:8,", "H100:8@free", "H100:99999"])

@@ -80,7 +80,7 @@ def test_the_stage_closest_to_its_capacity_breaks_first() -> None:
     # 2.96 seconds of denoising a second take three replicas, which are almost fully busy; the other stages have a quarter to spare.
     assert (plan.by_stage["denoiser"], plan.by_stage["refiner"], plan.by_stage["vae_decoder"]) == (3, 2, 1)
     assert plan.breaks.line == "miniature.denoiser" and plan.breaks.factor == pytest.approx(1 / 0.987, rel=0.015)
-    assert plan.breaks.faults
+    assert plan.breaks.violations
 
 
 def test_a_stage_whose_batches_pay_needs_fewer_replicas_unless_the_config_forbids_them() -> None:
@@ -155,7 +155,7 @@ def two_kinds(cheap: list[float], long: list[float]) -> Columns:
 
 def searching(slo: str, columns: Columns, *, seconds: float) -> Search:
     model = Model((Line("cheap"), Line("long")), ((Visit(0, 0.01),), (Visit(1, 60.0),)), (0, 0))
-    return Search(model, parse_slo(slo), columns, seconds, most=[NEVER] * 2)
+    return Search(model, parse_slo(slo), columns, seconds, max_replicas=[NEVER] * 2)
 
 
 def test_work_outside_the_densest_part_gets_its_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -170,7 +170,7 @@ def test_a_burst_does_not_count_as_the_load_of_the_whole_traffic(monkeypatch: py
     monkeypatch.setattr("aiprod.capacity.plan.EXCERPT", 300)
     burst = two_kinds([second / 150 for second in range(299)], [1.0, *(10.0 + 10 * number for number in range(199))])
     search = searching("p95=90s", burst, seconds=2010)
-    assert search.least == search.fewest([1.0, 1.0]) == (1, 6)
+    assert search.min_replicas == search.fewest([1.0, 1.0]) == (1, 6)
 
 
 def test_a_densest_part_that_breaks_the_slo_alone_does_not_refuse_the_traffic(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -191,8 +191,8 @@ def test_jobs_that_are_cancelled_early_need_few_replicas() -> None:
     at = np.arange(0.0, 3000.0, 5.0)
     columns = Columns(at, np.zeros(len(at), dtype=np.int64), np.where(np.arange(len(at)) % 10, at + 0.6, np.inf))
     # A tenth works 60 s, the others 0.6 s: 1.3 seconds of work a second.
-    search = Search(Model((Line("long"),), ((Visit(0, 60.0),),), (0,)), parse_slo("p95=120s"), columns, 3000, most=[NEVER])
-    assert search.least == (2,) and search.fewest([1.0]) <= (3,)
+    search = Search(Model((Line("long"),), ((Visit(0, 60.0),),), (0,)), parse_slo("p95=120s"), columns, 3000, max_replicas=[NEVER])
+    assert search.min_replicas == (2,) and search.fewest([1.0]) <= (3,)
 
 
 def test_bisection_finds_the_smallest_sufficient_number() -> None:

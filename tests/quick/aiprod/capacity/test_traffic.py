@@ -131,12 +131,12 @@ def test_an_slo_is_parsed() -> None:
 
 def test_exceeded_limits_are_described() -> None:
     slo = parse_slo("p95=60s,p50=30s,errors=1%")
-    assert slo.faults({0.95: 60.0, 0.5: 30.0}, errors=0.01) == []
-    assert slo.faults({0.95: 61.0, 0.5: 3.0}, errors=0.02) == ["p95 is 61 s, above 60 s", "errors are 2.00%, above 1.00%"]
+    assert slo.violations({0.95: 60.0, 0.5: 30.0}, errors=0.01) == []
+    assert slo.violations({0.95: 61.0, 0.5: 3.0}, errors=0.02) == ["p95 is 61 s, above 60 s", "errors are 2.00%, above 1.00%"]
     assert parse_slo("p95=1s,p95=2h").latency == {0.95: 1.0}
-    assert slo.faults({0.95: 1234.2, 0.5: 3.0}) == ["p95 is 1234 s, above 60 s"]
-    assert slo.faults({0.95: 60.013, 0.5: 3.0}) == ["p95 is 60.01 s, above 60 s"]
-    assert slo.faults({0.95: float("nan"), 0.5: 3.0}) == ["p95 is nan s, above 60 s"]
+    assert slo.violations({0.95: 1234.2, 0.5: 3.0}) == ["p95 is 1234 s, above 60 s"]
+    assert slo.violations({0.95: 60.013, 0.5: 3.0}) == ["p95 is 60.01 s, above 60 s"]
+    assert slo.violations({0.95: float("nan"), 0.5: 3.0}) == ["p95 is nan s, above 60 s"]
 
 
 @pytest.mark.parametrize("text", ["", "p95", "p95=", "p95=-1s", "p95=0s", "p95=60 parsecs", "p100=3s", "q95=3s", "errors=2", "errors=3s"])

@@ -8,13 +8,13 @@ from aiprod.kubernetes.cluster.replicas import Replica
 from aiprod.kubernetes.cluster.service import Cluster, Pod, Resources
 from aiprod.kubernetes.supervisor.handover import choose_givers, has_proven_itself, is_stuck, make_offers
 
-TAKER = Pod("new", "h100", "b", "Pending", False, 0, None, "1 Insufficient nvidia.com/gpu", "ray", has_started=False, cards=1)
+TAKER = Pod("new", "h100", "b", "Pending", False, 0, None, "1 Insufficient nvidia.com/gpu", "ray", has_started=False, gpus=1)
 WITH_MEMORY = {"requests": {"memory": 8}}
 HELD = {"a": "denoiser text_encoder", "b": "denoiser", "c": "denoiser"}
 
 
 def givers(takers, *, held=HELD, may_stop=False, **changes):
-    pod = Pod("", "h100", "a", "Running", True, 0, "node", None, "ray", cards=1)
+    pod = Pod("", "h100", "a", "Running", True, 0, "node", None, "ray", gpus=1)
     pods = [replace(pod, name=name, address=name, **changes.get(name, {})) for name in held]
     replicas = [Replica("wan", stage, "RUNNING", name) for name, stages in held.items() for stage in stages.split()]
     return "".join(pod.name for pod in choose_givers(takers, pods, replicas, may_stop=may_stop))
@@ -28,13 +28,13 @@ CASES = {
     "an idle pod goes first": ("d", [TAKER], {"held": HELD | {"d": ""}}),
     "a replica that ends is no reserve": ("", [TAKER], {"held": {"a": "denoiser", "b": "denoiser"}, "b": {"phase": "Terminating"}}),
     "cards of another kind do not help": ("c", [TAKER], {"b": {"pool": "l4", "placement": "l4", "node": "other"}}),
-    "ranks get cards of one node": ("bc", [replace(TAKER, cards=2)], {}),
-    "that node may have the others free": ("b", [replace(TAKER, cards=2)], {"b": {"node": "other"}}),
-    "the smallest pod that suffices": ("c", [TAKER], {"b": {"node": "other", "cards": 2}}),
-    "the largest taker chooses first": ("bc", [TAKER, replace(TAKER, cards=2)], {"b": {"cards": 2}, "may_stop": True}),
+    "ranks get cards of one node": ("bc", [replace(TAKER, gpus=2)], {}),
+    "that node may have the others free": ("b", [replace(TAKER, gpus=2)], {"b": {"node": "other"}}),
+    "the smallest pod that suffices": ("c", [TAKER], {"b": {"node": "other", "gpus": 2}}),
+    "the largest taker chooses first": ("bc", [TAKER, replace(TAKER, gpus=2)], {"b": {"gpus": 2}, "may_stop": True}),
     "a renamed pool on the same nodes helps": ("b", [TAKER], {"b": {"pool": "renamed"}}),
-    "a larger pod gets a whole node": ("bca", [replace(TAKER, cards=4)], {"may_stop": True}),
-    "but never a part that leaves it waiting": ("", [replace(TAKER, cards=8)], {}),
+    "a larger pod gets a whole node": ("bca", [replace(TAKER, gpus=4)], {"may_stop": True}),
+    "but never a part that leaves it waiting": ("", [replace(TAKER, gpus=8)], {}),
     "memory is handed over too": ("b", [replace(TAKER, waits_for="1 Insufficient memory", requests={"memory": 8})], {"b": WITH_MEMORY}),
 }
 
@@ -47,9 +47,9 @@ def test_the_old_cluster_gives_up(case):
 
 @pytest.mark.parametrize(("gpus", "offers"), [(3, 0), (4, 1)])
 def test_a_node_that_is_known_to_be_too_small_is_not_emptied(gpus, offers):
-    held = Pod("a", "h100", "a", "Running", True, 0, "node", None, "ray", cards=1)
+    held = Pod("a", "h100", "a", "Running", True, 0, "node", None, "ray", gpus=1)
     nodes = {"node": Resources({"nvidia.com/gpu": gpus})}
-    assert len(make_offers([replace(TAKER, cards=4)], [held], [], may_stop=True, nodes=nodes)) == offers
+    assert len(make_offers([replace(TAKER, gpus=4)], [held], [], may_stop=True, nodes=nodes)) == offers
 
 
 def cluster(**applications):

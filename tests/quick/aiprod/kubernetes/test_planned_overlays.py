@@ -115,8 +115,8 @@ def test_an_application_of_ones_own_and_an_api_without_keys_are_rendered(overlay
 def test_the_shipped_wan_has_room_for_720p_and_its_loras():
     layout = plan_layout(costs_of_overlay("gpu-wan"), parse_gpus(GPUS), form="pools").layout
     beside = [each for each in layout.deployments if "h100" in each.replicas]
-    taken = sum(each.loaded + (each.room or 0) for each in beside)
-    assert layout.pools[0].card.fits(taken + 7.5e9 + 4e9, processes=len(beside))
+    taken = sum(each.loaded + (each.budget or 0) for each in beside)
+    assert layout.pools[0].gpu_kind.fits(taken + 7.5e9 + 4e9, processes=len(beside))
 
 
 def test_a_pod_that_loads_ltx2_stays_below_the_share_at_which_ray_kills_workers():

@@ -7,11 +7,11 @@ from aiprod.capacity.rehearsal.runner import StageNeeds
 def take_100_seconds_to_sample(monkeypatch):
     """Give every sampling 100 s of a card and other calls none to speak of, and simulate few arrivals."""
 
-    def card_seconds(needs, _):
+    def gpu_seconds(needs, _):
         attentions = sum(count for each, count in needs.operations.items() if each.kind == "attention")
         return 100.0 if attentions > 100 else 0.001
 
-    monkeypatch.setattr(StageNeeds, "card_seconds", card_seconds)
+    monkeypatch.setattr(StageNeeds, "gpu_seconds", gpu_seconds)
     monkeypatch.setattr(StageNeeds, "launch_seconds", lambda *_: 0.0)
     monkeypatch.setattr(latency, "ARRIVALS", 40)
     monkeypatch.setattr(latency, "ARRIVALS_A_GPU", 1)

@@ -93,7 +93,7 @@ def test_a_true_model_is_accepted_planned_priced_and_rehearsed(name: str, true_f
     stages = variants[0].stages
     assert max(each.ways[-1].working for each in stages.values()) < MAX_WORKING_BYTES
     for stage, kept in recorded(name).models[0].variants[0].stages.items() if name in NAMED else ():
-        now, then = ((each.least, each.ways[0].seconds["H100"]) for each in (stages[stage], kept))
+        now, then = ((each.min_bytes, each.ways[0].seconds["H100"]) for each in (stages[stage], kept))
         assert now == pytest.approx(then, rel=0.05), f"run python -m benchmarks.sizing.stage_costs --models {name}"
     if name in NAMED:
         now, then = ([each.stages["denoiser"].weights for each in listed] for listed in (variants, recorded(name).models[0].variants))

@@ -30,7 +30,7 @@ def test_a_job_takes_its_rehearsed_time_and_shows_the_footage(folder_of, tmp_pat
     assert video["status"] == "completed", video["error"]
 
     plan = parse_request({**fields, "width": 64, "height": 64}, family=family).plan(family)
-    rehearsed = sum(needs.card_seconds(CARD) for needs in Rehearsal(family, plan).steps.values())
+    rehearsed = sum(needs.gpu_seconds(CARD) for needs in Rehearsal(family, plan).steps.values())
     assert device.count_seconds() - loading == pytest.approx(rehearsed, rel=0.05)  # a replica also parks states
     with av.open(io.BytesIO(server.client.get(f"/v1/videos/{video['id']}/content").content)) as file:
         frames = np.stack([frame.to_ndarray(format="rgb24") for frame in file.decode(video=0)])
