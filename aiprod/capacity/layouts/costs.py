@@ -25,18 +25,18 @@ def computed_from(gpus: Iterable[GPUKind]) -> str:
 
 
 class Way(Strict):
-    """One way to run a stage, such as one tile size: its working memory beyond the weights, and its seconds by `GPUKind.sheet`."""
+    """One way to run a stage, such as one tile size: its working memory beyond the weights, and its seconds on each GPU model."""
 
     working: float
-    seconds: Mapping[str, float]
+    seconds: Mapping[str, float]  # by `GPUKind.sheet`
 
 
 class StageCost(Strict):
-    """What a stage takes.
+    """The memory and time that one stage needs.
 
-    networks      the bytes of each on the GPU; equal networks have the same key
-    ways          by falling memory; a VAE has several, with smaller and smaller tiles
-    host_seconds  CPU seconds beside the GPU
+    networks      the weight bytes of each network on the GPU; identical networks have the same key
+    ways          the ways to run it, from the most memory to the least; a VAE has one for each tile size
+    host_seconds  CPU seconds in addition to the GPU's time
     offloaded     bytes of RAM for weights that are `streamed` to the GPU in each pass
     buffers       bytes of RAM for frames and uploads
     loras         bytes of LoRAs that stay on the GPU between calls, and `host_loras` in RAM

@@ -24,7 +24,7 @@ class Machine:
 
 
 class StageId(NamedTuple):
-    """Identifies one stage of one model family, such as `wan.denoiser`."""
+    """One stage of one model family, such as `wan.denoiser`."""
 
     family: str
     stage: str
@@ -37,17 +37,17 @@ class StageId(NamedTuple):
 class Deployment:
     """A planned Serve deployment, with at most one replica on each GPU.
 
-    stage_ids    what it serves: equal stages of some families, or the stages of a shared process
-    replicas     how many there are in each pool that it may use; none for a stage that lacks its weights
-    gpus         what each asks of a GPU; nothing beside a rank, which has asked for all of it
+    stage_ids    the stages that it serves: one that several families have in common, or those of a shared process
+    replicas     the replica count in each pool that it may use; empty for a stage whose weights are missing
+    gpus         `num_gpus` of a replica; 0 on the GPU of a multi-GPU replica, which has reserved all of it
     busy         the fraction of its GPU's time that a replica takes
-    gpu_indices  the numbers of its GPUs, counted through the given pools
-    swaps_gpus   whether its pool's GPUs can pass between it and other deployments
-    budget       bytes that a VAE's tiles may take
-    batch        the most requests in a sampler step that leave its neighbours their memory
+    gpu_indices  its GPUs, numbered consecutively across the user's pools
+    swaps_gpus   whether its pool's GPUs can move between it and other deployments
+    budget       bytes of GPU memory that a VAE's tiles may take
+    batch        the max batch size that leaves enough memory for the other replicas on its GPU
     loaded       bytes of weights that a replica reads when it starts
-    ranks        the GPUs of a replica, which its videos divide at each step
-    positions    the GPUs that it may take beside the ranks of a node
+    ranks        the number of GPUs of one replica; they are divided among its videos at each step
+    positions    which of a node's GPUs it may share with a multi-GPU replica
     is_shared    whether its process has several stages of a model, which compute one at a time
     """
 

@@ -45,9 +45,9 @@ class Load:
 class Flow:
     """The steady state of an arrangement, which finishes one video every `period` seconds.
 
-    budgets    the bytes beside its weights that a process has on each of its GPUs
-    seconds    what each replica of a process takes of its GPU in one `period`
-    computing  the speeds of all GPUs, each times the fraction of the time for which it computes
+    budgets    the working memory, beyond its weights, that a process may use on each of its GPUs
+    seconds    the GPU time that each replica of a process takes in one `period`
+    computing  the sum of all GPUs' speeds, each weighted by its utilization
     """
 
     loads: Sequence[Load]

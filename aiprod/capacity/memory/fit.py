@@ -21,7 +21,8 @@ from aiprod_components.families.weight_sizes import added_by_stage, loras_on_gpu
 from aiprod_components.stage_table import OFFLOADED
 from aiprod_components.stages import stages_of
 
-RANKS = (2, 4, 8)
+RANKS = (2, 4, 8)  # the numbers of GPUs per replica that can be suggested
+# Options that save GPU memory: each with its name, its value, and the stages that it affects.
 SPLIT, OFFLOAD = Saving("split", "true", ("denoiser",)), Saving("offload", GROUP, tuple(OFFLOADED))
 PRECOMPUTE = Saving("offload", CONDITIONING, ("text_encoder", "denoiser"))
 

@@ -15,7 +15,7 @@ class Companions:
 
     problems     what is wrong with each object
     downloads    the Jobs that fetch weights now
-    failed_jobs  why each of those that have given up did so, the newest last
+    failed_jobs  the cause of each download Job that has failed, the newest last
     """
 
     problems: Mapping[str, str] = field(default_factory=dict[str, str])

@@ -33,7 +33,7 @@ GATE = {"name": "aiprod-handover"}  # a scheduling gate, which keeps a cluster's
 STARTING = ("ContainerCreating", "PodInitializing")
 SCHEDULER_SUFFIX = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # the irrelevant end of a scheduler's message
 WAITS = "waits:"  # prefix of the problem of a pod that cannot start
-LATE = timedelta(minutes=1)
+LATE = timedelta(minutes=1)  # a pod that still exists this long after its grace period is overdue
 SIZES = ("replicas", "minReplicas", "maxReplicas", "tolerations")  # changing these fields makes KubeRay start no new cluster
 UNITS = {GPU: 1, "memory": 1, "cpu": 1000}  # the resources that are counted, with the factor on Kubernetes' unit
 
@@ -44,13 +44,13 @@ Resources = Counter[str]
 class Pod:
     """A pod of a Ray cluster. For any other pod, `pool` and `cluster` are empty.
 
-    container    Ray's, which KubeRay takes to be the first
+    container    the name of Ray's container, which KubeRay takes to be the first
     ended        why each container that has ended with an error did so
     has_started  whether Ray's container has passed its startup probe
     is_overdue   whether it outlives its grace period, as on a lost node
-    takes_calls  whether the Service may send it any
-    placement    equal for pods that select the same nodes
-    requests     the memory and CPUs that it holds of its node
+    takes_calls  whether the Service may send it requests
+    placement    a key that is equal for pods that select the same nodes
+    requests     the memory and CPUs that it reserves on its node
     """
 
     name: str

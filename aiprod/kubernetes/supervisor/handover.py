@@ -34,8 +34,8 @@ class Offer:
 class Situation:
     """The observed state of an upgrade, once all deleted pods have ended.
 
-    pods, replicas  of the cluster that serves
-    nodes           what the new cluster does not hold yet of each node, where nodes may be read
+    pods, replicas  those of the old cluster, which still serves
+    nodes           each node's resources that the new cluster does not hold yet, if the supervisor may read nodes
     misses          how often resources were freed for a pod, and none took them
     stuck_seconds   for how long nothing of the new cluster has been starting
     """

@@ -5,9 +5,9 @@ It runs at every change, and every few seconds during an upgrade:
 1. Replace a head whose autoscaler has exited, keep API requests away from GPU pods, and end deleted pods that never started at once.
 2. Start a new cluster when environment variables change, and keep the change from the other clusters.
 3. Abort an upgrade to the spec that the active cluster already runs, which is how a rollback looks to KubeRay.
-Also abort one whose broken head keeps KubeRay from seeing a later change.
+   Also abort one whose broken head keeps KubeRay from seeing a later change.
 4. Favour one cluster: the pending one from when its API runs until it fails, else the active one.
-Give it the GPUs that it waits for, and remove clusters that were replaced or abandoned.
+   Give it the GPUs that it waits for, and remove clusters that were replaced or abandoned.
 5. Replace an active cluster that has lost Ray's state.
 
 All essential state is stored in Kubernetes objects, so a restarted supervisor can continue at any point.
