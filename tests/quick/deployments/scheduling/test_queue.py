@@ -34,7 +34,7 @@ CASES = {
     ),
     "past a job whose family is full": (backlog("a", "xxy"), {"free": 1}, "a:xy"),
     "to batches of families with room": (backlog("a"), {"batch": backlog("b", "xy")}, "a:xxxx b:y"),
-    "up to a limit for both classes": (backlog("a", "xx"), {"batch": backlog("b"), "most": 3}, "a:xx b:x"),
+    "up to a limit for both classes": (backlog("a", "xx"), {"batch": backlog("b"), "max_jobs": 3}, "a:xx b:x"),
 }
 
 
