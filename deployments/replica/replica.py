@@ -79,9 +79,9 @@ class Replica:
         self._usual_batch = self._thread.sizes.max_size = MAX_TOGETHER if self._gpus == 1 else 1
         if not self._gpus:
             keep_freed_memory()
-        room = partial(granted_vae_memory, process=stages, device=device, ranks=count)
+        vae_budget = partial(granted_vae_memory, process=stages, device=device, ranks=count)
         self._stages = [
-            SwappableStage(family, stage, device=device, ranks=own, room=room(family, stage))
+            SwappableStage(family, stage, device=device, ranks=own, vae_budget=vae_budget(family, stage))
             for (family, stage), own in zip(stages, self._ranks_by_stage(stages, ranks), strict=True)
         ]
         self._presets = {stage: PresetPrompts(stage) for stage in self._stages}

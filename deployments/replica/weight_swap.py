@@ -24,10 +24,12 @@ class SwappableStage:
     `weights` is the folder with the stage's own weights, or None if it uses its family's.
     """
 
-    def __init__(self, family: Family, name: str, *, device: torch.device, ranks: Ranks | None, room: MemoryBudget | None = None) -> None:
+    def __init__(
+        self, family: Family, name: str, *, device: torch.device, ranks: Ranks | None, vae_budget: MemoryBudget | None = None
+    ) -> None:
         self.family, self.name, self.place = family, name, f"{family.name}.{name}"
         self._device, self._ranks = device, ranks
-        self._room = room
+        self._vae_budget = vae_budget
         self._served = family
         self.weights: str | None = None
         self.stage: Any = None
@@ -58,7 +60,7 @@ class SwappableStage:
 
     def load(self, family: Family, weights: str | None) -> None:
         """Load prepared weights. Call it in the stage's thread. When it raises, the old stage is back, or `failure` is set."""
-        if self.stage is None or self._has_room():
+        if self.stage is None or self._fits_twice():
             self._take(self._make(family))
         else:
             self._exchange(family)
@@ -68,7 +70,7 @@ class SwappableStage:
         self.stage = stage
         self._shared = stage if isinstance(stage, SharedStage) else None  # asked once: `failure` is read at every step
 
-    def _has_room(self) -> bool:
+    def _fits_twice(self) -> bool:
         """Whether the new stage fits beside the old one. Processes that share a network can share only one."""
         if isinstance(self.stage, SharedStage) and self._ranks is not None:
             return False
@@ -103,7 +105,7 @@ class SwappableStage:
 
     def _make(self, family: Family) -> Any:
         check_gpu(family, self.name, self._device)
-        placed = family if self._room is None else replace(family, vae_budget=self._room)
+        placed = family if self._vae_budget is None else replace(family, vae_budget=self._vae_budget)
         try:
             stage = make_stage(self.name, placed, device=self._device, ranks=self._ranks)
         except (CheckpointError, ConfigError):

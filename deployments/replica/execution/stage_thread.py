@@ -335,11 +335,11 @@ class StageThread:
             self.sizes.note(self._measured_as(first), len(tasks), row_used * first.state.rows * len(tasks))  # as if all were like the first
         if len(tasks) == 1:
             self.order.note_step(first, seconds)
-        weights = computed if any(computed) else [1] * len(tasks)
-        for task, state, weight in zip(tasks, states, weights, strict=True):
+        costs = computed if any(computed) else [1] * len(tasks)
+        for task, state, cost in zip(tasks, states, costs, strict=True):
             if self.subgroups.count > 1:
                 task.ranks = range(self.subgroups.count)
-            task.advance(state, seconds=seconds * weight / sum(weights), together=len(tasks))
+            task.advance(state, seconds=seconds * cost / sum(costs), together=len(tasks))
 
     def _drop_answered(self) -> None:
         answered = [task for task in self._stepped if task.answer.done()]
