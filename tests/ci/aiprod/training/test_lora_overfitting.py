@@ -108,5 +108,5 @@ def test_a_request_with_the_lora_gets_the_clip(architecture, tmp_path):
     for_decoder = Latents if hooks.codec is None else hooks.codec(family, CPU).for_decoder
     assert error_left(channel_means, channel_means(for_decoder(read_latents(example.latents, name="clip")))) < 0.5
     if hooks.sound is not None:
-        audio = hooks.sound.to_latents(family, read_latents(example.sound, name="audio"))
+        audio = hooks.sound.to_latents(family, read_latents(example.audio, name="audio"))
         assert error_left(lambda latents: latents.audio.mean(dim=2), audio.mean(dim=2)) < 0.5

@@ -119,4 +119,4 @@ def test_the_plan_counts_what_a_block_keeps_for_the_backward_pass(kind, widening
         return sum(x.untyped_storage().nbytes() for x in saved.values())
 
     of_block_and_token = ((kept(2, 4) - kept(1, 4)) - (kept(2, 2) - kept(1, 2))) / 8
-    assert hooks_of(family).kept(family) == pytest.approx(1.5 * of_block_and_token / 2 / width, rel=0.1)
+    assert hooks_of(family).saved_activations(family) == pytest.approx(1.5 * of_block_and_token / 2 / width, rel=0.1)

@@ -109,8 +109,8 @@ def test_cached_audio_is_what_a_server_encodes_of_the_same_clip(cached: Cached) 
     call = EncodeAudio(Footage(run.used[0].row.video.read_bytes()), 0.0, VIDEO)
     latents = LocalStages(run.family, device=CPU)["audio_encoder"].run(call, NoProgress()).audio
     served = Normalization.of_audio(cast(LTX2Family, run.family), device=CPU).normalize(audio_tokens_of(latents))
-    own, other = ((load_file(str(example.sound))["latents"] - served).abs().mean() for example in (high, low))
-    assert own < 0.1 * other and muted.sound is None  # the span reaches the stage in 16 bits
+    own, other = ((load_file(str(example.audio))["latents"] - served).abs().mean() for example in (high, low))
+    assert own < 0.1 * other and muted.audio is None  # the span reaches the stage in 16 bits
 
 
 def test_cached_clips_are_written_back_with_their_audio(cached: Cached, tmp_path: Path) -> None:
@@ -122,7 +122,7 @@ def test_cached_clips_are_written_back_with_their_audio(cached: Cached, tmp_path
 def test_broken_audio_stops_the_run_by_the_name_of_the_clip(cached: Cached, tmp_path: Path) -> None:
     run, examples, prompts = cached
     save_file({"latents": torch.full((1, 18, 128), math.nan)}, tmp_path / "broken")
-    broken = replace(examples[0], sound=tmp_path / "broken")
+    broken = replace(examples[0], audio=tmp_path / "broken")
     with pytest.raises(AiprodError, match=r"sound of high\.mp4.*not finite"):
         Flow(run.recipe, run.family, cast(Any, None), [broken], prompts).errors(0)
 
