@@ -19,7 +19,7 @@ class ClassSlo:
     slo: Slo
     class_name: str | None = None
 
-    def faults(self, rows: Sequence[Row]) -> list[str]:
+    def violations(self, rows: Sequence[Row]) -> list[str]:
         chosen = [row for row in rows if self.class_name in (None, row["class"])]
         latency = {quantile: latency_at(chosen, quantile) for quantile in self.slo.latency}
         failed = sum(row["status"] == "failed" for row in chosen) / max(len(chosen), 1)
@@ -43,4 +43,4 @@ def find_faults(result: Mapping[str, Any], slos: Iterable[ClassSlo], *, due: int
     """Describe every SLO that a result breaks. A run with fewer than `due` requests was interrupted, which is a fault as well."""
     rows = result["rows"]
     missing = [f"only {len(rows)} of {due} requests ended"] if len(rows) < due else []
-    return missing + [fault for slo in slos for fault in slo.violations(rows)]
+    return missing + [violation for slo in slos for violation in slo.violations(rows)]
