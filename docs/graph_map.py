@@ -44,7 +44,8 @@ These are the stages of AIPROD v2, the model family that users train:
 It also has {other_stages}.
 [Other architectures](../aiprod_components/architectures) have their own classes for these stages.
 
-A **pipeline** turns a request into a plan: a list of calls to stages. These are the five main ones; the table leaves out their audio stages.
+A **pipeline** turns a request into a plan: a list of calls to stages.
+These are the five main ones; the table leaves out their audio stages.
 
 | pipeline | purpose | the stages that it calls |
 |---|---|---|
