@@ -9,7 +9,9 @@ from aiprod_components.families.training import Training
 
 
 def hooks_of(family: Family) -> Training[Family]:
-    """Return the training hooks of a family. Raises InvalidRequestError, naming the models that have some, when it has none."""
+    """Return a family's training hooks. Raises InvalidRequestError, listing the trainable models, if the family
+    cannot be trained.
+    """
     hooks = None if family.architecture.training is None else family.architecture.training.load()
     error = hooks and hooks.find_error(family)
     if hooks is None or error:
@@ -20,13 +22,13 @@ def hooks_of(family: Family) -> Training[Family]:
 
 
 def choose_trainable() -> str:
-    """Return the way out that names the models which can be trained."""
+    """Return the hint for error messages that lists the trainable models."""
     names = (name for each in ARCHITECTURES.values() if each.training for name in (*each.names, *each.trained))
     return f"choose --model from {', '.join(names)}"
 
 
 def pattern_of(groups: Sequence[str], family: Family) -> str:
-    """Return one pattern for groups of layers. Raises InvalidRequestError naming one that is unknown."""
+    """Return one regex that matches the layers of all these named groups. Raises InvalidRequestError for an unknown group."""
     layers = hooks_of(family).layers
     if unknown := next((group for group in groups if group not in layers), None):
         raise InvalidRequestError(f"layers has {unknown!r}, which this model lacks; there are {', '.join(layers)}", field="layers")

@@ -30,43 +30,47 @@ from aiprod_components.files.written_values import Strict
 from aiprod_components.media.films import is_image
 from aiprod_components.media.readers.film_formats import FILM_ENDINGS
 
-RECORDS = ".aiprod-split"
+RECORDS = ".aiprod-split"  # the subfolder of the output that has one `Record` file per film
 
 
 class Record(Strict):
-    """Records how a film is split. Its clips are `PREFIX-0001.mp4` and so on, below the output. `outcome` is set when it is
-    done.
+    """Records the settings with which one film is split, and the result."""
 
-    `earlier` lists the prefixes of deleted clips that were made with other settings. Captions may still name those, so they are
-    never reused.
-    """
-
-    prefix: str
+    prefix: str  # the film's clips are PREFIX-0001.mp4 and so on, relative to the output folder
+    # Prefixes of this film's deleted clips that were made with other settings. Leftover captions may still name those
+    # clips, so these prefixes are never reused.
     earlier: tuple[str, ...] = ()
-    longest: float
-    side: int
-    outcome: dict[str, Any] | None = None
+    longest: float  # max duration of a clip, in seconds
+    side: int  # max length of a clip's shorter side, in pixels
+    outcome: dict[str, Any] | None = None  # an `Outcome` as a dict; None until the whole film is split
 
 
 @dataclass(frozen=True)
 class Split:
-    """Holds a film's clips, and the error that stopped the splitting, if any. `was_done` says that an earlier command made them."""
+    """Holds one film's clips, and the error that stopped the splitting, if any."""
 
     film: Path
     clips: Sequence[Path] = ()
     outcome: Outcome | None = None
     error: InvalidMediaError | None = None
-    was_done: bool = False
+    was_done: bool = False  # an earlier command made the clips
 
 
 def list_films(source: Path, output: Path) -> list[Path]:
-    """Return a film, or those below a folder. Raises InvalidRequestError for a folder without any."""
+    """Return the films below the folder `source`, or `source` itself if it is a file.
+
+    Raises InvalidRequestError if the folder has no films, or is also the output folder.
+    """
     if not source.is_dir():
         return [source]
-    own = output.resolve()
-    if own == source.resolve():
+    output_folder = output.resolve()
+    if output_folder == source.resolve():
         raise InvalidRequestError(f"the clips would lie among the films of {source}; name another folder with -o", field="output")
-    files = [file for file in list_files(source) if not file.resolve().is_relative_to(own) or source.resolve().is_relative_to(own)]
+    files = [
+        file
+        for file in list_files(source)
+        if not file.resolve().is_relative_to(output_folder) or source.resolve().is_relative_to(output_folder)
+    ]
     stems = {file.with_suffix("") for file in files if file.suffix.lower() in FILM_ENDINGS}
     films = sorted(file for file in files if file.suffix.lower() in FILM_ENDINGS or _may_be_film(file, stems))
     if not films:
@@ -97,7 +101,7 @@ def split_films(
     records = _Records(output, longest=longest, side=side)
     plans = [records.plan(film, film.relative_to(below).with_suffix("")) for film in films]
     yield from (plan for plan in plans if isinstance(plan, Split))
-    orders = [plan for plan in plans if isinstance(plan, _Order)]
+    orders = [plan for plan in plans if isinstance(plan, _SplitTask)]
     if workers is None:
         yield from _split_here(orders, watch)
         return
@@ -106,7 +110,7 @@ def split_films(
 
 
 @dataclass(frozen=True)
-class _Order:
+class _SplitTask:
     """Holds a film that is still to be split, its record, and the record's `file`."""
 
     film: Path
@@ -134,7 +138,7 @@ class _Order:
         return Split(self.film, [name_clip(number) for number in range(1, outcome.clips + 1)], outcome)
 
 
-def _split_here(orders: Sequence[_Order], watch: Callable[[float], None]) -> Generator[Split]:
+def _split_here(orders: Sequence[_SplitTask], watch: Callable[[float], None]) -> Generator[Split]:
     seconds: dict[Path, float] = {}
     is_over = threading.Event()
 
@@ -177,7 +181,7 @@ class _Records:
                 self._clips[found[1].casefold()].append(file)
         self._planned: dict[Path, Path] = {}
 
-    def plan(self, film: Path, name: Path) -> Split | _Order:
+    def plan(self, film: Path, name: Path) -> Split | _SplitTask:
         """Return a film's result if it needs no work."""
         try:
             file = self._output / RECORDS / f"{sample_of_file(film)[:32]}.json"
@@ -186,7 +190,7 @@ class _Records:
         if (first := self._planned.setdefault(file, film)) != film:
             return Split(film, outcome=Outcome(troubles=[f"left out, as it is the same as {readable(first)}"]))
         known = self._known.get(file)
-        order = partial(_Order, film, self._output, file)
+        order = partial(_SplitTask, film, self._output, file)
         if known is None:
             return order(Record(prefix=self._new_prefix(readable(name)), longest=self._longest, side=self._side))
         outcome = Outcome(**known.outcome or {})
@@ -220,7 +224,7 @@ class _Records:
     @cached_property
     def _mentioned(self) -> set[str]:
         """The prefixes in tables, and of files without a clip beside them. Either may be about clips that were deleted."""
-        clips = {clip.with_suffix("") for own in self._clips.values() for clip in own}
+        clips = {clip.with_suffix("") for output_folder in self._clips.values() for clip in output_folder}
         strays = [file for file in self._files if file.with_name(re.sub(r"(-\d{4,})\..*", r"\1", file.name)) not in clips]
         tables = [file for file in strays if file.suffix.lower() in TABLE_ENDINGS or file.name.lower() in (*VIDEO_LISTS, *TEXT_TABLES)]
         texts = [

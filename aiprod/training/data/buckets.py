@@ -14,12 +14,12 @@ from aiprod_components.media.films import Film
 from aiprod_components.pipelines import parse_request
 from aiprod_components.values import VideoShape, exact_rate
 
-ASPECTS = (21 / 9, 16 / 9, 3 / 2, 4 / 3, 1.0, 3 / 4, 2 / 3, 9 / 16)
+ASPECTS = (21 / 9, 16 / 9, 3 / 2, 4 / 3, 1.0, 3 / 4, 2 / 3, 9 / 16)  # width / height of the buckets
 AREAS = (1.0, 0.5, 0.25)  # bucket areas, as fractions of the model's native area, for smaller clips
-SHORTER = 0.75  # ratio between successive bucket lengths, so at most a quarter of a clip is dropped
-MIN_LATENT_FRAMES = 3
-SAME_ASPECT = 0.05  # fraction of a frame that may be cropped before another aspect ratio fits better
-ENLARGED = 1.25  # max upscaling of a clip; more would teach blur
+LENGTH_RATIO = 0.75  # each bucket length is this fraction of the next longer one, so at most a quarter of a clip is dropped
+MIN_LATENT_FRAMES = 3  # length of the shortest video bucket
+ASPECT_TOLERANCE = 0.05  # aspect ratios that differ from a clip's by less than this fraction count as equally near
+MAX_UPSCALING = 1.25  # max factor by which a clip is upscaled; more would teach blur
 
 
 @dataclass(frozen=True)
@@ -32,21 +32,24 @@ class Misfit:
 def trained_shape(family: Family) -> VideoShape:
     """Return the size and length that the family's default pipeline asks the denoiser for."""
     hooks_of(family)  # raises for a model that cannot be trained
-    if family.required_fields:  # such a model needs input images for a plan, and has only one stage
+    # Such a model cannot be planned from a prompt alone; it has one stage, which runs at the default size.
+    if family.required_fields:
         return family.video
     plan = parse_request({"prompt": "a clip"}, family=family).plan(family)
     return next(step.call.video for step in plan.steps if isinstance(step.call, Denoise | Sample))
 
 
 def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[VideoShape, ...]:
-    """Return all buckets of a family. `largest` replaces the size, length and rate that it is trained at by default."""
+    """Return all buckets of a family. `largest` overrides the default training size, length and frame rate."""
     shape, grid = largest or trained_shape(family), family.grid
     frames = grid.latent_frame(shape.num_frames - 1) + 1
     lengths = [frames]
     while lengths[-1] > MIN_LATENT_FRAMES:
-        lengths.append(max(round(lengths[-1] * SHORTER), MIN_LATENT_FRAMES))
+        lengths.append(max(round(lengths[-1] * LENGTH_RATIO), MIN_LATENT_FRAMES))
     if "image" not in family.required_fields:  # a model that is given the first frame learns nothing from that alone
         lengths.append(1)  # a bucket for still images
+    # Each bucket's (width, height): every area with every aspect ratio, rounded to the latent grid, without
+    # duplicates.
     sizes = dict.fromkeys(
         (_multiple(math.sqrt(area * aspect), grid.space), _multiple(math.sqrt(area / aspect), grid.space))
         for area in (fraction * shape.height * shape.width for fraction in AREAS)
@@ -70,7 +73,7 @@ def choose_bucket(film: Film, buckets: Iterable[VideoShape]) -> VideoShape | Mis
     if not long_enough:
         shortest = min(buckets, key=lambda bucket: bucket.num_frames)
         return Misfit(f"is too short: {film.seconds:.2f} s, and {shortest.num_frames / shortest.frame_rate:.2f} s are the least")
-    large_enough = [bucket for bucket in long_enough if enlargement(film, bucket) <= ENLARGED]
+    large_enough = [bucket for bucket in long_enough if enlargement(film, bucket) <= MAX_UPSCALING]
     if not large_enough:
         smallest = min(buckets, key=lambda bucket: bucket.width * bucket.height)
         return Misfit(f"is too small: {film.width}x{film.height}, and {smallest.width}x{smallest.height} is the least")
@@ -78,7 +81,7 @@ def choose_bucket(film: Film, buckets: Iterable[VideoShape]) -> VideoShape | Mis
 
     def rank(bucket: VideoShape) -> tuple[int, int, int]:
         difference = abs(aspect - math.log(bucket.width / bucket.height))
-        return int(difference / SAME_ASPECT), -bucket.num_frames, -bucket.width * bucket.height
+        return int(difference / ASPECT_TOLERANCE), -bucket.num_frames, -bucket.width * bucket.height
 
     return min(large_enough, key=rank)
 

@@ -42,7 +42,7 @@ logger = logging.getLogger(__name__)
 
 DECODED_AHEAD = 4  # max clips decoded ahead of the encoder; one of 1280x704x121 takes 330 MB
 
-Watch = Callable[[int], None]
+Watch = Callable[[int], None]  # a progress callback, which gets the number of items that are done
 
 
 def default_cache() -> Path:
@@ -51,7 +51,7 @@ def default_cache() -> Path:
 
 
 def default_facts() -> Path:
-    """Return the folder in which the results of checking clips are cached."""
+    """Return the folder that caches the "facts" of each clip: its size, length, cuts and defects."""
     return default_cache() / "facts"
 
 
@@ -65,29 +65,25 @@ class Control:
 
 @dataclass(frozen=True)
 class Example:
-    """Describes a training example: its `name` in messages, and the cache files of its latents, its reference and its mask.
+    """Describes a training example: a clip's caption, and the cache files of its encoded tensors."""
 
-    `follows` is the video that the reference was made from. `audio` is the file of its normalized audio tokens, if audio is
-    trained. `source` is the clip's own file.
-    """
-
-    name: str
+    name: str  # the clip's name in messages
     caption: str
     video: VideoShape
     latents: Path
-    reference: Path | None = None
-    mask: Path | None = None
-    follows: Path | None = None
-    audio: Path | None = None
-    source: Path | None = None
+    reference: Path | None = None  # latents of the reference, which is the input video of an in-context LoRA
+    mask: Path | None = None  # the loss weight of each latent
+    follows: Path | None = None  # the video file that the reference was made from
+    audio: Path | None = None  # normalized audio tokens, if audio is trained
+    source: Path | None = None  # the clip's video file
     other_captions: tuple[str, ...] = ()
 
 
 class _View(NamedTuple):
-    """Describes how a file is encoded: at which size, and through which control, if any."""
+    """Describes one way to encode a video file: at which size, and as which control signal (such as edges), if any."""
 
     path: Path
-    digest: str
+    digest: str  # hash of the file's content
     shape: VideoShape
     control: str | None = None
 

@@ -25,24 +25,26 @@ from aiprod_components.models.pretrained import first_sentence, load_unmapped
 from aiprod_components.models.text.tokenizer_files import check_vocabulary
 
 IMAGES = 8  # evenly spaced frames that the model sees of each clip
-SIDE = 448  # size of those frames, in pixels
+SIDE = 448  # longer side of those frames, in pixels
 MAX_TOKENS, MAX_SENTENCES = 300, 5  # limits of a caption
 MAX_TRANSLATED_TOKENS = 1200  # other scripts take several times as many tokens as English
 # Image processor options that split an image into enlarged tiles. They are turned off: eight tiled frames would fill the context.
-CUTTING = ("do_image_splitting", "crop_to_patches", "split_image")
+TILING_OPTIONS = ("do_image_splitting", "crop_to_patches", "split_image")
 # The default models. Both are under Apache-2.0. The first is made for sequences of frames and follows instructions, but takes
 # minutes for a clip on a CPU.
 LARGE, SMALL = "Qwen/Qwen3-VL-4B-Instruct", "HuggingFaceTB/SmolVLM-256M-Instruct"
-LARGE_WEIGHTS = 9e9  # bytes, in bfloat16
-IMAGES_NEED = 2e9  # bytes of GPU memory that inference needs beside the weights
-WAY_OUT = f"name another one, such as {SMALL}"
+LARGE_WEIGHT_BYTES = 9e9  # size of LARGE's weights in bfloat16
+INFERENCE_BYTES = 2e9  # bytes of GPU memory that inference needs beside the weights
+WAY_OUT = f"name another one, such as {SMALL}"  # ends the error messages about an unusable model
 # The instruction is short, because small models answer a long checklist with one word, or with the list itself.
 INSTRUCTION = (
     "Describe in detail what {happens} in this {medium}, in three to five sentences. Say only what can be seen, such as the place, the "
     "light and the camera. Do not mention the {medium} itself."
 )
+# The instructions for a video, and for a single image.
 VIDEO = f"These are frames of one video, in their order. {INSTRUCTION.format(happens='happens', medium='video')}"
-IMAGE = INSTRUCTION.format(happens="is seen", medium="picture")
+IMAGE_INSTRUCTION = INSTRUCTION.format(happens="is seen", medium="picture")
+# Parts of the pattern PREAMBLES: words for the clip itself, and verbs such as "shows".
 MEDIUM = r"(short |brief )?(video|clip|footage|film|scene|image|picture|frame|sequence)s?( clip| sequence| in (this|the) (image|video))?"
 SHOWS = r"((showcase|show|depict|capture|feature|present|display|portray|illustrate)s?|(begin|open|start)s? with|is of|is about)\b"
 # Openings such as "This video shows". They are removed; otherwise every prompt would have to include them.
@@ -60,10 +62,12 @@ PREAMBLES = re.compile(
     ),
     re.IGNORECASE,
 )
-# What models put between their sentences: announcements, and the numbers and dashes of lists.
+# Text that models put between their sentences, and that is removed: "Here is a description:", list numbers and
+# bullets.
 ASIDES = re.compile(r"\bhere(['’]s| is| are)\b[^:.]*(\.\.\.)?:|^\s*(\d+[.)]|[-•])(?=\s|$)|(?<=: )1\.(?=\s|$)", re.IGNORECASE | re.MULTILINE)
+# The beginning of an answer in which the model declines to describe the clip.
 REFUSAL = re.compile(r"((i['’]m|i am) )?(sorry|unable)\b|i (can['’]?t|cannot|can not|won['’]t|apologi[sz]e)\b|as an ai\b", re.IGNORECASE)
-THINKING, THOUGHT = "<think>", "</think>"
+THINKING, THOUGHT = "<think>", "</think>"  # the tags around a model's reasoning
 
 
 class Captioner(Protocol):
@@ -76,18 +80,18 @@ class Captioner(Protocol):
 
 @dataclass(frozen=True)
 class Remarks:
-    """Holds, by clip name, why some clips got no caption, and which parts of the hint other captions lack."""
+    """Holds the problems of a captioning run, by clip name."""
 
-    errors: dict[str, str] = field(default_factory=dict[str, str])
-    unheeded: dict[str, str] = field(default_factory=dict[str, str])
+    errors: dict[str, str] = field(default_factory=dict[str, str])  # why the clip got no caption
+    unheeded: dict[str, str] = field(default_factory=dict[str, str])  # which part of the user's hint the caption ignores
 
 
 def default_model(device: torch.device) -> str:
     """Return the best model that describes a clip within about a minute on this device."""
     if device.type != "cuda":
         return SMALL
-    weights = 2 * LARGE_WEIGHTS if lacks_bfloat16(device) else LARGE_WEIGHTS
-    return LARGE if torch.cuda.mem_get_info(device)[0] >= weights + IMAGES_NEED else SMALL
+    weights = 2 * LARGE_WEIGHT_BYTES if lacks_bfloat16(device) else LARGE_WEIGHT_BYTES
+    return LARGE if torch.cuda.mem_get_info(device)[0] >= weights + INFERENCE_BYTES else SMALL
 
 
 def write_captions(rows: Sequence[Row], captioner: Captioner, *, hint: str = "", watch: Callable[[int], None]) -> Remarks:
@@ -121,7 +125,7 @@ def caption_into(targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, h
             return
         try:
             images = frames.result()
-            instruction = VIDEO if len(images) > 1 else IMAGE
+            instruction = VIDEO if len(images) > 1 else IMAGE_INSTRUCTION
             description = clean_caption(captioner.describe(images, f"{instruction} {hint}".strip()))
             if not description or REFUSAL.match(description):
                 remarks.errors[row.name] = (
@@ -227,7 +231,7 @@ class LocalCaptioner:
         if getattr(self._processor, "chat_template", None) is None:
             raise CheckpointError(f"{folder} has no chat template, so it cannot be asked; {WAY_OUT}")
         images = getattr(self._processor, "image_processor", None)
-        for option in CUTTING:
+        for option in TILING_OPTIONS:
             if hasattr(images, option):
                 setattr(images, option, False)
         self._model = model.eval().requires_grad_(False).to(device)

@@ -12,6 +12,8 @@ MISSING = {
     *("NA", "N/A", "n/a", "<NA>", "NaN", "nan", "NULL", "null", "None", "\\N"),
     *("#N/A", "#NV", "#N/D", "#N/B", "#REF!", "#BEZUG!", "#VALUE!", "#WERT!", "#VALEUR!", "#NAME?", "#DIV/0!", "#NUM!", "#SPILL!"),
 }
+# QUOTED matches a Python string literal. ELEMENT matches one item of a printed list: a string, bytes or a missing
+# value. ELEMENTS matches all items between the brackets, with or without commas.
 QUOTED = r"""(?:'(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+")"""
 ELEMENT = re.compile(rf"b?{QUOTED}|None|null|nan|<NA>", re.DOTALL)
 ELEMENTS = rf"\s*(?:(?:{ELEMENT.pattern}|np\.str_\({QUOTED}\))[\s,]*)*+"
@@ -20,7 +22,7 @@ PRINTED = re.compile(rf"\[{ELEMENTS}\]|\({QUOTED},{ELEMENTS}\)|b{QUOTED}", re.DO
 
 
 def name_in(cell: object) -> str:
-    """Return a cell without what no file's name can have, such as the zeros that a crash leaves at the end of a table."""
+    """Return the file name in a cell, without characters that no name can have, such as the NUL bytes that a crash leaves."""
     return re.sub(r"[\0\ud800-\udc7f\udd00-\udfff]", "", str(cell)).strip()
 
 
@@ -34,6 +36,7 @@ def texts_in(cell: object) -> list[object]:
 
 
 def _parse_printed(cell: str) -> object:
+    """Parse a cell that is a printed list, array, tuple or bytes. Return any other cell unchanged."""
     if cell.startswith("[{'"):  # a captioner's whole response, which must not be taken for a caption
         return ast.literal_eval(cell)
     if not PRINTED.fullmatch(cell):

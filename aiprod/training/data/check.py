@@ -16,11 +16,13 @@ from aiprod_components.families.base import Family
 from aiprod_components.media.films import Film, measure_peaks
 from aiprod_components.values import VideoShape
 
-SAME_RATE = 0.01
+SAME_RATE = 0.01  # relative difference up to which a clip's frame rate counts as the bucket's
 AUDIBLE = 1e-3  # peak amplitude (-60 dB) below which an audio track counts as muted
-# The beginnings of the notes on a clip that become warnings in the training plan.
+# A checked clip has notes: sentences about what is unusual in it. These are the first words of the notes that report
+# defects.
 CUT, BARS, INTERLACED, BLANK = "has a cut", "has black bars", "is interlaced", "shows nothing but one colour"
 ANIMATED = "is animated, and only its first frame is trained"
+# For each such note, the warning in the training plan. The text continues "3 of 20 clips, such as NAME, ...".
 DEFECTS = {
     CUT: "have a cut inside, which the model would learn; divide them with `aiprod data split`",
     BARS: "have black bars, which the model would learn; crop them, as `aiprod data split` does",
@@ -29,27 +31,22 @@ DEFECTS = {
     ANIMATED: "are animated pictures, of which only the first frame is trained; save them as mp4",
 }
 
-Seen = Mapping[Path, Inspection | InvalidMediaError]
+Seen = Mapping[Path, Inspection | InvalidMediaError]  # for each file, what decoding found, or why decoding failed
 
 
 @dataclass(frozen=True)
 class Clip:
-    """Holds a checked row. `bucket` is the size, length and rate that it is trained at, or None if `reason` says why it is left
-    out.
-
-    `beside` has the digests of its "reference" and its "mask". `notes` say what is unusual about a clip that is used. `images`
-    are evenly spaced frames of the trained span. `with_audio` says that the audio of that span is trained too.
-    """
+    """Holds a row of the dataset with the result of its check."""
 
     row: Row
-    digest: str = ""
-    film: Film | None = None
-    bucket: VideoShape | None = None
-    reason: str = ""
-    notes: tuple[str, ...] = ()
-    images: tuple[Pixels, ...] = field(default=(), repr=False, compare=False)
-    beside: Mapping[str, str] = field(default_factory=dict[str, str])
-    with_audio: bool = False
+    digest: str = ""  # hash of the video file's content
+    film: Film | None = None  # the file's properties: size, duration, frame rate
+    bucket: VideoShape | None = None  # the size, length and frame rate of training; None if the clip is left out
+    reason: str = ""  # why the clip is left out
+    notes: tuple[str, ...] = ()  # what is unusual about a clip that is used
+    images: tuple[Pixels, ...] = field(default=(), repr=False, compare=False)  # thumbnails of the trained span
+    beside: Mapping[str, str] = field(default_factory=dict[str, str])  # digests of the "reference" and "mask" files
+    with_audio: bool = False  # the audio of the trained span is trained too
 
     @property
     def seconds(self) -> float:
@@ -61,7 +58,11 @@ class Clip:
 
 
 def warn_of(clips: Sequence[Clip], losses: Mapping[str, Callable[[Clip], bool]]) -> list[str]:
-    """Return a warning for each defect of the used clips, and for each of a trainer's own `losses` that some of them have."""
+    """Return a warning for each defect that some of the used clips have.
+
+    `losses` adds a trainer's own warnings, each with a test for the clips that it applies to. These are not loss
+    functions.
+    """
     tests = {**losses, **{warning: partial(has_note, beginning=note) for note, warning in DEFECTS.items()}}
     used = [clip for clip in clips if clip.bucket is not None]
     found = {warning: [clip.row.name for clip in used if applies(clip)] for warning, applies in tests.items()}

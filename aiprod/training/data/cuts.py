@@ -12,34 +12,34 @@ from numpy.lib.stride_tricks import sliding_window_view
 from PIL import Image
 
 WIDTH, HEIGHT = 64, 32  # frames are compared at this size, whatever their aspect ratio
-BLOCK, REACH = 8, 4  # block size and search range of the motion compensation, in pixels
-MINIMUM = 4.0  # min mean difference of a cut, in 8-bit levels; noise and compression stay below
-RATIO = 1.75  # a cut must exceed the nearby differences by this factor; flashing lights raise those too
-NEARBY = 4  # frames on each side that count as nearby; animation repeats an image up to four times
-NEARBY_SECONDS = 1 / 6  # the same as a duration, which gives more frames at high frame rates
-MAX_NEARBY = 40  # cap on those frames, whatever timestamps a file claims
+BLOCK, SEARCH_RANGE = 8, 4  # block size and search range of the motion compensation, in pixels
+MIN_CUT_DIFFERENCE = 4.0  # min mean difference of a cut, in 8-bit levels; noise and compression stay below
+CUT_RATIO = 1.75  # a cut's difference must exceed those of nearby frames by this factor, which rules out flashing lights
+MIN_NEARBY = 4  # min number of frames on each side that count as nearby; animation repeats an image up to four times
+NEARBY_SECONDS = 1 / 6  # frames within this time count as nearby too, which matters at high frame rates
+MAX_NEARBY = 40  # max number of nearby frames on each side, whatever timestamps a file claims
 
 
 class CutFinder:
     """Finds cuts in the frames that it is given in order. Fades, dissolves and flashes are not cuts."""
 
     def __init__(self) -> None:
-        self._last: np.ndarray | None = None
-        self._times = list[float]()
-        self._changes = list[float]()
+        self._last: np.ndarray | None = None  # the previous frame, downscaled
+        self._times = list[float]()  # timestamp of each frame after the first, in seconds
+        self._changes = list[float]()  # for each of `_times`, the mean difference from the frame before
 
     def see(self, at: float, image: UInt8[np.ndarray, "h w 3"]) -> None:
-        """Compare a thumbnail of the frame at this time with the one before."""
+        """Add the frame at `at` seconds, and measure how much it differs from the previous frame."""
         seen = np.asarray(Image.fromarray(image).resize((WIDTH, HEIGHT), Image.Resampling.BOX), np.int16)
         if self._last is not None:
             change = float(np.abs(seen - self._last).mean())
             self._times.append(at)
-            # a smaller change cannot matter
-            self._changes.append(_unexplained(self._last, seen) if change > MINIMUM / RATIO else change)
+            # Motion compensation is skipped for a difference so small that it can neither be a cut nor hide one.
+            self._changes.append(_motion_residual(self._last, seen) if change > MIN_CUT_DIFFERENCE / CUT_RATIO else change)
         self._last = seen
 
     def forget(self, *, before: float) -> None:
-        """Drop the frames that no cut from this time on depends on."""
+        """Drop the measurements that are not needed to find the cuts from `before` seconds on."""
         first = max(bisect_left(self._times, before) - MAX_NEARBY, 0)
         del self._times[:first], self._changes[:first]
 
@@ -47,16 +47,20 @@ class CutFinder:
     def cuts(self) -> list[float]:
         """The times of the first frames after a cut."""
         period = float(np.median(np.diff(self._times))) if len(self._times) > 1 else 0.0
-        reach = max(NEARBY, round(NEARBY_SECONDS / max(period, NEARBY_SECONDS / MAX_NEARBY)))
+        reach = max(MIN_NEARBY, round(NEARBY_SECONDS / max(period, NEARBY_SECONDS / MAX_NEARBY)))
         changes = np.pad(np.array(self._changes), reach)
         nearby = [offset for offset in range(2 * reach + 1) if offset != reach]
         highest = np.max([changes[offset : offset + len(self._changes)] for offset in nearby], axis=0)
-        return [at for at, change, near in zip(self._times, self._changes, highest, strict=True) if change > max(MINIMUM, RATIO * near)]
+        return [
+            at
+            for at, change, near in zip(self._times, self._changes, highest, strict=True)
+            if change > max(MIN_CUT_DIFFERENCE, CUT_RATIO * near)
+        ]
 
 
-def _unexplained(before: Int16[np.ndarray, "H W 3"], after: Int16[np.ndarray, "H W 3"]) -> float:
+def _motion_residual(before: Int16[np.ndarray, "H W 3"], after: Int16[np.ndarray, "H W 3"]) -> float:
     """Return the mean difference that is left when each block of a frame is compared with the most alike place nearby in the one before."""
-    padded = np.pad(before, ((REACH, REACH), (REACH, REACH), (0, 0)), mode="edge")
+    padded = np.pad(before, ((SEARCH_RANGE, SEARCH_RANGE), (SEARCH_RANGE, SEARCH_RANGE), (0, 0)), mode="edge")
     moved = sliding_window_view(padded.reshape(len(padded), -1), (HEIGHT, WIDTH * 3))[:, ::3]
     differences = np.abs(moved - after.reshape(HEIGHT, -1))
     rows = reduce(differences, "y x (h block) w -> (y x) h w", "sum", block=BLOCK)

@@ -5,11 +5,13 @@ from typing import NamedTuple
 import numpy as np
 from jaxtyping import UInt8
 
+# A "line" is a row or a column of pixels. A pixel is "lit" if it is brighter than a black bar in at least one frame.
 BLACK = 18  # max brightness of a bar above black, in 8-bit levels; noise and compression lift it
 BAR_FRACTION = 0.98  # min fraction of a line's pixels that are black in every frame, for it to be part of a bar
-EDGE_FRACTION = 0.5  # min lit fraction of the first line inside the bars; a subject on a black background has less
-THINNEST = 0.02  # min thickness of both bars together, as a fraction of the side
-MIN_LEFT = 0.3  # min fraction of the side that the bars leave; a portrait video in a wide frame leaves 0.32
+# Min fraction of lit pixels along the picture's edge beside a bar; a subject on a black background has less.
+EDGE_FRACTION = 0.5
+MIN_BARS_FRACTION = 0.02  # min thickness of two opposite bars together, as a fraction of the frame's height or width
+MIN_PICTURE_FRACTION = 0.3  # min fraction of the height or width between the bars; a portrait video in a wide frame fills 0.32
 BLANK = 12  # max difference between the darkest and the brightest pixel of a blank frame
 
 
@@ -27,9 +29,10 @@ class DefectFinder:
 
     def __init__(self) -> None:
         self.is_blank = True
-        self._brightest: np.ndarray | None = None
+        self._brightest: np.ndarray | None = None  # each pixel's max over the frames so far
 
     def see(self, image: UInt8[np.ndarray, "h w 3"]) -> None:
+        """Add the next frame."""
         self.is_blank = self.is_blank and is_blank(image)
         self._brightest = image if self._brightest is None else np.maximum(self._brightest, image)
 
@@ -39,7 +42,11 @@ class DefectFinder:
 
 
 def find_bars(brightest: UInt8[np.ndarray, "H W"], *, black: int = 0) -> Bars:
-    """Find the bars of a clip by each pixel's highest brightness. They come in pairs of about equal width, and end in a sharp edge."""
+    """Find a clip's black bars, given each pixel's max brightness over all frames.
+
+    Bars come in opposite pairs of about equal thickness, and end in a sharp edge. `black` is the brightness of pure
+    black.
+    """
     is_lit = brightest > black + BLACK
     top, bottom = _black_borders(is_lit)
     left, right = _black_borders(is_lit.T)
@@ -66,6 +73,6 @@ def _black_borders(is_lit: np.ndarray) -> tuple[int, int]:
 def _are_bars(first: int, last: int, inside: np.ndarray) -> bool:
     side = first + len(inside) + last
     is_pair = min(first, last) > 0 and abs(first - last) <= 2 + (first + last) / 8
-    if not is_pair or first + last < THINNEST * side or len(inside) < max(MIN_LEFT * side, 4) or not inside.size:
+    if not is_pair or first + last < MIN_BARS_FRACTION * side or len(inside) < max(MIN_PICTURE_FRACTION * side, 4) or not inside.size:
         return False
     return bool(min(inside[1].mean(), inside[-2].mean()) >= EDGE_FRACTION)  # the outermost lines may be blurred into the bars

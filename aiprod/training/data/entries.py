@@ -11,7 +11,7 @@ from aiprod_components.errors import DamagedCacheError
 
 
 def save_whole(tensors: dict[str, Tensor], file: Path) -> None:
-    """Write tensors so that an interrupted run leaves no incomplete file of that name. Several workers may write the same."""
+    """Write tensors atomically, so that an interrupted run leaves no incomplete file. Several workers may write the same file."""
     file.parent.mkdir(parents=True, exist_ok=True)
     partial = file.with_suffix(f".{secrets.token_hex(4)}.partial")
     try:
@@ -22,7 +22,7 @@ def save_whole(tensors: dict[str, Tensor], file: Path) -> None:
 
 
 def is_cached(file: Path) -> bool:
-    """Return whether an entry is there and has its whole length. Only its header is read."""
+    """Return whether a cache file exists and is not truncated. Only its header is read."""
     try:
         with safe_open(file, "pt"):
             return True
@@ -31,13 +31,19 @@ def is_cached(file: Path) -> bool:
 
 
 def are_finite(tensors: dict[str, Tensor]) -> bool:
-    """Return whether all values are finite. Testing only the min and max, which NaN reaches too, is 30 times faster."""
+    """Return whether all values are finite.
+
+    Only each tensor's min and max are tested, which is 30 times faster. A NaN anywhere makes both NaN.
+    """
     floating = (tensor for tensor in tensors.values() if tensor.is_floating_point() and tensor.numel())
     return all(extreme.isfinite() for tensor in floating for extreme in tensor.aminmax())
 
 
 def read_entry(file: Path, *, name: str) -> dict[str, Tensor]:
-    """Read an entry that errors call by `name`. Raises DamagedCacheError, after deleting it, when it is cut off or not finite."""
+    """Read a cache file. `name` says in error messages what the file holds.
+
+    Raises DamagedCacheError if the file is missing, truncated or not finite. A damaged file is deleted.
+    """
     try:
         tensors = load_file(file)
     except FileNotFoundError as error:

@@ -17,11 +17,12 @@ MEDIA_ENDINGS = (*FILM_ENDINGS, ".gif", *IMAGE_ENDINGS)
 SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
 CACHES = ("_controls",)  # folders of depth maps and masks that ai-toolkit computes
 RUN_FILES = ("recipe.yaml", "data.jsonl")  # a folder with both files is a training run
-RUN_FOLDERS = ("samples", "checkpoints")
-OWN_FILES = ".aiprod-output"  # a file that lists the previews which AIPROD wrote into its folder
-SHEET_MARK = "AIPROD contact sheet"  # written into the header of a contact sheet's image file
+RUN_FOLDERS = ("samples", "checkpoints")  # the subfolders of a training run whose files are not training clips
+OUTPUT_LIST_FILE = ".aiprod-output"  # a file that lists the previews which AIPROD wrote into its folder
+SHEET_MARK = "AIPROD contact sheet"  # written into the header of a contact sheet (an image with thumbnails of all clips)
 SHEET_ENDING = "-sheet.png"
-# Code pages of file names in zip files from Windows. They are only tried to find a file that a table names, by its exact bytes.
+# Code pages that zip files from Windows use for file names. If a table names a file that is not found, the name is
+# encoded in each of these, and looked up again.
 ZIP_ENCODINGS = (
     *(f"cp{number}" for number in range(1250, 1258)),
     *("cp866", "gb18030", "cp950", "cp932", "euc_jp", "cp949", "cp874", "koi8_r", "cp437", "cp850"),
@@ -29,9 +30,10 @@ ZIP_ENCODINGS = (
 
 
 def list_files(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[Path]:
-    """Yield the files below a folder, links that lead nowhere, and subfolders that cannot be listed. Raises InvalidRequestError.
+    """Yield the files below a folder. Broken symlinks and unreadable subfolders are yielded too, so that they get reported.
 
-    `above` are the folders on the way here: a link back to one of them is not followed.
+    `above` holds the parent folders during the recursion, so that a symlink to one of them is not followed. Raises
+    InvalidRequestError if the top folder cannot be listed.
     """
     if (real := folder.resolve()) in above:
         return
@@ -52,20 +54,20 @@ def list_files(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[P
 
 
 def mark_as_output(files: Iterable[Path], folder: Path) -> None:
-    """Note that these files of a folder are no clips to train on."""
+    """Record that AIPROD wrote these files into the folder, so that `list_files` skips them."""
     names = {*_own_files(folder), *(file.name for file in files)}
-    write_file(folder / OWN_FILES, os.fsencode("\n".join(sorted(names))))
+    write_file(folder / OUTPUT_LIST_FILE, os.fsencode("\n".join(sorted(names))))
 
 
 def free_output(file: Path) -> Path:
-    """Return this file, or if that is the user's, one with a number: a file that is missing, or was marked as output."""
+    """Return a path that overwrites none of the user's files: `file`, or else `file` with a number added."""
     own = _own_files(file.parent)
     return next(each for each in numbered(file) if each.name in own or not os.path.lexists(each))
 
 
 def _own_files(folder: Path) -> list[str]:
     try:
-        return os.fsdecode((folder / OWN_FILES).read_bytes()).split("\n")
+        return os.fsdecode((folder / OUTPUT_LIST_FILE).read_bytes()).split("\n")
     except OSError:
         return []
 

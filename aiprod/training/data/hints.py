@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from aiprod.training.data.triggers import has_word
 from aiprod_components.words import words_in
 
+# Matches a name after an optional article: quoted text, or one word and any capitalized words that follow it.
 NAME = r"""(?:(?:an?|the) )?(?P<name>["“'][^"”']+["”']|[^\s,;!?]+(?: (?-i:[A-Z])[^\s,;!?]*)*)"""
 # Patterns that find a name in a hint. The last word of the group `thing` is the noun to look for in the caption.
 NAMINGS = (
@@ -19,9 +20,9 @@ NAMINGS = (
 # Words that end a noun phrase: the noun of "the man in the suit", "the man wearing a hat" and "the man is also" is "man".
 PREPOSITIONS, VERBS = "in|on|at|with|who|that|which|behind|beside|under|near|next to|from", "is|are|was|were|should|must|will"
 AFTER_NOUN = re.compile(rf"['’]s$| (?:{PREPOSITIONS}|{VERBS}|\w+ing (?:an?|the))(?: .*|$)")
-PRONOUNS = {"it", "he", "she", "they", "him", "her", "his", "its", "them", "this", "that", "is"}
-SHORTEST = 4  # for a hint without a name: min length of the words that its caption is searched for
-EMPTY_WORDS = {"this", "that", "these", "with", "from", "have", "were", "they", "there", "video", "clip", "clips", "about", "mention"}
+PRONOUNS = {"it", "he", "she", "they", "him", "her", "his", "its", "them", "this", "that", "is"}  # never taken for the noun
+MIN_WORD_LETTERS = 4  # if a hint gives no name, the caption is searched for the hint's words of at least this many letters
+STOP_WORDS = {"this", "that", "these", "with", "from", "have", "were", "they", "there", "video", "clip", "clips", "about", "mention"}
 
 
 @dataclass(frozen=True)
@@ -43,7 +44,7 @@ def namings_in(hint: str) -> list[Naming]:
 
 
 def with_names(caption: str, hint: str) -> str:
-    """Put each name that the model left out behind the first mention of its noun: small models do not follow hints."""
+    """Insert "called NAME" after the noun's first mention, for each name that the caption lacks. Small models ignore hints."""
     for naming in namings_in(hint):
         if naming.noun and not has_word(caption, naming.name):
             named = r"\g<0> called " + naming.name.replace("\\", r"\\")
@@ -52,12 +53,12 @@ def with_names(caption: str, hint: str) -> str:
 
 
 def unheeded(caption: str, hint: str) -> str:
-    """Say what a caption lacks of the hint, or nothing."""
+    """Return a message that says what the caption lacks of the hint, or "" if it follows the hint."""
     if namings := namings_in(hint):
         missing = [naming.name for naming in namings if not has_word(caption, naming.name)]
         way_out = "write it into the caption where it belongs, or let `aiprod train --trigger` put it in front"
         return f"the model did not use the name {' or '.join(missing)}; {way_out}" if missing else ""
-    telling = [word for word in words_in(hint) if len(word) >= SHORTEST and word.lower() not in EMPTY_WORDS]
+    telling = [word for word in words_in(hint) if len(word) >= MIN_WORD_LETTERS and word.lower() not in STOP_WORDS]
     # A capital inside of a sentence begins a name; otherwise half of the words must be there.
     names = re.findall(r"(?<=[^\s.!?] )[A-Z]\w+", hint)
     missing = [word for word in names or telling if not has_word(caption, word)]

@@ -34,29 +34,32 @@ Pixels = UInt8[np.ndarray, "h w 3"]
 class Inspection:
     """Holds what decoding a file has found. `has_bars` and `is_blank` describe only the frames that may be trained on."""
 
-    digest: str
-    film: Film
-    cuts: tuple[float, ...] = ()
-    images: tuple[Pixels, ...] = ()
-    has_bars: bool = False
+    digest: str  # hash of the file's content
+    film: Film  # the file's properties: size, duration, frame rate
+    cuts: tuple[float, ...] = ()  # times of the scene cuts, in seconds
+    images: tuple[Pixels, ...] = ()  # thumbnails for the contact sheet, an overview image of all clips
+    has_bars: bool = False  # black bars at the borders
     is_blank: bool = False
 
 
 def inspect_files(
     videos: Sequence[Path], beside: Sequence[Path], *, buckets: Sequence[VideoShape], facts: Path | None, watch: Callable[[float], None]
 ) -> dict[Path, Inspection | InvalidMediaError]:
-    """Inspect each file, and return the result or why it cannot be read. `watch` gets the fraction of the work that is done.
+    """Inspect each file, and return the result or why the file cannot be read.
 
-    `videos` also get thumbnails of the trained span. The folder `facts` caches results by content, without thumbnails.
+    Thumbnails are taken of `videos`, but not of the files in `beside`, such as references and masks. The folder
+    `facts` caches the results by content, without thumbnails. `watch` gets the fraction of the work that is done.
     """
     longest = max(map(_seconds, buckets))
     files = list(dict.fromkeys((*videos, *beside)))
     with ThreadPoolExecutor(usable_cores()) as threads:
         digests = dict(zip(files, threads.map(partial(_digest_of, Digests(facts)), files), strict=True))
-    # The first file of each content, which is a video where one has it.
-    first = {digest: file for file, digest in reversed(digests.items()) if isinstance(digest, str)}
-    seen: dict[str, Inspection | InvalidMediaError] = {digest: known for digest in first if (known := _recall(digest, facts)) is not None}
-    new, with_thumbnails, done = {file: digest for digest, file in first.items() if digest not in seen}, set(videos), count(1)
+    # Files with equal content are decoded once. The first of them stands for all, so a file of `videos` is preferred.
+    file_by_digest = {digest: file for file, digest in reversed(digests.items()) if isinstance(digest, str)}
+    seen: dict[str, Inspection | InvalidMediaError] = {
+        digest: known for digest in file_by_digest if (known := _recall(digest, facts)) is not None
+    }
+    uncached, with_thumbnails, done = {file: digest for digest, file in file_by_digest.items() if digest not in seen}, set(videos), count(1)
 
     def look(file: Path, decode: Callable[[See], Film]) -> Inspection:
         finder, frames, defects = CutFinder(), list[tuple[float, Pixels]](), DefectFinder()
@@ -71,13 +74,15 @@ def inspect_files(
         film = decode(see)
         span = _seconds(choose_bucket(film, buckets)) if frames else 0.0
         found = {"has_bars": defects.has_bars, "is_blank": defects.is_blank}
-        inspection = Inspection(new[file], film, tuple(finder.cuts), _evenly([image for at, image in frames if at <= span]), **found)
+        inspection = Inspection(uncached[file], film, tuple(finder.cuts), _evenly([image for at, image in frames if at <= span]), **found)
         if facts is not None:
             facts.mkdir(parents=True, exist_ok=True)
             (facts / f"{inspection.digest}.json").write_text(json.dumps({"film": asdict(film), "cuts": inspection.cuts, "defects": found}))
         return inspection
 
-    seen |= zip(new.values(), watch_films(list(new), side=SIDE, look=look, watch=lambda: watch(next(done) / len(new))), strict=True)
+    seen |= zip(
+        uncached.values(), watch_films(list(uncached), side=SIDE, look=look, watch=lambda: watch(next(done) / len(uncached))), strict=True
+    )
     return {file: seen[digest] if isinstance(digest, str) else digest for file, digest in digests.items()}
 
 

@@ -1,4 +1,7 @@
-"""Find a dataset's files in the folder layouts of common trainers: the clips, and each one's captions, mask and reference video."""
+"""Find a dataset's files in the folder layouts of common trainers: the clips, and each one's captions, mask and reference video.
+
+A "namesake" is a file with the same name before its ending, as masks/a.png is for videos/a.mp4.
+"""
 
 import os
 import re
@@ -12,27 +15,28 @@ from aiprod_components.media.films import is_image
 
 CAPTION_ENDINGS = (".txt", ".caption")
 TABLE_ENDINGS = (".csv", ".tsv", ".jsonl", ".json")
-UNREAD_TABLES = (".xlsx", ".xls", ".ods", ".parquet")
+UNREAD_TABLES = (".xlsx", ".xls", ".ods", ".parquet")  # table formats that are not supported
 CONFIG_ENDINGS = (".yaml", ".yml", ".toml")
-CACHED = (".safetensors", ".npz", ".pt", ".arrow")
+CACHE_ENDINGS = (".safetensors", ".npz", ".pt", ".arrow")  # latents and embeddings that other trainers have cached
 # Endings of files that are never clips, and are skipped silently: texts, tables, configs, and other trainers' caches.
-OTHER_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, *UNREAD_TABLES, *CONFIG_ENDINGS, ".md", ".html", ".log", *CACHED)
+OTHER_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, *UNREAD_TABLES, *CONFIG_ENDINGS, ".md", ".html", ".log", *CACHE_ENDINGS)
 CLIP_FOLDERS = ("videos", "video", "clips", "images")
 CAPTION_FOLDERS = ("captions", "caption", "prompts")
-REPEATED = re.compile(r"\d+_.+")  # kohya's folder names with a repeat count, such as 10_zorb woman
-CLASS_FOLDER = re.compile(r"reg(ulari[sz]ation)?([ _-](images|img|data))?")
+REPEAT_FOLDER = re.compile(r"\d+_.+")  # kohya's folder names with a repeat count, such as 10_zorb woman
+CLASS_FOLDER = re.compile(r"reg(ulari[sz]ation)?([ _-](images|img|data))?")  # kohya's folder of regularization ("class") images
 OTHER_SPLITS = ("test", "val", "valid", "validation", "eval")  # the splits of a Hugging Face dataset other than train
+# Two reasons for leaving a clip out. In messages they follow the clip's name.
 OF_CLASS = "is for regularisation, and would be learnt as the subject; to train on it, rename its top folder, also in tables"
 HELD_OUT = "is held out beside the folder train; to train on it, rename the folder of its split, also in tables"
 
 
 @dataclass(frozen=True)
 class Companion:
-    """Describes a kind of file that belongs to a clip: its field in `Row`, its usual folders, and OneTrainer's file name suffix."""
+    """Describes a kind of file that belongs to a clip, such as its mask."""
 
-    name: str
-    folders: tuple[str, ...]
-    label: str
+    name: str  # the field of `Row` that holds the file
+    folders: tuple[str, ...]  # usual names of the folder with such files
+    label: str  # OneTrainer's suffix for such a file, as in a-masklabel.png
 
 
 COMPANIONS = (
@@ -42,19 +46,22 @@ COMPANIONS = (
 
 
 def find_namesake(folder: Path, stem: str, folders: Folders) -> Path | None:
-    """Return the video of this name in a folder, whatever its ending is; else the image, which may be a video's thumbnail."""
+    """Return the video in `folder` that is named `stem`, with any ending. Without one, return the image of that name.
+
+    The video comes first, since an image of the same name may be just its thumbnail.
+    """
     files = (file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in OTHER_ENDINGS)
     return min(files, key=lambda file: (file.suffix.lower() not in MEDIA_ENDINGS, is_image(file)), default=None)
 
 
 def find_set_aside(files: Iterable[Path], root: Path) -> dict[Path, str]:
-    """Return the files of a folder that its layout keeps out of training, each with the reason."""
+    """Return the files that must not be trained on, each with the reason: regularization images, and held-out splits."""
     places = {file: tuple(map(str.lower, file.relative_to(root).parts)) for file in files if root in file.parents}
     tops = {parts[0] for parts in places.values()}
     with_train = {parts[: parts.index("train")] for parts in places.values() if "train" in parts}
     found = dict[Path, str]()
     for file, parts in places.items():
-        if CLASS_FOLDER.fullmatch(parts[0]) and len(tops) > 1 and len(parts) > 2 and REPEATED.fullmatch(parts[1]):
+        if CLASS_FOLDER.fullmatch(parts[0]) and len(tops) > 1 and len(parts) > 2 and REPEAT_FOLDER.fullmatch(parts[1]):
             found[file] = OF_CLASS
         elif any(part in OTHER_SPLITS and parts[:at] in with_train for at, part in enumerate(parts)):
             found[file] = HELD_OUT
@@ -62,7 +69,11 @@ def find_set_aside(files: Iterable[Path], root: Path) -> dict[Path, str]:
 
 
 def find_files(folder: Path, names: Iterable[str], folders: Folders) -> dict[str, Path]:
-    """Return the file for each name in a table of this folder. One that is found elsewhere counts only if no other name leads to it."""
+    """Return the file for each name in a table that lies in `folder`.
+
+    A file that is not where the table says is searched in other places. A file found that way is used only if no
+    other name leads to it.
+    """
     written = {name: _as_written(folder, name, folders) for name in names}
     moved = {file: _find_moved(folder, name, folders) for name, file in written.items() if not os.path.lexists(file)}
     claims = Counter([*written.values(), *moved.values()])

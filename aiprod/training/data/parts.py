@@ -2,6 +2,8 @@
 
 Such rows are left out, since training does not cut files. But columns such as `start` often just say where a finished clip came
 from, and seldom name their unit. So their numbers are compared with the file's length and size.
+
+A "part" is such a time range or crop.
 """
 
 import re
@@ -10,35 +12,41 @@ from math import inf, isclose
 
 from aiprod_components.media.films import Film
 
-# Columns of other trainers that choose a part of a file.
+# Columns by which other trainers' tables select a part of a file. A column of SPANS holds both the start and the end.
 STARTS = ("start", "start_time", "start_sec", "start_seconds", "start_ms", "start_frame", "frame_start")
 ENDS = ("end", "end_time", "end_sec", "end_seconds", "end_ms", "end_frame", "frame_end")
 SPANS = ("cut", "timestamp", "timestamps")
 CROP = "crop"
 PART_COLUMNS = (*SPANS, CROP, *STARTS, *ENDS)
 NUMBER = re.compile(r"-?\d+(?::\d+)*(?:\.\d+)?")  # also a time, such as 0:01:02.5
-DATE = re.compile(r"\d+[-/.]\d+[-/.]\d+")
-SLACK_SECONDS = 0.25  # tolerance on a clip's length, since a cut snaps to a frame or a keyframe
-SLACK = 0.1  # the same tolerance, as a fraction of the length
-MIN_MILLISECONDS = 500  # a range of fewer units than this is not read as milliseconds
+DATE = re.compile(r"\d+[-/.]\d+[-/.]\d+")  # a cell with a date holds no time range
+SLACK_SECONDS = 0.25  # a range matches the file's duration within this tolerance, since a cut snaps to a frame or a keyframe
+SLACK = 0.1  # or within this fraction of the duration
+MIN_MILLISECONDS = 500  # a range whose end minus start is below this number is never read as milliseconds
 
 
 def columns_of_part(cells: Mapping[str, str], film: Film) -> list[str]:
-    """Return the columns that choose a part of this very file. `cells` has the row's text for each of its `PART_COLUMNS`."""
+    """Return the columns that select only a part of the file `film`; none if the row means the whole file.
+
+    `cells` has the row's text for each of `PART_COLUMNS` that the table has.
+    """
     numbers = {column: found for column, cell in cells.items() if (found := _numbers_in(cell))}
     columns = [CROP] if _is_area(numbers.get(CROP, []), film) else []
     if film.num_frames == 1:
         return columns
+    # The row's time ranges, as [start, end] in an unknown unit, keyed by the columns that state them.
     spans: dict[tuple[str, ...], list[float]] = {(column,): numbers[column][:2] for column in SPANS if len(numbers.get(column, ())) > 1}
     start, end = (next((column for column in known if column in numbers), "") for known in (STARTS, ENDS))
     if start or end:
         spans[tuple(filter(None, (start, end)))] = [numbers.get(start, [0.0])[0], numbers.get(end, [inf])[0]]
-    for names, (begins, stated) in spans.items():
-        ends = stated if stated > begins else inf  # -1 and 0 stand for the file's end
+    for names, (begins, stated_end) in spans.items():
+        ends = stated_end if stated_end > begins else inf  # -1 and 0 stand for the file's end
+        # A range selects a part if it matches the file's duration in no possible unit, and starts inside the file in
+        # some unit.
         units = _units_of(names[0], cells[names[0]], length=ends - begins, film=film)
-        readings = [(begins * unit, ends * unit) for unit in units]
-        is_whole = any(_is_whole(*reading, film=film) for reading in readings)
-        if not is_whole and any(at < film.seconds for at, _ in readings):
+        ranges_in_seconds = [(begins * unit, ends * unit) for unit in units]
+        is_whole = any(_is_whole(*reading, film=film) for reading in ranges_in_seconds)
+        if not is_whole and any(at < film.seconds for at, _ in ranges_in_seconds):
             columns += names
     return columns
 

@@ -16,17 +16,20 @@ R = TypeVar("R")
 
 @contextmanager
 def prefetching(read: Callable[[T], R], items: Iterable[T], *, threads: int) -> Iterator[Iterator[tuple[T, Future[R]]]]:
-    """Give the items in their order, each with the future of its result. Each thread reads one item ahead, and no more."""
+    """Run `read` on the items in background threads, and provide an iterator of (item, future) pairs in the items' order.
+
+    At most `threads` items are read ahead of the one that the caller is using.
+    """
     pool = ThreadPoolExecutor(threads, thread_name_prefix="prefetch")
 
     def in_order() -> Iterator[tuple[T, Future[R]]]:
-        begun = deque[tuple[T, Future[R]]]()
+        pending = deque[tuple[T, Future[R]]]()
         for item in items:
-            begun.append((item, pool.submit(read, item)))
-            if len(begun) > threads:
-                yield begun.popleft()
-        while begun:
-            yield begun.popleft()
+            pending.append((item, pool.submit(read, item)))
+            if len(pending) > threads:
+                yield pending.popleft()
+        while pending:
+            yield pending.popleft()
 
     try:
         yield in_order()
@@ -35,7 +38,11 @@ def prefetching(read: Callable[[T], R], items: Iterable[T], *, threads: int) -> 
 
 
 class Prefetcher(Generic[R]):
-    """Gives batches by their numbers. `draw` may run in any thread, so it must not use the device or the trained weights."""
+    """Provides training batches by their number, and can build them ahead of time.
+
+    `draw` builds the batch with a given number. It may run in any thread, so it must not use the device or the
+    trained weights.
+    """
 
     def __init__(self, draw: Callable[[int], R]) -> None:
         self._draw = draw
@@ -43,7 +50,7 @@ class Prefetcher(Generic[R]):
 
     @contextmanager
     def ahead(self, numbers: Iterable[int], *, threads: int) -> Iterator[None]:
-        """Draw these batches early. The block takes them in this order."""
+        """Build these batches in the background. Inside the `with` block, call `take` with the numbers in the same order."""
         try:
             with prefetching(self._draw, numbers, threads=threads) as self._coming:
                 yield

@@ -10,13 +10,16 @@ from aiprod_components.families.base import Family
 
 
 def with_prompts(row: Row, family: Family, *, trigger: str | None = None, common: str | None = None) -> Row:
-    """Return the row with its captions as they are trained, and notes on what is lost of them. `common` serves a row that has none."""
-    written = row.captions or ((plain_caption(common),) if common else ())
-    if not written:
+    """Return the row with its captions turned into training prompts, and with a note for each caption that loses text.
+
+    `common` is the caption for a row that has none of its own.
+    """
+    captions = row.captions or ((plain_caption(common),) if common else ())
+    if not captions:
         return row
-    first, *others = prompts = [as_prompt(caption, family, trigger=trigger) for caption in written]
-    whole = (with_trigger(caption, trigger) if trigger else caption for caption in written)
-    notes = dict.fromkeys(note for caption, prompt in zip(whole, prompts, strict=True) for note in _notes(caption, prompt, family))
+    first, *others = prompts = [as_prompt(caption, family, trigger=trigger) for caption in captions]
+    unshortened = (with_trigger(caption, trigger) if trigger else caption for caption in captions)
+    notes = dict.fromkeys(note for caption, prompt in zip(unshortened, prompts, strict=True) for note in _notes(caption, prompt, family))
     return replace(row, caption=first, other_captions=tuple(others), notes=(*row.notes, *notes))
 
 
@@ -25,20 +28,27 @@ def as_prompt(caption: str, family: Family, *, trigger: str | None) -> str:
     caption, maximum = plain_caption(caption), family.limits.max_prompt_bytes
     if not trigger:
         return _shorten(caption, maximum)
-    # Twice, since the trigger may have stood in the part that is cut off.
+    # Add the trigger again after shortening, since its only occurrence may have been in the part that was cut off.
     return _shorten(with_trigger(_shorten(with_trigger(caption, trigger), maximum), trigger), maximum)
 
 
 def _shorten(text: str, maximum: int) -> str:
-    """Return at most so many bytes of a text: whole sentences where they fill half of that, else whole words."""
+    """Shorten a text to at most `maximum` bytes.
+
+    It is cut after a sentence, or else after a word, provided that this keeps at least half of the allowed length.
+    """
     if len(text.encode()) <= maximum:
         return text
-    begin = text.encode()[:maximum].decode(errors="ignore")
-    for edge in (r"[.!?](?= )|[。！？]", r"\S(?= )"):
-        ends = [found.end() for found in re.finditer(edge, text[: len(begin) + 1]) if len(begin) // 2 <= found.end() <= len(begin)]
+    truncated = text.encode()[:maximum].decode(errors="ignore")
+    for boundary in (r"[.!?](?= )|[。！？]", r"\S(?= )"):
+        ends = [
+            found.end()
+            for found in re.finditer(boundary, text[: len(truncated) + 1])
+            if len(truncated) // 2 <= found.end() <= len(truncated)
+        ]
         if ends:
-            return begin[: ends[-1]]
-    return begin
+            return truncated[: ends[-1]]
+    return truncated
 
 
 def _notes(caption: str, prompt: str, family: Family) -> Iterator[str]:

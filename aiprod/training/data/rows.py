@@ -50,44 +50,44 @@ COLUMNS: dict[str, tuple[str, ...]] = {
     "reference": ("reference", "reference_path", "reference_video", "control", "control_path", "control_video", "control_file_name"),
     "mask": ("mask", "mask_path", "mask_video", "mask_file_name"),
 }
+# The accepted names of the columns whose cells are file names.
 FILE_COLUMNS = {
     **{kind: COLUMNS[kind] for kind in ("video", "reference", "mask")},
     "first_frame": ("first_frame", "input_image", "reference_image", "image", "image_path", "image_file_name"),
 }
 SEVERAL_PARTS = re.compile(r"[\])]\s*,\s*[\[(]")  # matches a cell that lists several time ranges
-SHOWN_COLUMNS = 12
+SHOWN_COLUMNS = 12  # max number of ignored columns that a note lists
+# Columns of further captions, such as caption_2.
 NUMBERED_CAPTION = re.compile(r"(caption|prompt|text)[ _.-]?\d+", re.IGNORECASE)
-TABLES = ("metadata", "captions", "dataset")  # a table with one of these names is read as the description of its folder
+TABLES = ("metadata", "captions", "dataset")  # a table with one of these file names lists the clips of its folder
 TEXT_TABLES = tuple(f"{name}.txt" for name in TABLES)
 VIDEO_LISTS, PROMPT_LISTS = ("videos.txt", "images.txt"), ("prompts.txt", "prompt.txt")  # text files with one line per clip
-BESIDE = tuple(kind.name for kind in COMPANIONS)  # subfolders whose files belong to the clip of the same name
+# "reference" and "mask": subfolders whose files belong to the clip of the same name.
+COMPANION_FOLDERS = tuple(kind.name for kind in COMPANIONS)
+# A reason for leaving a clip out.
 GENERATED = "was made by `aiprod generate`; to train on it, give it a .txt, or name this file to `aiprod data caption`"
-UNTRANSLATED = "its translations are left out"
-ON_PURPOSE = {GENERATED, HELD_OUT, OF_CLASS}  # reasons for leaving a clip out that need no repair
+UNTRANSLATED = "its translations are left out"  # begins the note on a clip whose translations cannot be used
+ON_PURPOSE = {GENERATED, HELD_OUT, OF_CLASS}  # reasons for leaving a clip out that are not the user's mistake
 # Characters that are removed from captions: terminal colour codes, control characters, and lone surrogates.
-UNPRINTED = re.compile(r"\x1b\[[\d;]*m|[\x00-\x08\x0e-\x1b\x7f-\x84\x86-\x9f\ud800-\udfff]")
+UNPRINTABLE = re.compile(r"\x1b\[[\d;]*m|[\x00-\x08\x0e-\x1b\x7f-\x84\x86-\x9f\ud800-\udfff]")
 
 
 @dataclass(frozen=True)
 class Row:
-    """Describes a clip as the dataset gives it. `name` is what messages call it. Without a caption, `caption` is empty.
+    """Describes a clip as the dataset lists it, before its video is decoded."""
 
-    `error` says why the row cannot be used, and `notes` what is unusual about its captions. `first_frame` is an image that its
-    table lists for other trainers, which is therefore not a clip of its own.
-    """
-
-    name: str
+    name: str  # the clip's name in messages
     video: Path
-    caption: str = ""
-    reference: Path | None = None
+    caption: str = ""  # empty if the clip has none
+    reference: Path | None = None  # the input video for an in-context LoRA
     mask: Path | None = None
     other_captions: tuple[str, ...] = ()
-    error: str = ""
-    notes: tuple[str, ...] = ()
-    first_frame: Path | None = None
+    error: str = ""  # why the row cannot be used, or empty
+    notes: tuple[str, ...] = ()  # what is unusual about the captions
+    first_frame: Path | None = None  # an image that the table lists as this clip's first frame, and so is not a clip itself
     languages: tuple[str, ...] = ()  # the languages of the translations in `other_captions`
-    part: tuple[tuple[str, str], ...] = ()  # its cells in `PART_COLUMNS`, which only the decoded file can explain
-    needs_encoding: bool = False  # its error is a text that cannot be decoded
+    part: tuple[tuple[str, str], ...] = ()  # (column, cell) pairs that may select a time range or a crop; see `parts.py`
+    needs_encoding: bool = False  # `error` is about a text file that cannot be decoded
 
     @property
     def captions(self) -> tuple[str, ...]:
@@ -131,7 +131,7 @@ def check_decoded(rows: Sequence[Row], *, noted: Sequence[Mapping[str, Any]] = (
 
 def plain_caption(text: str) -> str:
     """Return a caption on one line, with its accents as one character each."""
-    return unicodedata.normalize("NFC", " ".join(UNPRINTED.sub("", text).split()))
+    return unicodedata.normalize("NFC", " ".join(UNPRINTABLE.sub("", text).split()))
 
 
 def _in_folder(folder: Path, folders: Folders) -> Iterator[Row]:
@@ -172,11 +172,11 @@ def _in_folder(folder: Path, folders: Folders) -> Iterator[Row]:
 def _as_clip(file: Path, folder: Path, folders: Folders) -> Row | None:
     """Return a file of a folder with its reference and mask. None: it is no clip."""
     place = file.relative_to(folder)
-    if file.suffix.lower() in OTHER_ENDINGS or (place.parts[0] in BESIDE and len(place.parts) > 1):
+    if file.suffix.lower() in OTHER_ENDINGS or (place.parts[0] in COMPANION_FOLDERS and len(place.parts) > 1):
         return None
     if is_side_file(file, has_namesake=any(each.suffix.lower() in MEDIA_ENDINGS for each in folders.namesakes(file.parent, file.stem))):
         return None
-    reference, mask = (find_namesake(folder / kind / place.parent, place.stem, folders) for kind in BESIDE)
+    reference, mask = (find_namesake(folder / kind / place.parent, place.stem, folders) for kind in COMPANION_FOLDERS)
     return Row(readable(place.as_posix()), file, reference=reference, mask=mask)
 
 
@@ -442,7 +442,7 @@ def _row_of(record: Record, table: Path, files: Mapping[str, Path], folders: Fol
     if "video" not in names:
         error = record.error or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
         return Row(place, table, error=error)
-    reference, mask, first_frame = (files[names[kind]] if kind in names else None for kind in (*BESIDE, "first_frame"))
+    reference, mask, first_frame = (files[names[kind]] if kind in names else None for kind in (*COMPANION_FOLDERS, "first_frame"))
     row = Row(plain_caption(readable(names["video"])), files[names["video"]])
     if record.error:  # its cells may be shifted
         return replace(row, error=f"{place} {record.error}")

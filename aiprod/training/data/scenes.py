@@ -17,8 +17,10 @@ from aiprod.training.data.cuts import HEIGHT, WIDTH, CutFinder
 from aiprod.training.data.defects import is_blank
 from aiprod_components.media.archives import Frame, Planes
 
-PAUSE = 1.0  # a gap of this many seconds between frames ends a scene
-AHEAD_SECONDS = 1.5  # look-ahead beyond a piece: a cut is found by the frames after it, and audio may come later in the file
+MAX_GAP_SECONDS = 1.0  # a longer gap between two frames, in seconds, ends a scene
+# A piece is complete only when frames this far beyond its end have arrived, in seconds and in frames. Detecting a cut
+# needs the frames after it, and a piece's audio may come later in the file.
+AHEAD_SECONDS = 1.5
 AHEAD_FRAMES = 4
 # Conversion from YUV to RGB (BT.709, limited range): subtract the offsets, then multiply by the matrix.
 OFFSETS = np.array([16, 128, 128], np.float32)
@@ -27,37 +29,37 @@ TO_RGB = np.array([[1.164, 1.164, 1.164], [0.0, -0.213, 2.112], [1.793, -0.533, 
 
 @dataclass(frozen=True)
 class Waiting:
-    """Locates a waiting frame: its time, and its `slot` in the spool file."""
+    """Describes a frame that waits in the spool file."""
 
-    at: float
-    slot: int
+    at: float  # timestamp in seconds
+    slot: int  # position in the spool file, counted in frames
     is_blank: bool
 
 
 @dataclass(frozen=True)
 class Piece:
-    """Holds consecutive frames of one scene. They can be read until the next piece is asked for."""
+    """Holds consecutive frames of one scene. `Scenes.read` can read them until the next piece is requested."""
 
     frames: list[Waiting]
     begins_scene: bool
-    is_full: bool
+    is_full: bool  # the piece has the max length, and its scene continues after it
 
 
 class Scenes:
-    """Divides scenes into pieces of `longest` seconds, and what is left of each. `spool` is an empty file."""
+    """Divides each scene into pieces of `longest` seconds and a shorter last piece. `spool` is an empty temporary file."""
 
     def __init__(self, spool: BinaryIO, *, longest: float) -> None:
         self._spool = spool.fileno()
         self._longest = longest
         self._finder = CutFinder()
         self._waiting = deque[Waiting]()
-        self._free = list[int]()
+        self._free = list[int]()  # slots of the spool file that can be reused
         self._begins_scene = True
-        self._shapes: list[tuple[int, ...]] = []
+        self._shapes: list[tuple[int, ...]] = []  # shapes of a frame's Y, U and V planes
 
     def add(self, frame: Frame) -> Iterator[Piece]:
         """Take a frame, and yield the pieces that are complete."""
-        if self._waiting and frame.at - self._waiting[-1].at > PAUSE:
+        if self._waiting and frame.at - self._waiting[-1].at > MAX_GAP_SECONDS:
             yield from self.end()
         small = _small_image(frame.planes)
         self._finder.see(frame.at, small)

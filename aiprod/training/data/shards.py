@@ -8,9 +8,12 @@ R = TypeVar("R")
 
 
 class MapShards(Protocol):
-    def __call__(self, work: Callable[[Sequence[T]], R], items: Sequence[T]) -> Generator[tuple[Sequence[T], R]]:
-        """Call `work` with a few items at a time, in other processes. Yield each shard with its result, as they end.
+    """Maps a function over shards (small groups of items) on a cluster's workers."""
 
-        A shard whose worker was lost is done again, so `work` must resume. An AiprodError that it raises is raised here.
+    def __call__(self, work: Callable[[Sequence[T]], R], items: Sequence[T]) -> Generator[tuple[Sequence[T], R]]:
+        """Call `work` on each shard of `items` in other processes, and yield (shard, result) in the order of completion.
+
+        If a worker is lost, its shard runs again, so `work` must be safe to repeat. An AiprodError from `work` is
+        raised here.
         """
         ...

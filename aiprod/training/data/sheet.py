@@ -17,28 +17,33 @@ from aiprod_components.files.user_files import check_output, writing
 from aiprod_components.media.readers.image_decoder import fit_image
 
 ROW = 120  # height of a frame on the sheet, in pixels
-TEXT = 28
-WIDEST = 640  # max width of one clip's frames together, in pixels
+TEXT_HEIGHT = 28  # height of the two text lines below a clip's frames, in pixels
+MAX_STRIP_WIDTH = 640  # max width of one clip's frames together, in pixels
 MAX_CLIPS = 300  # a larger dataset is sampled evenly
-SHAPE = 1.6  # aspect ratio of the sheet
+SHEET_ASPECT = 1.6  # width / height that the whole sheet should roughly have
 
 
 def make_sheet(clips: Sequence[Clip]) -> Image.Image | None:
-    """Return the sheet of the clips that are used, None where there are none."""
+    """Draw the sheet of the clips that are used in training. Return None if no clip is used."""
     used = [clip for clip in clips if clip.bucket is not None]
     if not used:
         return None
     shown = used if len(used) <= MAX_CLIPS else [used[index * len(used) // MAX_CLIPS] for index in range(MAX_CLIPS)]
     width = max(_width(clip) * SHEET_IMAGES for clip in shown)
-    columns = max(round((len(shown) * (ROW + TEXT) * SHAPE / width) ** 0.5), 1)
-    sheet = Image.new("RGB", (columns * width, ceil(len(shown) / columns) * (ROW + TEXT)), "white")
+    # The number of columns that brings the sheet closest to the desired aspect ratio.
+    columns = max(round((len(shown) * (ROW + TEXT_HEIGHT) * SHEET_ASPECT / width) ** 0.5), 1)
+    sheet = Image.new("RGB", (columns * width, ceil(len(shown) / columns) * (ROW + TEXT_HEIGHT)), "white")
     for number, clip in enumerate(shown):
-        sheet.paste(_strip(clip, width), (number % columns * width, number // columns * (ROW + TEXT)))
+        sheet.paste(_strip(clip, width), (number % columns * width, number // columns * (ROW + TEXT_HEIGHT)))
     return sheet
 
 
 def choose_sheet(clips: Path, rows: Sequence[Row], *, named: Path | None) -> Path:
-    """Return the file for a sheet: the named one, or one beside the clips that is no image of the user's. Raises InvalidRequestError."""
+    """Return the path to write the sheet to: `named` if given, or else a path beside the dataset `clips`.
+
+    The default path overwrites none of the user's images, only an earlier sheet. Raises InvalidRequestError if
+    `named` cannot be used.
+    """
     if named is not None:
         inputs = (file for row in rows for file in (row.video, row.reference, row.mask, row.first_frame))
         check_output(named, inputs=() if has_sheet_mark(named) else (clips, *inputs), field="sheet")
@@ -63,14 +68,14 @@ def save_sheet(sheet: Image.Image, file: Path) -> None:
 def _width(clip: Clip) -> int:
     """Return the width of a frame on the sheet."""
     assert clip.bucket is not None
-    return min(round(ROW * clip.bucket.width / clip.bucket.height), WIDEST // SHEET_IMAGES)
+    return min(round(ROW * clip.bucket.width / clip.bucket.height), MAX_STRIP_WIDTH // SHEET_IMAGES)
 
 
 def _strip(clip: Clip, column: int) -> Image.Image:
     """Return the frames of a clip beside each other, with its caption."""
     bucket, width = clip.bucket, _width(clip)
     assert bucket is not None
-    strip = Image.new("RGB", (column, ROW + TEXT), "white")
+    strip = Image.new("RGB", (column, ROW + TEXT_HEIGHT), "white")
     height = round(width * bucket.height / bucket.width)
     for place, pixels in enumerate(clip.images):
         trained = fit_image(Image.fromarray(pixels), height=min(height, bucket.height), width=min(width, bucket.width))

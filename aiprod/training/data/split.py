@@ -29,21 +29,24 @@ BLACK = 16  # luma of black in limited range
 
 @dataclass
 class Outcome:
-    """Summarizes how a film was split. `short` and `blank` list the start times of the scenes that were left out."""
+    """Summarizes how a film (a long video) was split."""
 
     clips: int = 0
     scenes: int = 0
-    cropped: int = 0
-    short: list[float] = field(default_factory=list[float])
-    blank: list[float] = field(default_factory=list[float])
-    troubles: list[str] = field(default_factory=list[str])
+    cropped: int = 0  # number of clips whose black bars were removed
+    short: list[float] = field(default_factory=list[float])  # start times, in seconds, of scenes left out as too short
+    blank: list[float] = field(default_factory=list[float])  # start times of pieces left out as showing only one colour
+    troubles: list[str] = field(default_factory=list[str])  # messages about parts of the film that could not be used
 
 
 def split_film(film: Path, name_clip: Callable[[int], Path], *, longest: float, side: int, watch: Callable[[float], None]) -> Outcome:
-    """Write a film's clips, whose shorter side has at most `side` pixels. `name_clip` gives the file of each, from 1 on.
+    """Write a film's clips, each at most `longest` seconds long and with at most `side` pixels on its shorter side.
 
-    A clip that is there stays, so a second call resumes. `watch` is told the seconds that were read.
-    Raises InvalidMediaError for a file of which no frame can be read, and when the decoder is lost: it may have been killed.
+    `name_clip` returns the path for a clip's number, which starts at 1. Existing clips are not rewritten, so a second
+    call resumes. `watch` gets the seconds of film read so far.
+
+    Raises InvalidMediaError if no frame can be read, or if the decoder process dies, for example because it was
+    killed.
     """
     with TemporaryFile(dir=name_clip(1).parent) as spool, open_archive(film, side=side) as archive:
         writer = _Writer(archive, Scenes(spool, longest=longest), name_clip, longest=longest)
@@ -61,6 +64,8 @@ def split_film(film: Path, name_clip: Callable[[int], Path], *, longest: float, 
 
 
 class _Writer:
+    """Collects a film's decoded frames and audio, and writes each finished piece of a scene as a clip."""
+
     def __init__(self, archive: Archive, scenes: Scenes, name_clip: Callable[[int], Path], *, longest: float) -> None:
         self.outcome = Outcome()
         self.seconds = 0.0

@@ -13,13 +13,12 @@ ENDING = ".translations.json"
 
 
 class Translations(Strict):
-    """Holds the `caption` that was translated, so that a later edit of it is noticed, and its text in other `languages`.
+    """Holds the translations of a clip's caption."""
 
-    `earlier` has the translations of the clip's previous captions, which the user may have corrected.
-    """
-
-    caption: str
-    languages: dict[str, str]
+    caption: str  # the caption that was translated, stored so that a later edit is noticed
+    languages: dict[str, str]  # the translated text, by language name
+    # Translations of the clip's previous captions, by caption and then language. They are kept since the user may
+    # have corrected them.
     earlier: dict[str, dict[str, str]] = Field(default_factory=dict[str, dict[str, str]])
 
     def of(self, caption: str) -> dict[str, str]:
@@ -27,6 +26,7 @@ class Translations(Strict):
         return self.languages if caption == self.caption else self.earlier.get(caption, {})
 
     def adding(self, caption: str, language: str, text: str) -> "Translations":
+        """Return a copy with `text` as the translation of `caption`, which becomes the current caption."""
         earlier = {other: texts for other, texts in (self.earlier | {self.caption: self.languages}).items() if other != caption}
         return Translations(caption=caption, languages=self.of(caption) | {language: text}, earlier=earlier)
 

@@ -17,8 +17,9 @@ INSTRUCTION = (
     "Translate this description of a video into {language}. Keep names and words in square brackets as they are. "
     "Answer with the translation alone.\n\n{caption}"
 )
-# a language code such as de or pt-BR; Lao, Ewe and Twi are names
+# Matches a language code such as de or pt-BR. Lao, Ewe and Twi look like codes, but are names of languages.
 CODE = re.compile(r"(?!lao$|ewe$|twi$)[a-z]{2,3}([-_]\w+)?", re.IGNORECASE)
+# Models wrap their answers: they begin with "Here is the translation:", or put the text in quotes. Both are removed.
 ANNOUNCEMENT = re.compile(r"^[^:\n]*\btranslat(ion|ed)\b[^:\n]*:\**", re.IGNORECASE)
 QUOTED = re.compile(r'["“„«「]([^"“”„«»「」]*)["”“»」]')
 
@@ -27,7 +28,7 @@ def name_languages(listed: str) -> list[str]:
     """Return the English names for a list such as "de, Swahili". Raises InvalidRequestError for a code that is not known here."""
     known = {key.casefold(): each.name for each in languages().values() for key in (each.code, each.name)}
     entries = [entry.split() for entry in re.split("[,;]", listed)]
-    # "de ja" is two languages, and "Swiss German" is one.
+    # Split an entry into words only if all are codes: "de ja" is two languages, but "Swiss German" is one.
     words = [word for entry in entries for word in (entry if all(map(CODE.fullmatch, entry)) else [" ".join(entry)])]
     for word in words:
         if CODE.fullmatch(word) and word.casefold() not in known:

@@ -12,13 +12,13 @@ LETTER = rf"(?![{UNSPACED}])[\w{MARKS}]"  # a letter that continues a word, in s
 
 
 def with_trigger(caption: str, trigger: str) -> str:
-    """Return the caption with the trigger in place of [trigger], or in front where it has neither."""
+    """Replace the placeholder [trigger] by the trigger word. If the caption then lacks the word, put it in front."""
     caption = fill_in(caption, trigger)
     return caption if has_word(caption, trigger) else f"{trigger}, {caption}"
 
 
 def fill_in(text: str, trigger: str | None) -> str:
-    """Return the text with the trigger in place of [trigger]."""
+    """Replace the placeholder [trigger] by the trigger word. Without a trigger, return the text unchanged."""
     return PLACEHOLDER.sub(lambda found: trigger or found[0], text)
 
 
@@ -27,14 +27,17 @@ def has_word(text: str, word: str) -> bool:
 
 
 def without_trigger(caption: str, trigger: str | None) -> str:
-    """Return a caption as it would be without the new word, its plural and its possessive."""
+    """Remove the trigger word from a caption, including its plural and possessive forms."""
     bare = _as_word(trigger, ending="(?:e?s|['’]s)?").sub(" ", caption) if trigger else caption
     return " ".join(bare.split()).strip(" ,")
 
 
 @cache
 def _as_word(trigger: str, *, ending: str = "") -> re.Pattern[str]:
-    """Return a pattern for the trigger. Where it begins or ends with a sign, as <sks> does, anything may stand beside it."""
+    """Return a pattern that matches the trigger as a whole word, followed by the pattern `ending`.
+
+    Where the trigger begins or ends with punctuation, as <sks> does, no word boundary is required on that side.
+    """
     trigger = trigger.strip()
     before = f"(?<!{LETTER})" if re.match(LETTER, trigger) else ""
     after = f"{ending}(?!{LETTER})" if re.match(LETTER, trigger[-1:]) else ""

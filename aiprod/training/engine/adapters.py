@@ -14,15 +14,18 @@ from aiprod_components.lora.weight_changes import LowRank
 
 
 class Adapter(nn.Module):
-    """Holds the LoRA factors of one layer. `up` starts at zero, so at first nothing changes. A given `down` stays frozen."""
+    """Holds the two LoRA factors of one layer. `up` starts at zero, so a new adapter does not change the layer's output.
+
+    If `down` is given, it is frozen and only `up` is trained. `stack` is (N,) for N independent LoRAs, or () for one.
+    """
 
     down: Tensor
 
     def __init__(self, layer: nn.Linear | nn.Conv3d, *, rank: int, down: Tensor | None, stack: tuple[int, ...]) -> None:
         super().__init__()
-        outputs, *rest = layer.weight.shape
+        outputs, *input_shape = layer.weight.shape
         if down is None:
-            self.down = nn.Parameter(torch.randn(*stack, rank, *rest) * layer.weight[0].numel() ** -0.5)
+            self.down = nn.Parameter(torch.randn(*stack, rank, *input_shape) * layer.weight[0].numel() ** -0.5)
         else:
             self.register_buffer("down", down)
         self.up = nn.Parameter(torch.zeros(*stack, outputs, rank if down is None else len(down)))
@@ -34,10 +37,11 @@ class Adapters(nn.Module):
     def __init__(
         self, network: nn.Module, *, modules: str, rank: int, fixed: Mapping[str, Tensor] | None = None, stack: tuple[int, ...] = ()
     ) -> None:
-        """Freeze the network, and attach adapters to the layers whose name matches the pattern `modules`, and to those in `fixed`.
+        """Freeze the network, and attach adapters to the layers whose name matches the regex `modules`, or is in `fixed`.
 
-        `fixed` has the only directions of their input that the adapters of some layers see. With `stack` (N,), linear layers get N
-        LoRAs, and `chosen` names the one of each row of a batch. Raises InvalidRequestError when no layer matches.
+        `fixed` maps layer names to frozen `down` factors, so those adapters react only to the given directions of
+        their input. With `stack=(N,)`, each linear layer gets N LoRAs, and the caller sets `self.chosen` to the LoRA
+        index for each row of a batch. Raises InvalidRequestError if no layer matches.
         """
         super().__init__()
         network.requires_grad_(False)

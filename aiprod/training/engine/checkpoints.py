@@ -17,9 +17,11 @@ from aiprod_components.files.digests import checked_digests
 from aiprod_components.files.user_files import remove_partials, replacing
 
 CHECKPOINT = "checkpoint.pt"
-FROZEN = "frozen.pt"
-SHARD_DIGESTS = "shard_digests"  # key in a checkpoint: the SHA-256 of each file in its folder of shards
+FROZEN = "frozen.pt"  # the weights that are not trained, saved once per run
+SHARD_DIGESTS = "shard_digests"  # key in a checkpoint: the SHA-256 of each shard file
 MAX_CHECKPOINTS = 3
+# Older checkpoints are named by their step. With sharded (FSDP) weights, each checkpoint also has a folder of shard
+# files.
 OLDER = re.compile(r"checkpoint-(\d+)\.pt")
 SHARDS = re.compile(r"shards-(\d+)")
 NAMES = (CHECKPOINT, FROZEN, "checkpoint-[0-9]*.pt", "shards-[0-9]*")  # patterns of all files that this module writes and deletes
@@ -31,7 +33,10 @@ def name_of_shards(step: int) -> str:
 
 
 def hash_shard(file: Path) -> str:
-    """Return the SHA-256 of a shard that was just written. It is not remembered, so the next start reads the file itself."""
+    """Return the SHA-256 of a shard that was just written.
+
+    This bypasses the cache of digests, so that resuming verifies the bytes that really are on disk.
+    """
     with file.open("rb") as content:
         return hashlib.file_digest(content, "sha256").hexdigest()
 
@@ -44,7 +49,9 @@ def list_checkpoints(folder: Path) -> list[Path]:
 
 
 def write_checkpoint(state: Mapping[str, Any], folder: Path, *, after_step: int) -> None:
-    """Write the newest checkpoint. `after_step` is the step of the one that was the newest."""
+    """Write `checkpoint.pt`, and delete the oldest checkpoints. The previous `checkpoint.pt` is renamed after its
+    step, `after_step`.
+    """
     for file in list_checkpoints(folder)[MAX_CHECKPOINTS - 1 :]:
         file.unlink()
     remove_partials(folder)

@@ -10,11 +10,14 @@ from aiprod.training.engine.ranks import count_ranks
 
 
 class MasterWeights(dict[nn.Parameter, nn.Parameter]):
-    """Maps each trained parameter to its master copy in RAM. An optimizer of the copies keeps its state there too.
+    """Maps each trained parameter to its master copy in RAM. The optimizer is given the copies, so its state is in RAM too.
 
-    Each gradient moves to RAM as soon as the backward pass has it, so the device never holds more than a few. With several
-    workers, gradients are exchanged on the devices, and stay there until `collect`. Memory is not pinned: WSL allows little of
-    that, and on a GPU that needs offloading the copies are a small fraction of a step.
+    In a single process, each gradient moves to RAM as soon as the backward pass has computed it, so the GPU never
+    holds more than a few. With several ranks, gradients are all-reduced on the GPUs, and stay there until `collect`
+    is called.
+
+    The RAM is not pinned: WSL allows little pinned memory, and on a GPU that needs offloading, copying takes a small
+    fraction of a step.
     """
 
     def __init__(self, parameters: Iterable[nn.Parameter]) -> None:
@@ -30,19 +33,19 @@ class MasterWeights(dict[nn.Parameter, nn.Parameter]):
                 _move_gradient(master, parameter)
 
     def release(self) -> None:
-        """Let gradients stay on the device again. Until then the parameters keep their copies alive."""
+        """Remove the hooks that move gradients to RAM. Until then, the hooks keep the master copies from being freed."""
         for hook in self._hooks:
             hook.remove()
 
     @torch.no_grad()
     def upload(self) -> None:
-        """Give the device's weights the values of the copies."""
+        """Copy the master weights to the device."""
         for parameter, master in self.items():
             parameter.copy_(master)
 
     @torch.no_grad()
     def download(self) -> None:
-        """Give the copies the values of the device's weights."""
+        """Copy the device's weights into the master weights."""
         for parameter, master in self.items():
             master.copy_(parameter)
 

@@ -11,17 +11,21 @@ from aiprod_components.errors import InvalidRequestError
 
 
 def device_error(name: object, *, gpu_is_elsewhere: bool = False) -> str | None:
-    """Return why nothing can be trained on this device here, or None. With `gpu_is_elsewhere`, a machine without GPUs may name one."""
+    """Return why this machine cannot train on the device `name`, or None if it can.
+
+    With `gpu_is_elsewhere`, "cuda" is accepted even if this machine has no GPU, since training may run on another
+    machine.
+    """
     try:
         device = torch.device(name) if isinstance(name, str) else None
     except RuntimeError:
         device = None
     if device is not None and device.type == "cpu":
         return None
-    found = torch.accelerator.current_accelerator(check_available=True)
-    if device is None or device.type not in ("cuda", found and found.type):
+    accelerator = torch.accelerator.current_accelerator(check_available=True)
+    if device is None or device.type not in ("cuda", accelerator and accelerator.type):
         return f"device={name} is not a device that torch can train on here"
-    if found is None or found.type != device.type:
+    if accelerator is None or accelerator.type != device.type:
         return None if gpu_is_elsewhere else f"torch finds no GPU here for device={name}"
     if (device.index or 0) >= (count := torch.accelerator.device_count()):
         return f"torch finds {count} GPU{'s' if count > 1 else ''} here, numbered from 0, and none for device={name}"
@@ -31,13 +35,16 @@ def device_error(name: object, *, gpu_is_elsewhere: bool = False) -> str | None:
 def check_device(name: object, *, gpu_is_elsewhere: bool = False) -> None:
     """Raise InvalidRequestError, naming the available devices, if nothing can be trained on this device."""
     if error := device_error(name, gpu_is_elsewhere=gpu_is_elsewhere):
-        found = torch.accelerator.current_accelerator(check_available=True)
-        other = "use device=cuda where torch finds a GPU" if found is None else f"device={found.type}"
+        accelerator = torch.accelerator.current_accelerator(check_available=True)
+        other = "use device=cuda where torch finds a GPU" if accelerator is None else f"device={accelerator.type}"
         raise InvalidRequestError(f"{error}; add device=cpu, or {other}", field="device")
 
 
 def machine_defaults(wishes: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a new recipe's `device`, `threads` and `precision`. Raises InvalidRequestError if the requested device is unknown."""
+    """Return a new recipe's `device`, `threads` and `precision`. `wishes` are the settings that the user gave.
+
+    Raises InvalidRequestError if the requested device is unknown.
+    """
     device = wishes.get("device", "cuda" if torch.cuda.is_available() else "cpu")
     check_device(device, gpu_is_elsewhere=True)
     return {"device": device, "threads": usable_cores(), "precision": str(fastest_dtype(device)).removeprefix("torch.")}

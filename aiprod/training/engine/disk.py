@@ -8,7 +8,7 @@ from pathlib import Path
 
 from aiprod_components.errors import StorageFullError
 
-FULL = (errno.ENOSPC, errno.EDQUOT)
+FULL = (errno.ENOSPC, errno.EDQUOT)  # no space left, or quota exceeded
 
 
 @contextmanager
@@ -28,5 +28,5 @@ def full_disk_errors(folder: Path) -> Iterator[None]:
 def _is_full_disk(error: BaseException | None) -> bool:
     if error is None:
         return False
-    # By the text, since safetensors has no errno.
+    # Compare the message text, since errors of safetensors carry no errno.
     return any(os.strerror(number) in str(error) for number in FULL) or _is_full_disk(error.__context__)

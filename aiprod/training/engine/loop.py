@@ -55,7 +55,7 @@ logger = logging.getLogger(__name__)
 LOG_EVERY = 10  # steps between two lines of the log
 LOG = "log.jsonl"
 
-Figures = dict[str, float]
+Figures = dict[str, float]  # metrics by name, such as the loss
 
 
 class Schedule(Strict):
@@ -63,8 +63,8 @@ class Schedule(Strict):
 
     steps: PositiveInt
     learning_rate: PositiveFloat
-    warmup: float = 0.05
-    gradient_clip: PositiveFloat = 1.0
+    warmup: float = 0.05  # fraction of the steps
+    gradient_clip: PositiveFloat = 1.0  # max norm of the gradient
     ema_decay: float = 0.999
     checkpoint_every_seconds: PositiveFloat = 180
 
@@ -78,12 +78,11 @@ class Schedule(Strict):
 
 
 class Loss(NamedTuple):
-    """Holds a batch's loss. `value` is this rank's part of what a step minimizes, `figures` are logged, and warnings name
-    `clips`."""
+    """Holds the loss of one batch."""
 
-    value: Tensor
-    figures: Mapping[str, Tensor]
-    clips: tuple[str, ...] = ()
+    value: Tensor  # this rank's contribution to the loss that is minimized
+    figures: Mapping[str, Tensor]  # metrics to log
+    clips: tuple[str, ...] = ()  # names of the batch's clips, for warnings
 
 
 class _Batch(NamedTuple):
@@ -91,13 +90,13 @@ class _Batch(NamedTuple):
 
     figures: Figures
     clips: tuple[str, ...]
-    error: str | None
-    is_unread: bool = False
+    error: str | None  # why the step must be skipped, or None
+    is_unread: bool = False  # a clip could not be decoded
 
 
 @dataclass(frozen=True)
 class Observer:
-    """Receives warnings about skipped steps and damaged checkpoints, and the figures that are logged at a step."""
+    """Holds the loop's callbacks: `warn` for skipped steps and damaged checkpoints, and `track` for each step's logged metrics."""
 
     warn: Callable[[str], None] = logger.warning
     track: Callable[[int, Figures], None] = lambda step, figures: None
@@ -107,9 +106,11 @@ class Observer:
 class Loop:
     """Trains the parameters of `trained`, and maintains their exponential moving average (EMA).
 
-    With `masters` (CPU offloading), the optimizer, the gradients and the EMA work on those copies. Checkpoints are the same
-    either way. The parameters named in `frozen` are not averaged, and are saved once: a run may overwrite the file that it read
-    them from.
+    With `masters` (CPU offloading), the optimizer, the gradients and the EMA use the master copies in RAM.
+    Checkpoints are the same either way.
+
+    The parameters named in `frozen` are not averaged. They are saved once, because the run may overwrite the file
+    that they were loaded from.
     """
 
     trained: nn.Module
@@ -119,9 +120,9 @@ class Loop:
     folder: Path
     device: torch.device
     dtype: torch.dtype
-    fills_gradients: bool = False  # whether layers that a step does not use get a gradient of zero, as sharded ones always do
+    fills_gradients: bool = False  # give unused parameters a zero gradient, as FSDP always does
     extra_state: Mapping[str, Any] = field(default_factory=dict[str, Any])  # the caller's own entries in each checkpoint
-    accumulation: int = 1  # batches of a step; `loss` gets the number of each in the whole run
+    accumulation: int = 1  # batches per step; `loss` is called with each batch's number, counted over the whole run
     masters: MasterWeights | None = None
     frozen: Collection[str] = ()
     divides_batches: bool = False  # whether ranks take different batches; otherwise each computes its part of the same batch
@@ -136,7 +137,9 @@ class Loop:
         self.connect()
 
     def connect(self) -> None:
-        """Attach the exchange of gradients. All ranks call it again after one has moved the trained weights, which detaches it."""
+        """Set up the all-reduce of gradients. Moving the trained weights on any rank undoes this, so all ranks must
+        call it again.
+        """
         self._gradients = Gradients(self.trained)
 
     def _update_averages(self) -> None:

@@ -25,13 +25,14 @@ class MatrixOptimizer(torch.optim.Optimizer):
         trained = [masters.get(p, p) for p in model.parameters() if p.requires_grad]
         super().__init__(trained, {"lr": 1e-4})
         embeddings = {id(masters.get(m.weight, m.weight)) for m in model.modules() if isinstance(m, nn.Embedding)}
-        # Views of the same storage, so Muon updates the model in place.
+        # Muon needs 2-D parameters. These 2-D views share storage with the real parameters, so Muon updates the model
+        # in place.
         self._views = {p: nn.Parameter(_as_matrix(p.data)) for p in trained if id(p) not in embeddings and _is_matrix(p)}
         self._optimizers: dict[str, torch.optim.Optimizer] = {}
-        if self._views:  # a LoRA of a low rank has none
+        if self._views:  # a LoRA of very low rank has no matrix that is large enough
             self._optimizers["muon"] = Muon(self._views.values(), weight_decay=weight_decay, dtype=dtype)
-        if rest := [p for p in trained if p not in self._views]:  # a LoRA has only matrices
-            self._optimizers["adamw"] = torch.optim.AdamW(rest, betas=(0.9, 0.98), weight_decay=weight_decay, fused=True)
+        if non_matrices := [p for p in trained if p not in self._views]:  # any other LoRA has only matrices, and needs no AdamW
+            self._optimizers["adamw"] = torch.optim.AdamW(non_matrices, betas=(0.9, 0.98), weight_decay=weight_decay, fused=True)
 
     def step(self, closure: None = None) -> None:  # pyright: ignore[reportIncompatibleMethodOverride]
         for parameter, view in self._views.items():

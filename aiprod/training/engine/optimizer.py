@@ -12,11 +12,11 @@ LINEAR, CUBIC, QUINTIC = 3.4445, -4.7750, 2.0315
 
 
 class Muon(torch.optim.Optimizer):
-    """Applies Muon (Jordan et al. 2024) to matrices and contiguous kernels: each update is the momentum, made orthogonal in
-    `dtype`.
+    """Applies Muon (Jordan et al. 2024) to matrices and contiguous convolution kernels.
 
-    Updates are scaled to AdamW's size (Liu et al. 2025), so both can use one learning rate. PyTorch's own Muon always computes
-    in bfloat16, which some processors only emulate.
+    Each update is the momentum, orthogonalized in `dtype`. PyTorch's own Muon always uses bfloat16 for that, which
+    some processors only emulate. Updates are scaled to the size of AdamW's (Liu et al. 2025), so both optimizers can
+    use one learning rate.
     """
 
     def __init__(self, matrices: Iterable[nn.Parameter], *, weight_decay: float, dtype: torch.dtype) -> None:
@@ -34,6 +34,7 @@ class Muon(torch.optim.Optimizer):
                 momentum = self.state[matrix]["momentum_buffer"].lerp_(matrix.grad, 1 - MOMENTUM)
                 update = orthogonalize(matrix.grad.lerp(momentum, MOMENTUM).flatten(start_dim=1), self._dtype)
                 matrix.mul_(1 - group["lr"] * group["weight_decay"])
+                # The factor 0.2 * sqrt(longer side) gives the update the RMS of a typical AdamW update.
                 matrix.add_(update.view_as(matrix), alpha=-group["lr"] * 0.2 * math.sqrt(max(update.shape)))
 
 

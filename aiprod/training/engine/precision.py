@@ -9,11 +9,13 @@ from torch import nn
 from aiprod_components.devices.detection import lacks_bfloat16
 from aiprod_components.errors import InvalidRequestError
 
-TIMES = 4  # timed runs per dtype; the fastest counts, since warm-up and other programs only add time
+TIMED_RUNS = 4  # timed runs per dtype; the fastest counts, since warm-up and other programs only add time
 
 
 def fastest_dtype(device: str) -> torch.dtype:
-    """Return bfloat16 or float32, whichever trains faster on this device. A GPU of another machine is taken to have bfloat16."""
+    """Return bfloat16 or float32, whichever trains faster on this device. A GPU on another machine is assumed to
+    support bfloat16.
+    """
     if torch.device(device).type == "cpu":
         return _fastest_on_cpu()
     return torch.float32 if lacks_bfloat16(device) else torch.bfloat16
@@ -32,20 +34,24 @@ def _fastest_on_cpu() -> torch.dtype:
 
     Processors without instructions for bfloat16 emulate it, and are then up to 20 times slower than in float32.
     """
-    # Wherever this is asked first: gradients are measured too, and the caller's random numbers stay as they are.
+    # The caller may be in inference mode, but the backward pass is timed too. The caller's random state must not
+    # change.
     with torch.inference_mode(False), torch.enable_grad(), torch.random.fork_rng(devices=[]):
-        # A small clip: an emulated step of a large one takes seconds, and every run begins with eight steps.
+        # The input is small, since this runs eight times whenever training starts, and a large emulated step takes
+        # seconds.
         layers = nn.Sequential(nn.Conv3d(64, 64, 3, padding=1), nn.Flatten(2), nn.Linear(4 * 8 * 8, 256))
         clip = torch.zeros(2, 64, 4, 8, 8)
         return min(
-            (torch.float32, torch.bfloat16), key=lambda dtype: min(repeat(lambda: _compute(layers, clip, dtype), number=1, repeat=TIMES))
+            (torch.float32, torch.bfloat16),
+            key=lambda dtype: min(repeat(lambda: _compute(layers, clip, dtype), number=1, repeat=TIMED_RUNS)),
         )
 
 
 def autocast(device: str, dtype: torch.dtype) -> torch.autocast:
-    """Let networks compute in `dtype`; in float32 they do anyway."""
+    """Return a context in which networks compute in `dtype`. For float32, autocast is disabled."""
     kind = torch.device(device).type
-    # On a GPU, the cache would hold a narrow copy of all weights. The meta device has no autocast of its own.
+    # On a GPU, autocast's cache would hold a bfloat16 copy of all weights. The meta device has no autocast of its
+    # own.
     return torch.autocast("cpu" if kind == "meta" else kind, torch.bfloat16, enabled=dtype == torch.bfloat16, cache_enabled=kind == "cpu")
 
 

@@ -28,7 +28,7 @@ def own_rank() -> int:
 
 
 def is_first() -> bool:
-    """Return whether this process writes the files of the run."""
+    """Return whether this is rank 0, which writes the run's files."""
     return own_rank() == 0
 
 
@@ -43,7 +43,9 @@ def wait_for_all() -> None:
 
 
 def decide(answer: bool, *, device: torch.device) -> bool:
-    """Return the first rank's decision on every rank: clocks differ."""
+    """Return rank 0's `answer` on every rank. Use it for decisions that could differ between ranks, such as those
+    based on a clock.
+    """
     if count_ranks() == 1:
         return answer
     said = torch.tensor(int(answer), device=device)
@@ -52,13 +54,13 @@ def decide(answer: bool, *, device: torch.device) -> bool:
 
 
 def set_threads(threads: int) -> None:
-    """Divide so many threads among the ranks of this machine."""
+    """Divide `threads` CPU threads among the ranks on this machine, and set this rank's number."""
     ranks_here = int(os.environ.get("LOCAL_WORLD_SIZE", "1"))
     torch.set_num_threads(max(cap_threads(threads) // ranks_here, 1))
 
 
 def from_all_ranks(items: Sequence[T]) -> list[T]:
-    """Return the items of all ranks, which are small and can be pickled."""
+    """Gather the items of all ranks into one list, on every rank. The items must be small and picklable."""
     if count_ranks() == 1:
         return list(items)
     lists: list[Any] = [None] * count_ranks()
@@ -82,7 +84,9 @@ def copy_from_first(network: nn.Module) -> None:
 
 
 class _Computing(nn.Module):
-    """Lets DDP see a loss as the forward pass of the trained parameters, which may lie beside the network that uses them."""
+    """Runs a loss function as its forward pass, so that DDP can wrap the trained parameters alone, such as a
+    network's adapters.
+    """
 
     def __init__(self, trained: nn.Module) -> None:
         super().__init__()

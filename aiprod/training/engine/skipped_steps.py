@@ -12,28 +12,31 @@ MAX_NAMED = 16  # max clips that a message names
 
 
 class SkipReason(NamedTuple):
-    """Says why a step is skipped, and which clips may be the cause. `is_unread` means that one could not be decoded."""
+    """Says why a step is skipped."""
 
     reason: str
-    clips: tuple[str, ...]
-    is_unread: bool = False
+    clips: tuple[str, ...]  # names of the clips that may be the cause
+    is_unread: bool = False  # a clip could not be decoded
 
 
 class SkippedSteps:
-    """Counts the skipped steps of a run of so many `steps`."""
+    """Counts the recently skipped steps of a run that has `steps` steps in total."""
 
     def __init__(self, steps: int) -> None:
+        # The allowed number of skips in the window: at least one, but never all steps of the run.
         self._maximum = min(max(int(MAX_SKIPPED_FRACTION * min(steps, WINDOW)), 1), steps - 1)
         self._recent = deque[tuple[int, SkipReason]]()
 
     def add(self, step: int, error: SkipReason) -> str:
-        """Return the warning about a skipped step. When there were too many, raises InvalidMediaError or NumericalError."""
+        """Record a skipped step, and return a warning about it. Raises InvalidMediaError or NumericalError if there
+        are too many.
+        """
         self._recent.append((step, error))
         while self._recent[0][0] <= step - WINDOW:
             self._recent.popleft()
         if len(self._recent) <= self._maximum:
             return f"step {step} is skipped, since {error.reason}{_listed('; its clips are', error.clips)}"
-        if error.is_unread:  # many batches are cut from one clip, so the run must go on without it
+        if error.is_unread:  # one unreadable clip spoils many batches, so report the clip, for the run to continue without it
             raise InvalidMediaError(error.reason, field="data")
         counts = Counter(clip for _, each in self._recent for clip in each.clips)
         clips = _listed("; their clips, the most frequent first, are", (clip for clip, _ in counts.most_common()))

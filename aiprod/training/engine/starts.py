@@ -14,12 +14,12 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_yaml
 from aiprod_components.files.user_files import is_same_file, write_file
 
-RECIPE = "recipe.yaml"
-ROWS = "data.jsonl"
-CHANGES = "changes.jsonl"
+RECIPE = "recipe.yaml"  # the run's settings
+ROWS = "data.jsonl"  # the clips at the last start, one `Row` per line
+CHANGES = "changes.jsonl"  # one line for each start at which settings or clips had changed
 # files and folders that runs of all kinds write
 NAMES = (RECIPE, ROWS, CHANGES, "report.html", "samples", "tensorboard", "workers.jsonl")
-NOT_COMPARED = ("video", "reason")  # fields of a row that may change without changing the training
+NOT_COMPARED = ("video", "reason")  # a clip's name and the reason for leaving it out may change without changing the training
 
 # a line of data.jsonl: a clip's name (`video`), its `digest`, the `reason` if it is left out, and its captions
 Row = Mapping[str, Any]
@@ -36,16 +36,18 @@ def check_own_folder(run: Path, folder: Path | None) -> None:
 
 
 def read_noted_clips(folder: Path) -> list[dict[str, Any]]:
-    """Return the rows of the last start, or none."""
+    """Return the clips that were recorded when the run last started; an empty list for a new run."""
     if not (folder / ROWS).is_file():
         return []
-    lines = (folder / ROWS).read_bytes().splitlines()  # of bytes: a text's lines also end at U+2028, which JSON leaves as it is
+    # Split as bytes: `str.splitlines` would also split at U+2028, which a caption may contain.
+    lines = (folder / ROWS).read_bytes().splitlines()
     return [json.loads(line) for line in lines]
 
 
 def write_settings(settings: Mapping[str, Any], folder: Path) -> None:
     folder.mkdir(parents=True, exist_ok=True)
-    if is_run(folder) and read_yaml(folder / RECIPE).content == settings:  # it may have the user's comments
+    # Do not rewrite an unchanged file, which may have the user's comments.
+    if is_run(folder) and read_yaml(folder / RECIPE).content == settings:
         return
     write_file(folder / RECIPE, yaml.safe_dump(dict(settings), sort_keys=False, allow_unicode=True, width=140))
 
@@ -55,7 +57,10 @@ def write_noted_clips(rows: Sequence[Row], folder: Path) -> None:
 
 
 def note_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path, *, steps: Mapping[str, int]) -> list[str]:
-    """Write the settings and the clips, and return sentences about what has changed. `steps` are those that were taken, by part."""
+    """Record the settings and the clips, and return sentences about what has changed since the last start.
+
+    `steps` has the number of steps taken so far, for each separately trained part of the run.
+    """
     changed: dict[str, tuple[Any, Any]] = {}
     clips: dict[str, list[str]] = {}
     if any(steps.values()) and is_run(folder):

@@ -14,10 +14,14 @@ TrackerName = Literal["tensorboard", "wandb", "trackio"]
 
 
 class Tracker(Protocol):
+    """Receives a step's metrics."""
+
     def log(self, figures: Mapping[str, float], *, step: int) -> None: ...
 
 
 class TensorBoard:
+    """Logs to the subfolder `tensorboard` of the run."""
+
     def __init__(self, folder: Path) -> None:
         from torch.utils.tensorboard import SummaryWriter
 
@@ -49,8 +53,10 @@ def load_tracker(kind: TrackerName) -> ModuleType:
 
 
 class Trackers:
-    """Holds the trackers of the run with this `name`, on the first rank. Raises InvalidRequestError for one that is not
-    installed."""
+    """Holds the trackers of the run called `name`. Only rank 0 opens them, and `say` prints warnings.
+
+    Raises InvalidRequestError if a tracker is not installed.
+    """
 
     def __init__(
         self, report_to: Sequence[TrackerName], *, name: str, settings: Mapping[str, Any], folder: Path, say: Callable[[str], None]
@@ -62,7 +68,11 @@ class Trackers:
             self._trackers.append(TensorBoard(folder) if kind == "tensorboard" else _Project(library, name=name, settings=settings))
 
     def observer(self, part: str, *, earlier_steps: int) -> Observer:
-        """Return the observer of a part. Its steps follow the `earlier_steps` of other parts, since trackers take no step twice."""
+        """Return the loop's observer for one part of a run (a network or a training phase; "" if the run has only one).
+
+        Step numbers are offset by the `earlier_steps` of previous parts, since trackers do not accept a step number
+        twice.
+        """
 
         def track(step: int, figures: Figures) -> None:
             named = {f"{part}/{name}" if part else name: value for name, value in figures.items()}

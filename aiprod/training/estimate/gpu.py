@@ -16,16 +16,12 @@ from aiprod_components.errors import InvalidRequestError
 
 @dataclass(frozen=True)
 class Target:
-    """Describes the device that a run is planned for.
-
-    Its speed comes from a data sheet (`sheet`), or from a benchmark on the local device `measured`. With neither, it is unknown.
-    `memory_budget` is the number of bytes that tensors may use on it (None: no limit).
-    """
+    """Describes the device that a run is planned for. Its speed is unknown if both `sheet` and `measured` are None."""
 
     name: str
-    memory_budget: float | None
-    sheet: GPUKind | None = None
-    measured: str | None = None
+    memory_budget: float | None  # bytes that tensors may use; None means no limit
+    sheet: GPUKind | None = None  # the GPU's data sheet, from which its speed is taken
+    measured: str | None = None  # without a data sheet: the local device to benchmark, such as "cuda:0"
     has_bfloat16: bool = True
     workers: int = 1  # training workers, each with one such device
 
@@ -35,32 +31,37 @@ class Target:
         return self.sheet is not None or self.measured not in (None, "cpu")
 
     def speed(self, precision: str) -> float:
-        """Return the FLOP/s that steps reach; nan where that is not known."""
+        """Return the FLOP/s that training reaches on this device, or nan if that is unknown."""
         if self.sheet is not None:
+            # REACHED is the fraction of the data sheet's peak TFLOP/s that training achieves.
             return REACHED * 1e12 * ((self.sheet.tflops if precision == "bfloat16" else self.sheet.float32) or nan)
         return nan if self.measured is None else measured_speed(self.measured, precision)
 
 
 def target_of(recipe: ModelRecipe, *, workers: int = 1) -> Target:
-    """Return the recipe's `card`, or else its device. Raises InvalidRequestError for an unknown GPU."""
+    """Return the GPU model that the recipe's `card` names, or else the recipe's device. Raises InvalidRequestError
+    for an unknown GPU.
+    """
     return replace(_device_of(recipe), workers=workers)
 
 
 def _device_of(recipe: ModelRecipe) -> Target:
-    wished = None if recipe.memory is None else _memory_budget(recipe.memory)
+    requested_budget = None if recipe.memory is None else _memory_budget(recipe.memory)
     if recipe.card is not None:
         gpu = find_gpu(recipe.card, also=OLDER_GPUS)
         sheet = gpu if gpu.tflops and gpu.measured is None else None
         return Target(gpu.name, _memory_budget(recipe.memory or gpu.nominal_gb), sheet, has_bfloat16=gpu.has_bfloat16)
     kind = torch.device(recipe.device).type
-    if kind == "cpu" and wished is None:
+    if kind == "cpu" and requested_budget is None:
         return Target("this CPU", None, measured="cpu")
     if kind not in ("cpu", "cuda"):
-        return Target(recipe.device, wished, measured=recipe.device)
+        return Target(recipe.device, requested_budget, measured=recipe.device)
     if (free := free_memory(recipe.device)) is None:
-        return Target("a GPU of another machine" if wished is None else f"a card of {recipe.memory:g} GB", wished)
+        return Target("a GPU of another machine" if requested_budget is None else f"a card of {recipe.memory:g} GB", requested_budget)
     name = torch.cuda.get_device_name(recipe.device)
-    memory_budget = free / MARGIN if wished is None else min(free / MARGIN, wished)  # `free` already excludes CUDA's own overhead
+    memory_budget = (
+        free / MARGIN if requested_budget is None else min(free / MARGIN, requested_budget)
+    )  # `free` already excludes CUDA's own overhead
     here = Target(name, memory_budget, measured=recipe.device, has_bfloat16=not lacks_bfloat16(recipe.device))
     with suppress(InvalidRequestError):
         if (gpu := find_gpu(name, also=OLDER_GPUS)).tflops:

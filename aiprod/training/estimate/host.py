@@ -31,24 +31,20 @@ TIMED_CLIPS = 3
 
 
 class HostCosts(Strict):
-    """Holds the CPU seconds per frame of each data-loading task, and a frame's bytes in its video file (`clip_bytes`).
+    """Holds the CPU seconds per frame of each data-loading task, and the size of a frame on disk."""
 
-    `halving` is downscaling to half resolution, and `edges` is edge detection. `storing` writes the half-resolution latents, and
-    `drawing` reads them back and samples their noise.
-    """
-
-    checking: float
-    decoding: float
-    halving: float
-    edges: float
-    sound: float = 0.0
-    storing: float
-    drawing: float
-    clip_bytes: float
+    checking: float  # the first check of a clip, which decodes it to thumbnails
+    decoding: float  # decoding at the training size
+    halving: float  # downscaling to half resolution
+    edges: float  # edge detection
+    sound: float = 0.0  # reading and storing the audio
+    storing: float  # writing the half-resolution latents to the cache
+    drawing: float  # reading those latents back, and sampling their noise
+    clip_bytes: float  # bytes per frame in the video file
 
 
-# Typical costs, for a plan without clips. Measured at the size `SPECIFIED`, on clips that `aiprod data split` makes of 1080p:
-# benchmarks/results/training_host.json.
+# Typical costs, for a plan without clips. They were measured at the full-size model's resolution (`SPECIFIED`), on
+# clips that `aiprod data split` made from 1080p video: see benchmarks/results/training_host.json.
 USUAL = HostCosts(checking=0.007, decoding=0.02, halving=0.0006, edges=0.009, sound=0.002, storing=4e-5, drawing=1.3e-4, clip_bytes=27_000)
 
 
@@ -58,9 +54,11 @@ def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
     Measurements are cached, so that a run gets the same number of steps as its plan.
     """
     if footage is None:
+        # The costs of work on resized frames are scaled by the recipe's frame area, relative to the measured one.
         area = recipe.size.width * recipe.size.height / (SPECIFIED.model.video.width * SPECIFIED.model.video.height)
         return USUAL.model_copy(update={name: area * getattr(USUAL, name) for name in ("halving", "edges", "storing", "drawing")})
     clips = _some_clips(recipe, footage)
+    # The cache key: this machine, the model, and the clips that are timed.
     timed = (platform.node(), recipe.new_model, [(span.name, span.video, span.has_audio) for spans in clips for span in spans])
     file = default_facts() / f"costs-{hashlib.sha256(repr(timed).encode()).hexdigest()[:32]}.json"
     with suppress(OSError, ValueError):
@@ -72,7 +70,10 @@ def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
 
 
 def _some_clips(recipe: ModelRecipe, footage: Footage) -> list[list[Span]]:
-    """Return the spans of the first clips by digest, which is a random choice. They get the recipe's sides, which a plan varies."""
+    """Return the spans of a few clips: the first in order of their digests, which amounts to a random choice.
+
+    The spans get the recipe's width and height, since the planner tries several sizes.
+    """
     clips = defaultdict[str, list[Span]](list)
     for span in (span for span in footage.trained if span.video.num_frames > 1):
         if len(clips) == TIMED_CLIPS and span.digest not in clips:

@@ -36,37 +36,41 @@ CAPTION_SECONDS = 0.015  # to encode one caption with T5 and write it to the cac
 PROCESS_BYTES = 3e9  # RAM for Python, torch and the clips of one step
 TEXT_BYTES = 1.1e9  # RAM for the text encoder, mT5 base in float32
 
-SPLITTING = 1.8  # CPU seconds to split one second of 1080p, on a 2 GHz Xeon: benchmarks/results/splitting.json
+SPLITTING_SECONDS = 1.8  # CPU seconds to split one second of 1080p, on a 2 GHz Xeon: benchmarks/results/splitting.json
 
-CONTROLS = ("canny", "flow", *OPTIONAL_CONTROLS)
-WITH_OWN_VIEW = (*CONTROLS, *CAMERAS)
+# Groups of parts, by the data that they train on.
+CONTROLS = ("canny", "flow", *OPTIONAL_CONTROLS)  # the in-context LoRAs
+WITH_OWN_VIEW = (*CONTROLS, *CAMERAS)  # parts that encode their own version of the clips, such as edges
+# Parts that train on the cached latents of whole spans.
 ON_LATENTS = (*PHASES, "refiner", "distilled", *WITH_OWN_VIEW, "sound", "listening")
-ON_WINDOWS = ("vae", "upsampler", "preview", "tiny_decoder")
-HALF_NUMBER = 2  # bytes per cached value (float16)
+ON_WINDOWS = ("vae", "upsampler", "preview", "tiny_decoder")  # parts that train on windows: small crops of decoded frames
+FLOAT16_BYTES = 2  # bytes per cached value (float16)
 
 
 def resized(recipe: ModelRecipe, **sizes: int) -> ModelRecipe:
+    """Return a copy of the recipe with other values in `size`, such as `num_frames`."""
     return recipe.model_copy(update={"size": recipe.size.model_copy(update=sizes)})
 
 
 @dataclass(frozen=True)
 class Amount:
-    """Counts the training data: spans, their mean `num_frames`, total `seconds`, spans with audio (`audio_spans`), and captions."""
+    """Describes the amount of training data."""
 
     spans: float
-    num_frames: int
-    seconds: float
-    audio_spans: float
-    captions: float
+    num_frames: int  # mean frames per span
+    seconds: float  # total duration
+    audio_spans: float  # spans that have audio
+    captions: float  # distinct captions
 
     @classmethod
     def of(cls, recipe: ModelRecipe, footage: Footage | None) -> Self:
-        """Return the recipe's `hours` in whole spans, or else what the footage has."""
+        """Return the amount for the recipe's `hours` of video if that is set, or else the amount in the actual `footage`."""
         if recipe.hours is not None:
             spans = 3600 * recipe.hours / recipe.video.seconds
             return cls(spans, recipe.size.num_frames, 3600 * recipe.hours, audio_spans=spans * recipe.sound, captions=spans)
         assert footage is not None
         trained = footage.trained
+        # The mean length, rounded to a frame count that the VAE accepts.
         frames = 1 + GRID.time * round(fmean(span.video.num_frames - 1 for span in trained) / GRID.time)
         captions = {caption for span in trained for caption in span.captions}
         return cls(len(trained), frames, footage.seconds, sum(span.has_audio for span in trained), len(captions))
@@ -155,7 +159,7 @@ class RunNeeds:
 
     @property
     def splitting_seconds(self) -> float:
-        return self.amount.seconds * SPLITTING / self.recipe.threads
+        return self.amount.seconds * SPLITTING_SECONDS / self.recipe.threads
 
     @property
     def clip_bytes(self) -> float:
@@ -175,11 +179,11 @@ class RunNeeds:
         """The bytes of each kind of file in the folders of the run and the model."""
         recipe, size, amount = self._mean, self.recipe.sized, self.amount
         frames, height, width = latents_of(recipe, is_half=True)
-        frame = HALF_NUMBER * size.vae.latent_channels * height * width
+        frame = FLOAT16_BYTES * size.vae.latent_channels * height * width
         with_stills = amount.spans + 4 * self._subset("refiner", size.full_spans)
         controls = sum(self._subset(part, size.spans_of(part)) for part in WITH_OWN_VIEW if part in recipe.parts)
         lessons = self._trajectories * len(size.model.distilled_sigmas)
-        audio = amount.audio_spans * recipe.video.seconds * size.audio_vae.sample_rate * 2 * HALF_NUMBER
+        audio = amount.audio_spans * recipe.video.seconds * size.audio_vae.sample_rate * 2 * FLOAT16_BYTES
         denoiser = FLOAT * self.steps["simple"].trained
         return {
             "latents": frame * (with_stills * (frames + KEYFRAMES) + (controls + lessons) * frames),

@@ -27,18 +27,14 @@ Grid = tuple[int, int, int]  # frames, height, width
 
 @dataclass(frozen=True)
 class Layers:
-    """Holds the cost of some layers, for a forward pass over one clip.
+    """Holds the cost of some layers, for a forward pass over one clip."""
 
-    `weights` and `buffers` count values. `activations` is the bytes of activations that are saved for the backward pass, and `largest`
-    the bytes of the largest activation. `count` is the number of layers; launching each takes CPU time.
-    """
-
-    weights: float = 0
+    weights: float = 0  # number of parameters
     flops: float = 0
-    activations: float = 0
-    count: float = 0
-    buffers: float = 0
-    largest: float = 0
+    activations: float = 0  # bytes of activations that are saved for the backward pass
+    count: float = 0  # number of layers; launching each one takes CPU time
+    buffers: float = 0  # number of values in untrained buffers
+    largest: float = 0  # bytes of the largest single activation
 
     def __add__(self, other: "Layers") -> "Layers":
         return Layers(
@@ -58,18 +54,25 @@ class Layers:
 
 
 def _product(weights: float, *, positions: float, activations: float = 0) -> Layers:
+    """Count a linear layer or a convolution that applies its `weights` at each of `positions`, at 2 FLOPs per multiply-add."""
     return Layers(weights, 2 * weights * positions, activations, count=1)
 
 
 def _residual(width: int, *, kernel: int, positions: int, number: int, norms: int = 2, padded: float = 1) -> Layers:
-    """Count a block of two convolutions. `number` is the bytes per value in matrix products; norms are always in float32."""
+    """Count a residual block of two convolutions, each with `width` channels and `kernel` taps (27 for 3x3x3).
+
+    `number` is the bytes per value in matrix products; the `norms` always compute in float32. `padded` is the factor
+    by which padding enlarges a convolution's input.
+    """
     size = width * positions
+    # Saved for the backward pass: two float32 tensors per norm (one of `number` bytes where a norm is absent), and
+    # the padded input of each convolution.
     activations = size * (norms * 2 * FLOAT + (2 - norms) * number + 2 * padded * number)
     return _product(kernel * width**2, positions=positions) * 2 + Layers(activations=activations, count=2, largest=FLOAT * size)
 
 
 def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Layers, Layers]:
-    """Return the encoder and the decoder, for frames of this size."""
+    """Return the costs of the video VAE's encoder and decoder, for a clip of this size. `number` is the bytes per value."""
     pixels = 3 * prod(clip)
     encoder = Layers(activations=FLOAT * pixels)
     decoder = Layers(activations=4 * FLOAT * pixels)

@@ -2,6 +2,8 @@
 
 Memory decides `checkpointing`, `offloaded` and each part's micro-batch size (`at_once`). A time budget decides the resolution
 and the number of steps. Settings that the user gave (`wishes`) are never changed.
+
+A "part" is one network or training phase of the new model. The "phases" are the parts that train the denoiser.
 """
 
 from collections.abc import Iterator, Mapping
@@ -23,25 +25,28 @@ from aiprod.training.pretrain.sizes import SIZES
 from aiprod.training.pretrain.times import seconds_in
 from aiprod_components.errors import InvalidRequestError
 
-# For a time budget, choose the largest resolution that allows this many epochs, and this fraction of the default steps.
+# With a time budget, the planner chooses the largest resolution at which the phases still get this many epochs, and
+# this fraction of their default steps.
 MIN_EPOCHS = 2.0
 MIN_STEPS_FRACTION = 0.1
-NARROWER = 128  # pixels between the widths that are tried; at multiples of 64, the rows of stage 1 fill their patches
-NARROWEST = 256
-SPARE = 1.15  # safety factor on the estimated peak memory of a micro-batch above 1; a smaller one is hardly slower
+WIDTH_STEP = 128  # pixels between the widths that are tried; at multiples of 64, stage 1's latent rows divide evenly into patches
+MIN_WIDTH = 256  # smallest width that is tried, in pixels
+SPARE = 1.15  # safety factor on the estimated memory of a micro-batch of several clips; a smaller micro-batch is hardly slower
 MAX_SAVING_FRACTION = 0.03  # max fraction of the time for checkpoints and the validation loss
-LONGEST_UNSAVED = 4 * 3600  # max seconds between two checkpoints
-SCALES = (1e-6, 1e6)  # bounds of the binary search for the factor on the default steps
-HALVINGS = 16
+MAX_CHECKPOINT_INTERVAL = 4 * 3600  # max seconds between two checkpoints
+SCALES = (1e-6, 1e6)  # bounds of the binary search for the factor by which all parts' default steps are multiplied
+HALVINGS = 16  # iterations of that search
 UNSCALED = ("preview",)  # parts that never get more than their default steps: more do not improve a least-squares fit
-# if the user gives one of these, memory settings are chosen afresh, not only tightened
-ABOUT_THE_GPU = {"card", "memory", "time", "device"}
+# If the user gives one of these settings, the memory settings are chosen from scratch. Otherwise the recipe's memory
+# settings may only change towards using less memory.
+GPU_SETTINGS = {"card", "memory", "time", "device"}
 
 
 def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str, Any], *, workers: int = 1) -> ModelRecipe:
-    """Adapt a recipe to its GPU, and to its `time` if the user gave one. With `hours` it needs no footage.
+    """Adapt a recipe to its GPU, and to its `time` budget if the user gave one.
 
-    Raises InvalidRequestError, with a way out, where the user's settings do not fit the GPU or the time.
+    `footage` is the checked clips. It may be None if the recipe states their total length as `hours`. Raises
+    InvalidRequestError if the user's settings do not fit the GPU or the time.
     """
     planner = _Planner(target_of(recipe, workers=workers), footage, spread_cameras(wishes))
     recipe = planner.with_precision(recipe)
@@ -55,7 +60,7 @@ def needs_of(recipe: ModelRecipe, footage: Footage | None, target: Target) -> Ru
 
 
 def is_enough(needs: RunNeeds) -> bool:
-    """Return whether the phases take their default steps, or so many that a smaller video would not serve better."""
+    """Return whether the phases get enough training: all their default steps, or at least MIN_STEPS_FRACTION and MIN_EPOCHS."""
     recipe = needs.recipe
     fraction = sum(recipe.parts[phase].steps for phase in PHASES) / sum(recipe.sized.steps[phase] for phase in PHASES)
     return fraction >= 1 or (fraction >= MIN_STEPS_FRACTION and needs.passes >= MIN_EPOCHS)
@@ -63,6 +68,8 @@ def is_enough(needs: RunNeeds) -> bool:
 
 @dataclass(frozen=True)
 class _Planner:
+    """Chooses the settings that the user left open. Each `with_*` method returns an adapted recipe."""
+
     target: Target
     footage: Footage | None
     wishes: Mapping[str, Any]
@@ -89,11 +96,13 @@ class _Planner:
     def with_saving(self, recipe: ModelRecipe) -> ModelRecipe:
         """Save less often where a checkpoint takes long. A resumed run keeps its own interval."""
         is_chosen = recipe.save_every_seconds != ModelRecipe.model_fields["save_every_seconds"].default
-        if "save_every_seconds" in self.wishes or (is_chosen and not ABOUT_THE_GPU & self.wishes.keys()):
+        if "save_every_seconds" in self.wishes or (is_chosen and not GPU_SETTINGS & self.wishes.keys()):
             return recipe
         needs = self._needs(recipe) if self.target.is_timed else RunNeeds.of(recipe, self.footage, speed=inf)
         minutes = ceil(needs.checkpoint_seconds("simple") / MAX_SAVING_FRACTION / 60)
-        return recipe.model_copy(update={"save_every_seconds": min(max(60.0 * minutes, recipe.save_every_seconds), LONGEST_UNSAVED)})
+        return recipe.model_copy(
+            update={"save_every_seconds": min(max(60.0 * minutes, recipe.save_every_seconds), MAX_CHECKPOINT_INTERVAL)}
+        )
 
     def with_time(self, recipe: ModelRecipe, seconds: float) -> ModelRecipe:
         """Return the recipe at the largest resolution that gets enough steps in this time, or else at the smallest."""
@@ -134,7 +143,7 @@ class _Planner:
             yield recipe
             return
         own = SIZES[recipe.new_model].model.video
-        for width in range(own.width, min(NARROWEST, own.width) - 1, -NARROWER):
+        for width in range(own.width, min(MIN_WIDTH, own.width) - 1, -WIDTH_STEP):
             yield resized(recipe, width=width, height=round(width * own.height / own.width / SIDE) * SIDE)
 
     def _fitted(self, recipe: ModelRecipe) -> ModelRecipe | None:
@@ -142,7 +151,7 @@ class _Planner:
         memory_budget = self.target.memory_budget
         if memory_budget is None:
             return recipe
-        is_anew = bool(ABOUT_THE_GPU & self.wishes.keys())
+        is_anew = bool(GPU_SETTINGS & self.wishes.keys())
 
         def values(name: str) -> list[bool]:
             own = getattr(recipe, name)

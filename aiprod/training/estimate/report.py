@@ -1,4 +1,7 @@
-"""Format the estimates for a pretraining run as the lines, table and warnings of its plan."""
+"""Format the estimates for a pretraining run as the lines, table and warnings of its plan.
+
+A "part" is one network or training phase of the new model.
+"""
 
 import os
 import shutil
@@ -13,17 +16,19 @@ from aiprod.training.estimate.plan import MIN_EPOCHS, is_enough
 from aiprod.training.finetune.estimate import duration
 from aiprod_components.devices.vae_memory import total_bytes
 
+# Columns of the table of parts; "at once" is the micro-batch size.
 HEADER = ("part", "steps", "batch", "at once", "memory", "time")
 
 
 def facts_of(needs: RunNeeds, target: Target, parts: Sequence[str]) -> list[tuple[str, str]]:
-    """Describe the settings and the needs of a run that has these parts left, one fact a line."""
+    """Return the plan's summary as (label, text) pairs: the run's settings and needs. `parts` are those still to be trained."""
     recipe = needs.recipe
     settings = [recipe.precision, *(name for name in ("checkpointing", "offloaded") if getattr(recipe, name))]
     memory_budget = "" if target.memory_budget is None else f", of {format_bytes(target.memory_budget)} that tensors may take"
     peak = max(step.peak for step in needs.steps.values())
     memory = {"memory": f"{format_bytes(peak)} on the card{memory_budget}", "main memory": format_bytes(needs.main_memory)}
     if target.measured == "cpu":
+        # On a CPU, the tensors are in RAM too, so there is only one figure.
         memory = {"memory": format_bytes(_on_cpu(needs))}
     files = ", ".join(f"{kind} {format_bytes(size)}" for kind, size in needs.disk.items())
     computed = {
@@ -41,7 +46,7 @@ def facts_of(needs: RunNeeds, target: Target, parts: Sequence[str]) -> list[tupl
 
 
 def rows_of(needs: RunNeeds, parts: Sequence[str]) -> list[tuple[str, ...]]:
-    """Return a row of the `HEADER` for each part."""
+    """Return one table row for each part, with the columns of `HEADER`."""
     rows = list[tuple[str, ...]]()
     for part in parts:
         settings, seconds = needs.recipe.parts[part], needs.seconds_of(part)
@@ -51,7 +56,7 @@ def rows_of(needs: RunNeeds, parts: Sequence[str]) -> list[tuple[str, ...]]:
 
 
 def little_time(needs: RunNeeds) -> list[str]:
-    """Return a warning if the recipe's time buys few steps."""
+    """Return a warning if the recipe's time budget allows too little training; otherwise an empty list."""
     if needs.recipe.time is None or is_enough(needs):
         return []
     seen = f"see each clip fewer than {MIN_EPOCHS:g} times" if needs.passes < MIN_EPOCHS else "take few of their default steps"

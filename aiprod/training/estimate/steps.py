@@ -31,26 +31,22 @@ from aiprod_components.models.activations import BLOCK_INPUT, activation_bytes
 from aiprod_components.models.configs import BackboneConfig
 
 MOMENTS = {"adamw": 2, "muon": 1}  # values of optimizer state per trained parameter
-ATTENTION_BACKWARD = 2.5  # cost relative to the forward pass: the kernel recomputes its scores
-# bytes saved for backward by a block's cross-attention, per caption token and channel
+ATTENTION_BACKWARD = 2.5  # FLOPs of attention's backward pass relative to its forward pass; the kernel recomputes the scores
+# Bytes that a block's cross-attention saves for the backward pass, per caption token and channel, by precision.
 CAPTION_ACTIVATION_BYTES = {"float32": 16, "bfloat16": 14}
-WITHOUT_GRADIENTS = 56  # working bytes of a block that runs without gradients, per token and channel
+WITHOUT_GRADIENTS = 56  # temporary bytes of a block that runs without gradients, per token and channel
 
 
 @dataclass(frozen=True)
 class Batch:
-    """Holds the cost of the forward and backward pass over one micro-batch.
+    """Holds the cost of the forward and backward pass over one micro-batch."""
 
-    `activations` is the bytes of activations on the device when the backward pass begins, and `working` those left when it ends.
-    `offloaded` bytes wait in RAM. `layers` counts the passes through a layer.
-    """
-
-    clips: float
+    clips: float  # number of clips
     flops: float
-    layers: float
-    activations: float
-    working: float = 0
-    offloaded: float = 0
+    layers: float  # passes through a layer, forward and backward; launching each takes CPU time
+    activations: float  # bytes of activations on the device when the backward pass begins
+    working: float = 0  # bytes of activations that remain when it ends
+    offloaded: float = 0  # bytes of activations that are offloaded to RAM
 
     def mixed(self, other: "Batch", *, fraction: float) -> "Batch":
         """Return the mean cost if a given fraction of the batches are `other`, with the memory of the larger batch."""
@@ -62,7 +58,7 @@ class Batch:
 
 @dataclass(frozen=True)
 class Work:
-    """Holds a part's micro-batch, and the numbers of `trained` and `frozen` parameters on the device."""
+    """Holds the cost of one micro-batch of a part, and the numbers of `trained` and `frozen` parameters on the device."""
 
     batch: Batch
     trained: float
@@ -71,16 +67,16 @@ class Work:
 
 @dataclass(frozen=True)
 class StepNeeds:
-    """Holds the cost of one step. Memory is in bytes: the `peak` on the device, `on_host` in RAM, and `copied` between them."""
+    """Holds the cost of one optimizer step, over all its micro-batches."""
 
     clips: float
     flops: float
     layers: float
-    peak: float
-    on_host: float
-    copied: float
-    checkpoint: float
-    trained: float  # parameters
+    peak: float  # peak bytes on the device
+    on_host: float  # bytes in RAM
+    copied: float  # bytes copied between the device and RAM
+    checkpoint: float  # bytes of a checkpoint
+    trained: float  # number of trained parameters
 
 
 def step_needs(recipe: ModelRecipe, part: str, *, workers: int = 1) -> StepNeeds:

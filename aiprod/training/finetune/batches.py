@@ -21,7 +21,10 @@ class Bucket(NamedTuple):
 
 
 class Batches:
-    """Draws buckets in proportion to their clips, and goes through the clips of each in shuffled epochs."""
+    """Chooses each step's batch: a random bucket, weighted by its number of clips, and then that bucket's next clips.
+
+    Each bucket's clips are used in epochs, and are shuffled anew for each epoch. `size` is the batch size.
+    """
 
     def __init__(self, examples: Sequence[Example], *, size: int, steps: int, seed: int) -> None:
         self._size, self._seed = size, seed
@@ -29,19 +32,22 @@ class Batches:
         for example in examples:
             self._buckets.setdefault(Bucket(example.video, example.audio is not None), []).append(example)
         buckets = list(self._buckets)
+        # The bucket of each step.
         self._drawn = random.Random(seed).choices(buckets, weights=[len(self._buckets[bucket]) for bucket in buckets], k=steps)
         counts = Counter[Bucket]()
-        self._earlier = list[int]()  # steps before this one with the same bucket
+        self._earlier = list[int]()  # for each step, the number of earlier steps with the same bucket
         for bucket in self._drawn:
             self._earlier.append(counts[bucket])
             counts[bucket] += 1
 
     def at(self, step: int) -> list[Example]:
-        """Return the clips of a step. A bucket with fewer clips than a batch gives each of them once."""
+        """Return the clips of a step. If the bucket has fewer clips than the batch size, the batch is smaller."""
         bucket = self._drawn[step]
         clips = self._buckets[bucket]
         size = min(self._size, len(clips))
         first = self._earlier[step] * size
+        # `number` counts the clips taken from this bucket over the whole run. It gives the epoch, and the position in
+        # that epoch's order.
         return [clips[self._order(bucket, number // len(clips))[number % len(clips)]] for number in range(first, first + size)]
 
     @property
@@ -54,4 +60,5 @@ class Batches:
 
     @lru_cache(maxsize=64)  # noqa: B019 - as long as the run
     def _order(self, bucket: Bucket, lap: int) -> list[int]:
+        """Return the shuffled indices of a bucket's clips for the epoch `lap`."""
         return random.Random(f"{self._seed}/{bucket.video}/{lap}").sample(range(len(self._buckets[bucket])), len(self._buckets[bucket]))

@@ -1,7 +1,9 @@
 """Check a fine-tuning run's clips, record them in its folder, and recognize them when the run resumes.
 
-A run identifies its dataset by the content, captions and buckets of the clips that it uses. Their paths, names and order do not
-count, and neither do files that are left out. So a run with the same clips takes the same steps.
+A run identifies its dataset by the content, captions and buckets (training sizes) of the clips that it uses. Paths,
+names, order and files that are left out do not matter. So two runs with the same clips take the same steps.
+
+The clips are recorded ("noted") in the run's data.jsonl at each start.
 """
 
 from collections import Counter, defaultdict
@@ -24,7 +26,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.files.config_files import read_yaml
 from aiprod_components.values import VideoShape
 
-SHOWN_NOTES = 5  # max clips whose notes are printed; `aiprod data check` shows all
+SHOWN_NOTES = 5  # max number of clips whose warnings are printed; `aiprod data check` shows all
 
 Noted = dict[str, Any]  # one line of the run's data.jsonl, which describes a clip
 
@@ -40,9 +42,12 @@ class Watcher(Protocol):
 
 
 def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, folder: Path) -> list[Clip]:
-    """Check all clips for the run in this folder. Raises InvalidRequestError where no clip is left, or a new run lacks captions."""
-    is_begun = (folder / ROWS).is_file()
-    if is_begun and not Path(recipe.data).exists():
+    """Read and check all clips for the run in `folder`, which may be new or resumed.
+
+    Raises InvalidRequestError if no clip can be used, or if clips of a new run lack captions.
+    """
+    is_resumed = (folder / ROWS).is_file()
+    if is_resumed and not Path(recipe.data).exists():
         raise InvalidRequestError(
             f"{recipe.data} does not exist; name the place that the clips have now: aiprod train {folder} data=CLIPS", field="data"
         )
@@ -50,7 +55,8 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
     rows = [with_prompts(row, family, trigger=recipe.trigger, common=recipe.caption) for row in rows]
     earlier = read_noted_clips(folder)
     rows = without_noted_parts(rows, earlier)
-    if is_begun and recipe.directory is None:
+    # A recipe without `directory` is from an early release, which read datasets by other rules.
+    if is_resumed and recipe.directory is None:
         rows = list(_as_noted(rows, Path(recipe.data), folder=folder))
     check_decoded(rows, noted=earlier)
     with watcher.counted("checking clips", len(rows)) as watch:
@@ -66,7 +72,7 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
         reason = "has no sound, and only the layers of the sound are trained"
         clips = [clip if clip.with_audio or clip.bucket is None else clip.left_out(reason) for clip in clips]
     check_new_encoding(clips, recipe.encoding, folder=folder)
-    if not is_begun:
+    if not is_resumed:
         check_captions(clips)
     elif recipe.directory is not None:
         check_captions([clip for clip in clips if clip.bucket is not None])  # the plan lists new files without a caption as left out

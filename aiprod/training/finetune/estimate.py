@@ -18,52 +18,57 @@ from aiprod.training.finetune.recipe import TuningRecipe, experts_of
 from aiprod.training.hooks import hooks_of, pattern_of
 from aiprod_components.families.base import Family
 
-STORED_BYTES = {"float8": 1, "bfloat16": 2, "float32": 4}
+STORED_BYTES = {"float8": 1, "bfloat16": 2, "float32": 4}  # bytes per frozen weight, by the dtype that it is stored in
 FLOAT = 4  # bytes per float32 value
 TRAINED_BYTES = FLOAT * 5  # per trained parameter: weight, gradient, two optimizer moments and EMA
 DAY = 86_400  # seconds
-PASSES = 3  # cost of a step in forward passes: backward counts twice; checkpointing adds one
-ELSEWHERE = "an H100"  # the GPU that is assumed when a run is planned for another machine
-ITS_SPEED = {"bfloat16": 989e12, "float32": 67e12}  # that GPU's FLOP/s, from its data sheet
+PASSES = 3  # cost of a step in forward passes: one forward, and a backward pass that costs two; checkpointing adds one
+ASSUMED_GPU = "an H100"  # the GPU that is assumed when a run is planned for another machine
+ASSUMED_GPU_FLOPS = {"bfloat16": 989e12, "float32": 67e12}  # that GPU's FLOP/s, from its data sheet
 REACHED = 0.4  # fraction of the peak FLOP/s that a training step reaches
 
 
 @dataclass(frozen=True)
 class Estimate:
-    """Holds the bytes of device memory, and the seconds of training (without samples) on the device `timed_on`."""
+    """Holds the estimated needs of a run."""
 
-    memory: float
-    seconds: float
-    timed_on: str
+    memory: float  # bytes on the device
+    seconds: float  # training time, without making samples
+    timed_on: str  # the device that the time is for
 
 
 def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> Estimate:
-    """Estimate a run for each worker. Both figures are rough: they say whether it fits, and whether it takes minutes or days."""
+    """Estimate one worker's memory and time. Both are rough: they say whether the run fits, and whether it takes
+    minutes or days.
+    """
     shapes = family.changeable_shapes("denoiser")
     chosen = re.compile(pattern_of(recipe.layers, family))
-    weights = sum(map(prod, shapes.values()))
-    factors = sum(recipe.rank * (shape[0] + prod(shape[1:])) for name, shape in shapes.items() if chosen.search(name))
+    weight_count = sum(map(prod, shapes.values()))
+    # A LoRA adds rank x (inputs + outputs) parameters to each chosen layer.
+    lora_parameters = sum(recipe.rank * (shape[0] + prod(shape[1:])) for name, shape in shapes.items() if chosen.search(name))
+    # The transformer's blocks and its hidden width are inferred from the names and shapes of its weights.
     blocks = {match[1] for name in shapes if (match := re.match(r"(\w*blocks\.\d+)\.", name))}
     width = max(shape[0] for name, shape in shapes.items() if re.search(r"attn1\.to_out\.0|attention\.out", name))
-    block = sum(prod(shape) for name, shape in shapes.items() if re.match(r"\w*blocks\.\d+\.", name)) / max(len(blocks), 1)
+    weights_per_block = sum(prod(shape) for name, shape in shapes.items() if re.match(r"\w*blocks\.\d+\.", name)) / max(len(blocks), 1)
     rows, tokens = ceil(recipe.batch / workers), [_tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
-    number = 2 if recipe.precision == "bfloat16" else 4  # bytes
+    value_bytes = 2 if recipe.precision == "bfloat16" else 4  # bytes
     stored = STORED_BYTES[recipe.stored_as or family.options.dtype_name]
-    weight_bytes, shards = stored * weights, workers if recipe.sharded else 1
+    weight_bytes, shards = stored * weight_count, workers if recipe.sharded else 1
     if recipe.offloads_weights:
-        weight_bytes = number * (weights - (len(blocks) - 1) * block)  # what is in no block, and one block
+        # The weights outside the blocks, and the one block that is computing.
+        weight_bytes = value_bytes * (weight_count - (len(blocks) - 1) * weights_per_block)
     elif recipe.sharded:
-        weight_bytes = stored * (weights / workers + block)
-    trained = weights / shards if recipe.kind == "full" else factors
+        weight_bytes = stored * (weight_count / workers + weights_per_block)
+    trained = weight_count / shards if recipe.kind == "full" else lora_parameters
     passes = PASSES + recipe.checkpointing - (0 if recipe.kind == "full" else 1)  # frozen weights need no gradient
     passes += recipe.preservation.share  # preserved prompts take one more pass, without the LoRA
-    of_pass = fmean(count * (2 * weights + 4 * count * width * len(blocks)) for count in tokens)  # layers, and attention
-    work = of_pass * passes * rows * recipe.steps * recipe.accumulation * len(experts_of(recipe, family))
-    held = _held(recipe, family, blocks=len(blocks), number=number) * width * rows * max(tokens)
-    memory = weight_bytes + _trained_bytes(recipe, workers=workers) * trained + held
+    flops_per_pass = fmean(count * (2 * weight_count + 4 * count * width * len(blocks)) for count in tokens)  # layers, and attention
+    total_flops = flops_per_pass * passes * rows * recipe.steps * recipe.accumulation * len(experts_of(recipe, family))
+    activation_bytes = _held(recipe, family, blocks=len(blocks), number=value_bytes) * width * rows * max(tokens)
+    memory = weight_bytes + _trained_bytes(recipe, workers=workers) * trained + activation_bytes
     if recipe.device.startswith("cuda") and not torch.cuda.is_available():  # the run is planned here for another machine
-        return Estimate(memory, work / (REACHED * ITS_SPEED[recipe.precision]), ELSEWHERE)
-    return Estimate(memory, work / measured_speed(recipe.device, recipe.precision), recipe.device)
+        return Estimate(memory, total_flops / (REACHED * ASSUMED_GPU_FLOPS[recipe.precision]), ASSUMED_GPU)
+    return Estimate(memory, total_flops / measured_speed(recipe.device, recipe.precision), recipe.device)
 
 
 def _trained_bytes(recipe: TuningRecipe, *, workers: int) -> int:

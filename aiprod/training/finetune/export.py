@@ -24,17 +24,20 @@ from aiprod_components.files.user_files import replacing
 from aiprod_components.lora.description import REFERENCE_FACTOR, describe_lora
 from aiprod_components.lora.files import Lora, save_lora
 
-COMPONENT = "denoiser"
-PREFIX = "diffusion_model."  # the prefix that ComfyUI and diffusers expect in a LoRA's keys
+COMPONENT = "denoiser"  # the network that is fine-tuned
+PREFIX = "diffusion_model."  # ComfyUI and diffusers expect this prefix in a LoRA's keys
 MIN_EFFECT = 1e-4  # min relative change of the network's output; nobody would see a smaller one
 
 Predict = Callable[[], Tensor]
 
 
 def export_lora(adapters: Adapters, file: Path, *, expert: Expert[Family], reference: Reference | None, predict: Predict) -> None:
-    """Write a LoRA, and check it. `predict` computes an output of the network, which the LoRA must change.
+    """Write the adapters as a LoRA file, and check it. `predict` computes an output of the network, which the LoRA must change.
 
-    Raises NumericalError for factors that must not be served, and CheckpointError when the file does not hold what was trained.
+    `expert` is the denoiser that was trained; some models have two. `reference` is set for an in-context LoRA.
+
+    Raises NumericalError if the LoRA is not finite or has no effect, and CheckpointError if the file differs from
+    what was trained.
     """
     lora, family = adapters.as_lora(file.stem), expert.family
     _check_factors(lora)
@@ -50,16 +53,18 @@ def export_lora(adapters: Adapters, file: Path, *, expert: Expert[Family], refer
 
 
 def export_weights(network: Any, folder: Path, *, family: Family) -> Family:
-    """Write all weights of a denoiser as the family lays them out, and return the family that has them.
+    """Write all weights of a denoiser in the family's file layout, and return a family that loads them.
 
-    Raises NumericalError for weights that are not finite, and CheckpointError when the files are not of the same network.
+    Raises NumericalError if a weight is not finite, and CheckpointError if the files do not describe the same
+    network.
     """
     weights = {name: gathered(weight) for name, weight in network.state_dict().items()}
     if broken := next((name for name, weight in weights.items() if not weight.isfinite().all()), None):
         raise NumericalError(f"the weights of {broken} are not finite; lower learning_rate, and begin anew", field="learning_rate")
     if not is_first():
         return family
-    staged = folder / ".weights.partial"  # a run has ended when its weights are there, so they come whole
+    # Weights in the folder mean that the run has ended, so they must appear there complete.
+    staged = folder / ".weights.partial"
     shutil.rmtree(staged, ignore_errors=True)
     staged.mkdir(parents=True)
     hooks_of(family).save(network, weights, staged / family.networks_of(COMPONENT)[0])

@@ -1,10 +1,11 @@
 """Compute the fine-tuning loss: rectified flow on cached latents, with more noise for clips that have more tokens.
 
-For prior preservation, some clips get prompts without the trigger word, and their target is the network's own output without the
-LoRA. So only the trigger means what is new, and guidance, which steers away from the empty prompt, steers towards it.
+For prior preservation, some clips get a "preserved" prompt, which lacks the trigger word. Their target is the
+network's own output without the LoRA. So the LoRA learns the new subject only for the trigger. The empty prompt is
+preserved too, so classifier-free guidance strengthens the new subject.
 
-A clip's audio gets the noise level of its video, and its mean error is added to the video's. A step depends only on the recipe,
-the clips and its number.
+A clip's audio gets the noise level of its video, and the audio's mean error is added to the video's. A step depends
+only on the recipe, the clips and the step's number.
 """
 
 import random
@@ -33,12 +34,13 @@ from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import ALL_LEVELS, TrainedNetwork
 
-UNPROMPTED = ""  # replaces a dropped caption: guidance steers away from the encoded empty prompt
-OWN_CAPTIONS = 0.3  # fraction of preserved prompts that are the clip's own caption without the trigger
+UNPROMPTED = ""  # the prompt for caption dropout; guidance uses the encoded empty prompt as its unconditional input
+# Probability that a preserved prompt is the clip's caption without the trigger, not a draw among all such prompts.
+OWN_CAPTIONS = 0.3
 
 
 class Prompt(NamedTuple):
-    """Holds a clip's prompt. For a `preserved` one, the target is the network's output without the LoRA."""
+    """Holds a clip's prompt. If it is `preserved`, the target is the network's output without the LoRA."""
 
     text: str
     preserved: bool
@@ -46,21 +48,24 @@ class Prompt(NamedTuple):
 
 @dataclass(frozen=True)
 class Errors:
-    """Holds the errors of a step. `clips` names all its clips, and `each` has the errors of the `rows` that this rank computes."""
+    """Holds the mean squared errors of the clips that this rank computes in one batch."""
 
-    clips: tuple[str, ...]
-    rows: tuple[int, ...]
-    each: Float[Tensor, "R"]
+    clips: tuple[str, ...]  # names of all clips of the batch, on all ranks
+    rows: tuple[int, ...]  # indices of the clips that this rank computes
+    each: Float[Tensor, "R"]  # the error of each of `rows`
     preserved: tuple[int, ...] = ()  # indices of the clips whose prompt is preserved
 
     def loss(self, of_clips: Float[Tensor, "B"], stress: Stress) -> Float[Tensor, ""]:
-        """Return this rank's part of the mean, in which hard clips count as `stress` says. `of_clips` are the errors of all
-        ranks."""
+        """Return this rank's contribution to the batch's weighted mean error.
+
+        `of_clips` has the errors of all ranks' clips. With `stress.hard_clips`, clips with a larger error weigh more.
+        """
         weights = of_clips.clamp(min=1e-12) ** stress.hard_clips
-        weights[list(self.preserved)] = weights.mean()  # their errors are small, however hard the clip is
+        weights[list(self.preserved)] = weights.mean()  # preserved clips always have small errors, so they get the mean weight
         return (self.each * weights[list(self.rows)]).sum() / weights.sum()
 
     def of_all_ranks(self) -> Float[Tensor, "B"]:
+        """Return the errors of all clips of the batch, gathered from all ranks, without gradients."""
         together = torch.zeros(len(self.clips), device=self.each.device)
         together[list(self.rows)] = self.each.detach()
         add_up(together)
@@ -68,9 +73,10 @@ class Errors:
 
 
 class Flow:
-    """Computes the errors of steps. `prompts` maps all texts of `texts_of` to their encoded files, `adapters` are those of a LoRA.
+    """Computes the flow-matching loss of each batch.
 
-    Noise is drawn between the two `levels`.
+    `prompts` maps each text of `texts_of` to its cached embedding. `adapters` is the LoRA, or None for full
+    fine-tuning. Noise levels are drawn from the range `levels`.
     """
 
     def __init__(

@@ -14,19 +14,26 @@ from aiprod_components.lora.description import LoraFile, describe_lora, with_noi
 from aiprod_components.lora.files import Lora
 from aiprod_components.lora.names import names_meant
 
-FIELD = "from_lora"
+FIELD = "from_lora"  # the recipe's field that errors refer to
 
 
 def first_lora(recipe: TuningRecipe, family: Family, expert: Expert[Family]) -> Lora | None:
-    """Read the LoRA that a denoiser begins with, if it has one. Raises InvalidRequestError for one that cannot be trained on."""
+    """Load the LoRA that the denoiser `expert` starts from, or return None if `from_lora` has none for it.
+
+    Some models have two denoisers, for high and for low noise, each with its own LoRA. Raises InvalidRequestError if
+    the LoRA cannot be trained further.
+    """
+    # With two denoisers, one name may stand for a pair of LoRAs.
     known = family.loras if family.has_two_transformers else ()
     files = [_describe(name, family) for given in recipe.from_lora for name in names_meant(given, known=known)]
-    own = [file for file in files if expert.noise is None or file.noise in ("both", expert.noise)]
-    if not own:
+    matching = [file for file in files if expert.noise is None or file.noise in ("both", expert.noise)]
+    if not matching:
         return None
-    if len(own) > 1:
-        raise InvalidRequestError(f"from_lora has {own[0].name} and {own[1].name} for one transformer; leave one out", field=FIELD)
-    lora = family.load_lora(own[0].fetch())
+    if len(matching) > 1:
+        raise InvalidRequestError(
+            f"from_lora has {matching[0].name} and {matching[1].name} for one transformer; leave one out", field=FIELD
+        )
+    lora = family.load_lora(matching[0].fetch())
     if lora.others:
         raise InvalidRequestError(
             f"from_lora {lora.name} changes {lora.others[0][0]} by LoKr, DoRA or a difference, and only pairs of low rank are trained; "
@@ -37,22 +44,29 @@ def first_lora(recipe: TuningRecipe, family: Family, expert: Expert[Family]) -> 
 
 
 def with_lora_layout(recipe: TuningRecipe, family: Family, *, wished: Collection[str]) -> TuningRecipe:
-    """Give the recipe the rank of its first LoRAs, and their layers too. Raises InvalidRequestError where `wished` ones are too few."""
+    """Return the recipe with the rank and the layer groups that its starting LoRAs need.
+
+    `wished` names the settings that the user gave. Raises InvalidRequestError if the user's `rank` or `layers` are
+    too small.
+    """
     loras = [lora for expert in experts_of(recipe, family) if (lora := first_lora(recipe, family, expert))]
     if not loras:
         raise InvalidRequestError(f"from_lora has no LoRA for the transformer of {recipe.transformer} noise; name that one", field=FIELD)
     hooks, groups = hooks_of(family), list(recipe.layers)
+    # The layer that learns the trigger word has an adapter of its own, which does not count towards the rank.
     word_layer = hooks.reader if recipe.preservation.share and recipe.preservation.word_factors else None
     ranks = {layer: len(pair.down) for lora in loras for layer, pair in lora.factors.items() if layer != word_layer}
     for layer in ranks:
-        holding = [group for group, pattern in hooks.layers.items() if re.search(pattern, layer)]
-        if not holding:
+        matching_groups = [group for group, pattern in hooks.layers.items() if re.search(pattern, layer)]
+        if not matching_groups:
             way_out = "add the --trigger that it was trained with" if layer == hooks.reader else "name a LoRA of the blocks alone"
             raise InvalidRequestError(f"from_lora changes {layer}, which this run does not train; {way_out}", field=FIELD)
-        if set(holding).isdisjoint(groups):
+        if set(matching_groups).isdisjoint(groups):
             if "layers" in wished:
-                raise InvalidRequestError(f"from_lora changes {layer}; add {holding[0]} to layers, or leave layers out", field="layers")
-            groups.append(holding[0])
+                raise InvalidRequestError(
+                    f"from_lora changes {layer}; add {matching_groups[0]} to layers, or leave layers out", field="layers"
+                )
+            groups.append(matching_groups[0])
     rank = max(ranks.values(), default=recipe.rank)
     if "rank" in wished and recipe.rank < rank:
         raise InvalidRequestError(f"from_lora has rank {rank}, and rank is {recipe.rank}; raise it, or leave it out", field="rank")

@@ -22,10 +22,11 @@ from aiprod_components.families.base import Family
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.hub.repositories import is_named
 
-NAMES = ("miniature", "aiprod", "ltx2", *CATALOGUE)  # built-in model names, which reveal no path of the user's
-IMAGES = {"image": "--image first.png", "last_frame": "--last-frame last.png"}
-# The fields of the recipe that the model card shows. Others may name the user's folders.
-SHOWN = ("steps", "batch", "rank", "layers", "learning_rate", "caption_dropout", "seed")
+BUILT_IN_MODELS = ("miniature", "aiprod", "ltx2", *CATALOGUE)  # built-in model names, which reveal no path of the user's
+# The option of `aiprod generate` for each input image that a model may require.
+IMAGE_OPTIONS = {"image": "--image first.png", "last_frame": "--last-frame last.png"}
+# The recipe's fields that the model card shows. The other fields may reveal paths on the user's machine.
+SHOWN_FIELDS = ("steps", "batch", "rank", "layers", "learning_rate", "caption_dropout", "seed")
 
 
 @dataclass(frozen=True)
@@ -37,7 +38,10 @@ class Sample:
 
 
 def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
-    """Return what is published of a run, by its name there. Raises InvalidRequestError when it has no finished LoRA."""
+    """Return the files to publish, by their path in the repository; each is a local file or its content.
+
+    Raises InvalidRequestError if the run has no finished LoRA.
+    """
     if not is_run(run):
         raise InvalidRequestError(f"{run} is no run; name a folder that `aiprod train` made, such as runs/zorb", field="run")
     recipe = read_tuning(run)
@@ -59,6 +63,7 @@ def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, sample
     """Return the model card of a LoRA."""
     base, task = hooks_of(family).repository(family), "image-to-video" if family.required_fields else "text-to-video"
     names = {expert.lora_name(recipe.name): expert.noise for expert in experts_of(recipe, family)}
+    # The card's YAML metadata, which the Hugging Face Hub reads.
     facts: dict[str, Any] = {"license": "other", "license_name": "that-of-the-base-model", "pipeline_tag": task}
     facts |= {"tags": ["lora", task, "aiprod"]}
     facts |= {} if base is None else {"base_model": base, "base_model_relation": "adapter"}
@@ -66,7 +71,7 @@ def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, sample
     # A model from a folder has that folder's name, in its title too.
     is_local = recipe.weights is not None and not is_named(recipe.weights)
     title = family.title.partition(":")[0] if is_local else family.title
-    served = recipe.model_copy(update={"model": base or "MODEL"}) if is_local and recipe.model not in NAMES else recipe
+    served = recipe.model_copy(update={"model": base or "MODEL"}) if is_local and recipe.model not in BUILT_IN_MODELS else recipe
     prompt = shlex.quote(samples[0].prompt if samples else recipe.trigger or "a prompt")
     files = " and ".join(f"`{name}.safetensors`" for name in names)
     lines = [
@@ -81,7 +86,7 @@ def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, sample
     if base is not None:
         calls = " and ".join(f'`pipeline.load_lora_weights("{repository}"{_load_arguments(*each)})`' for each in names.items())
         lines.append(f"diffusers: {calls}. ComfyUI: put {files} into `models/loras`.")
-    settings = [(name, _written(getattr(recipe, name))) for name in SHOWN]
+    settings = [(name, _written(getattr(recipe, name))) for name in SHOWN_FIELDS]
     lines += ["## Training", as_table([("", ""), *settings]), "## Licence", f"That of the base model, {title}: {family.licence}."]
     return as_model_card(facts, lines)
 
@@ -93,7 +98,7 @@ def options_for(recipe: TuningRecipe, family: Family) -> str:
         chosen = [f"--lora {recipe.name if others else first.lora_name(recipe.name)}"]
     else:
         chosen = [f"--pipeline ic_lora --control {recipe.name} --reference-video clip.mp4"]
-    images = [option for field, option in IMAGES.items() if field in family.required_fields]
+    images = [option for field, option in IMAGE_OPTIONS.items() if field in family.required_fields]
     return " ".join([*chosen, *images, f"--model {shlex.quote(recipe.model)}"])
 
 

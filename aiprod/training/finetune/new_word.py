@@ -11,23 +11,26 @@ from torch import Tensor
 
 from aiprod_components.tensors import PromptEmbeds
 
-MINIMUM = 1e-3  # regularization of the known prompts' second moments, relative to their mean energy
-OF_THE_WORD = 1 / 12  # assumed fraction of a prompt's tokens that belong to the word
-REACH = 100.0  # RMS projection of the word's tokens onto the direction; a larger one learns the word faster
+RIDGE = 1e-3  # regularization that is added to the known tokens' second-moment matrix, relative to its mean diagonal
+WORD_TOKEN_FRACTION = 1 / 12  # assumed fraction of a prompt's tokens that belong to the word
+WORD_PROJECTION = 100.0  # the direction is scaled so that the word's tokens project onto it with this RMS; more learns the word faster
 
 
 def word_direction(with_word: Iterable[PromptEmbeds], known: Iterable[PromptEmbeds]) -> Float[Tensor, "1 E"]:
-    """Return the direction with the most energy in prompts that have the word, relative to those that lack it.
+    """Return the direction along which the tokens of `with_word` are largest, relative to the tokens of the `known` prompts.
 
-    It is the first generalized eigenvector of the second moments of both.
+    This is the top generalized eigenvector of the two sets' second-moment matrices.
     """
-    new, old = _tokens(with_word), _tokens(known)
-    energy = old.T @ old / len(old)
-    whitened = torch.linalg.inv(torch.linalg.cholesky(energy + MINIMUM * energy.diagonal().mean() * torch.eye(len(energy)).double()))
-    _, vectors = torch.linalg.eigh(whitened @ (new.T @ new / len(new)) @ whitened.T)
-    direction = vectors[:, -1:].T @ whitened
-    of_the_word = (new @ direction.T).abs().flatten().topk(max(round(OF_THE_WORD * len(new)), 1)).values
-    return (REACH * direction / of_the_word.square().mean().sqrt()).float()
+    word_tokens, known_tokens = _tokens(with_word), _tokens(known)
+    known_moments = known_tokens.T @ known_tokens / len(known_tokens)
+    whitening = torch.linalg.inv(
+        torch.linalg.cholesky(known_moments + RIDGE * known_moments.diagonal().mean() * torch.eye(len(known_moments)).double())
+    )
+    _, vectors = torch.linalg.eigh(whitening @ (word_tokens.T @ word_tokens / len(word_tokens)) @ whitening.T)
+    direction = vectors[:, -1:].T @ whitening
+    # The tokens with the largest projections are taken to be the word's.
+    word_projections = (word_tokens @ direction.T).abs().flatten().topk(max(round(WORD_TOKEN_FRACTION * len(word_tokens)), 1)).values
+    return (WORD_PROJECTION * direction / word_projections.square().mean().sqrt()).float()
 
 
 def _tokens(prompts: Iterable[PromptEmbeds]) -> Float[Tensor, "N E"]:

@@ -18,14 +18,15 @@ from aiprod_components.files.user_files import sync
 from aiprod_components.files.written_values import Strict, read_model
 from aiprod_components.models.checkpoint import save_model
 
-BEGINNING = "0-beginning"  # folder of the randomly initialized denoiser, if the model has none
+# Subfolder for a randomly initialized denoiser, which is created if the model has no denoiser weights.
+BEGINNING = "0-beginning"
 
 
 class Phase(Strict, extra="allow"):
     """Configures one phase. It may set any field of a fine-tuning recipe."""
 
     name: Name
-    data: str
+    data: str  # the phase's folder or table of clips
 
 
 class Curriculum(Strict, extra="allow"):
@@ -38,9 +39,9 @@ class Curriculum(Strict, extra="allow"):
 
 
 def plan_phases(file: Path, wishes: Mapping[str, Any], *, folder: Path | None, watcher: Watcher, workers: int = 1) -> Iterator[Run]:
-    """Plan the phases one after the other: the next one is planned when the run before has ended. Finished ones are left out.
+    """Yield the planned run of each unfinished phase. The caller must train each run before it asks for the next.
 
-    `wishes` are fields of the recipe that replace those of all phases.
+    `file` is the curriculum's YAML. `wishes` are recipe fields that the user gave, and override those of all phases.
     """
     curriculum = read_model(file, Curriculum)
     curriculum = curriculum.model_copy(update={name: wishes[name] for name in ("model", "weights") if name in wishes})
@@ -48,33 +49,33 @@ def plan_phases(file: Path, wishes: Mapping[str, Any], *, folder: Path | None, w
     common = curriculum.model_dump(exclude={"phases"}, exclude_none=True)
     denoiser = _begin_anew(curriculum, folder)
     for number, phase in enumerate(curriculum.phases, 1):
-        own = {**phase.model_dump(exclude={"name", "data"}), **wishes}
-        own["name"] = curriculum.name if number == len(curriculum.phases) else phase.name
+        overrides = {**phase.model_dump(exclude={"name", "data"}), **wishes}
+        overrides["name"] = curriculum.name if number == len(curriculum.phases) else phase.name
         if denoiser is not None:
-            own["denoiser"] = str(denoiser)
-        place = folder / f"{number}-{phase.name}"
-        run = plan_run(Path(phase.data), common | own, folder=place, watcher=watcher, workers=workers, extends=False)
+            overrides["denoiser"] = str(denoiser)
+        subfolder = folder / f"{number}-{phase.name}"
+        run = plan_run(Path(phase.data), common | overrides, folder=subfolder, watcher=watcher, workers=workers, extends=False)
         if run.has_ended:
             watcher.say(f"phase {phase.name} has ended before")
         else:
             yield run
         if run.recipe.kind == "full" and run.has_ended:
-            denoiser = place
+            denoiser = subfolder
 
 
 def _begin_anew(curriculum: Curriculum, folder: Path) -> Path | None:
-    """Write a denoiser that has learnt nothing where the weights have none. None: they have one."""
-    family, place = make_family(curriculum.model, weights=curriculum.weights), folder / BEGINNING
+    """Create a randomly initialized denoiser, and return its folder. Return None if the model already has a denoiser."""
+    family, subfolder = make_family(curriculum.model, weights=curriculum.weights), folder / BEGINNING
     hooks = hooks_of(family)
     if family.has(COMPONENT):
         return None
-    if not family.file_of(COMPONENT, place).exists():
+    if not family.file_of(COMPONENT, subfolder).exists():
         with torch.random.fork_rng():
             torch.manual_seed(0)
             network = hooks.untrained(family)
         if network is None:
             raise InvalidRequestError(f"{curriculum.weights} has no denoiser, and {family.name} cannot begin without one", field="weights")
-        place.mkdir(parents=True, exist_ok=True)
-        save_model(network, place / COMPONENT)
-        sync(*place.iterdir(), place)
-    return place
+        subfolder.mkdir(parents=True, exist_ok=True)
+        save_model(network, subfolder / COMPONENT)
+        sync(*subfolder.iterdir(), subfolder)
+    return subfolder

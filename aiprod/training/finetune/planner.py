@@ -50,15 +50,17 @@ from aiprod_components.media.films import read_film
 from aiprod_components.pipelines import WITH_MEDIA, default_pipeline, pipelines_of
 from aiprod_components.values import VideoShape
 
-NOT_FROM_TEXT = {*WITH_MEDIA, "text_to_audio"}
+NOT_FROM_TEXT = {*WITH_MEDIA, "text_to_audio"}  # pipelines that cannot make a sample video from a prompt alone
 CHECKPOINTS = "checkpoints"  # subfolder with the results of earlier steps
-SAMPLINGS = 4  # times that a run makes samples, besides once before it begins
-# For a run with a trigger word: the fraction of clips with a preserved prompt, and with a given first frame. The second is low,
-# because a given frame shows the subject, and the word is then not learnt.
+SAMPLINGS = 4  # how often a run makes samples by default, not counting those before its first step
+# Defaults for a run with a trigger word. PRESERVED is the fraction of clips that are used for prior preservation.
+# FIRST_FRAMES is the fraction whose first frame is given, as in image-to-video. It is low, because a given frame
+# already shows the subject, and the model then has no need to learn the word.
 PRESERVED, FIRST_FRAMES = 0.2, 0.1
-SAMPLED_CLIPS, THUMBNAIL = 3, VideoShape(1, 64, 64, 16.0)  # clips whose first frames are checked for suiting the model, and at what size
+# To warn of clips that do not suit the model, the first frames of this many clips are read, at this size.
+SAMPLED_CLIPS, THUMBNAIL = 3, VideoShape(1, 64, 64, 16.0)
 SPLIT_SECONDS = 5.5  # max length of a clip from `aiprod data split`, unless --longest is raised
-AUDIO_LAYERS = {"sound", "both"}  # layer groups with layers that learn only from audio
+AUDIO_LAYERS = {"sound", "both"}  # the layer groups that contain layers which only audio trains
 # Everyday prompts for prior preservation: a LoRA that learns a trigger word is trained to leave their videos unchanged.
 ORDINARY_PROMPTS = (
     "a woman walks along a beach at sunset",

@@ -23,21 +23,23 @@ from aiprod_components.families.training import Expert
 from aiprod_components.files.written_values import EncodingName, Strict, correct, describe, read_model
 from aiprod_components.media.controls import CONTROLS
 
-FULL_RATE = 0.1  # default learning rate of full fine-tuning, relative to a LoRA's
-ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # field names in the recipes of stored runs, and today's
+FULL_RATE = 0.1  # factor on a LoRA's default learning rate, for full fine-tuning
+ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # maps field names in the recipes of older runs to today's names
 PATHS = ("data", "weights", "denoiser")  # fields that may name a file or a folder
-# The fields that may change when a run resumes. The others decide what the checkpoint holds, or what the result is for.
+# The fields that may change when a run resumes. The other fields determine the checkpoint's contents, or what is
+# being trained.
 CHANGEABLE = {
     *("data", "caption", "encoding", "long_clips", "steps", "batch", "accumulation", "learning_rate", "warmup", "gradient_clip"),
     *("device", "threads", "precision", "memory", "checkpointing", "stored_as", "offloaded", "sharded"),
     *("save_every_seconds", "samples", "report_to"),
 }
-ONE_STAGE = "ti2vid_one_stage"
-TRAINED = tuple(name for name in CONTROLS if name != "flow")  # controls that are computed from single frames; flow needs pairs
+ONE_STAGE = "ti2vid_one_stage"  # the default pipeline for samples
+# The controls that can be trained: those computed from single frames (flow needs pairs).
+TRAINED = tuple(name for name in CONTROLS if name != "flow")
 
 
 def as_name(text: object) -> str:
-    """Turn a trigger or a folder's name into one for files and commands: "My clips (1)" becomes My-clips-1."""
+    """Turn a trigger word or a folder's name into a name that suits files and commands: "My clips (1)" becomes My-clips-1."""
     return re.sub(r"[^\w.-]+", "-", re.sub(r"^\W+|[^\w.-]+$", "", str(text))) or "lora"
 
 
@@ -57,7 +59,10 @@ class Given(Strict):
 
 
 class Reference(Strict):
-    """The reference of an in-context LoRA: the clip's own, or else the clip itself, seen through a control and made smaller."""
+    """The reference video of an in-context LoRA: the clip's reference file if it has one, or else the clip itself.
+
+    The reference is converted to the signal `control`, such as edges, and its sides are divided by `downscale`.
+    """
 
     control: str
     downscale: Literal[1, 2, 4] = 1
@@ -70,10 +75,11 @@ class Reference(Strict):
 
 
 class Preservation(Strict):
-    """What must stay as it is without the LoRA: the answers to `prompts`, to captions without the trigger, and to the empty prompt.
+    """Prior preservation: for prompts without the trigger, the LoRA is trained to leave the model's output unchanged.
 
-    `share` of the clips are shown with one of the first two, and `caption_dropout` with the last. At 0 nothing is preserved. With
-    `word_factors` the trigger gets factors of its own, which runs begun before these existed lack.
+    `share` is the fraction of clips that get one of `prompts`, or their own caption without the trigger. If it is
+    above 0, the empty prompt of `caption_dropout` is preserved too. With `word_factors`, the trigger word gets LoRA
+    factors of its own; runs of older releases have none.
     """
 
     share: float = Field(default=0, ge=0, lt=1)
@@ -82,7 +88,9 @@ class Preservation(Strict):
 
 
 class Samples(Strict):
-    """Videos that are made every so many steps, with and without the LoRA. Without prompts, captions of the clips serve."""
+    """Sample videos, made every `every` steps, with and without the LoRA. Without `prompts`, `count` of the clips'
+    captions are used.
+    """
 
     every: PositiveInt
     prompts: tuple[str, ...] = ()

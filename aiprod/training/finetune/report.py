@@ -12,8 +12,9 @@ from aiprod.training.finetune.samples import FOLDER, WITHOUT, prompt_of
 from aiprod_components.files.user_files import CHECKSUM, is_foreign, numbered, with_checksum, write_file
 
 REPORT = "report.html"
+# The log's metrics that are plotted, with their titles.
 CURVES = {"loss": "error of the velocity", "gradient_norm": "length of the gradient", "seconds": "seconds of a step"}
-WIDTH, HEIGHT = 360, 120
+WIDTH, HEIGHT = 360, 120  # size of a plot, in pixels
 PAGE = """<!doctype html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width"><meta name="color-scheme" content="light dark">
 <title>{title}</title>
@@ -35,7 +36,7 @@ video {{ border-radius: 4px; height: 128px; image-rendering: pixelated }}
 
 
 def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, experts: Sequence[str] = ("",)) -> None:
-    """Write the report of a run as it stands. `experts` are the labels of its denoisers."""
+    """Write the report for the run's current state. `experts` has a label for each denoiser; a model with only one has ""."""
     logs = {f"{label}: " if label else "": read_log(folder / label / LOG) for label in experts}
     reached = (f"{label}step {max((each['step'] for each in records), default=0)} of {recipe.steps}" for label, records in logs.items())
     facts = f"{recipe.kind} for {recipe.model}, {', '.join(reached)}, from {readable(recipe.data)}"
@@ -50,7 +51,7 @@ def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, 
 
 
 def report_in(folder: Path) -> Path:
-    """Return the file of a run's report. One that the user has edited stays, and the report then has a number."""
+    """Return the path for a run's report: report.html, or a numbered name if the user has edited that file."""
     return next(file for file in numbered(folder / REPORT) if not is_foreign(file) or _lacks_only_checksum(file))
 
 

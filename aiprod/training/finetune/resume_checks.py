@@ -20,18 +20,24 @@ from aiprod_components.files.digests import digest_of_file
 from aiprod_components.hub.repositories import is_named
 
 SEEN = "seen"  # key in a checkpoint: what `seen_by_steps` returned for its last step
+# Settings that may change on resuming, but do affect what is learnt.
 SCHEDULE = {"batch", "accumulation", "learning_rate", "warmup", "gradient_clip"}
+# Settings that are not compared, as they do not describe what is learnt.
 NOT_LEARNT = {*(CHANGEABLE - SCHEDULE), *PATHS, "name", "model", "directory"}
-BASE = "the model's weights"
+BASE = "the model's weights"  # key in the result of `seen_by_steps`; also used in messages
 
 
 def steps_taken(recipe: TuningRecipe, family: Family, *, folder: Path) -> dict[str, int]:
-    """Return the saved step of each denoiser, by the name that the run's record of changes has for it."""
+    """Return each denoiser's last saved step. The key is the denoiser's label, or the run's name if the model has only one."""
     return {expert.label or recipe.name: saved_step(folder / expert.label) for expert in experts_of(recipe, family)}
 
 
 def seen_by_steps(recipe: TuningRecipe, family: Family) -> dict[str, Any]:
-    """Return what decides a step beside its clips: settings, and weights in a folder, which may be trained again."""
+    """Return everything except the clips that determines a step's result.
+
+    That is the settings, and a digest of the base weights if they are in a local folder, where another run may
+    overwrite them.
+    """
     seen = recipe.model_dump(mode="json", exclude=NOT_LEARNT)
     if (place := recipe.denoiser or recipe.weights) is not None and not is_named(place):
         file = family.file_of(family.networks_of("denoiser")[0], Path(place))
@@ -40,7 +46,11 @@ def seen_by_steps(recipe: TuningRecipe, family: Family) -> dict[str, Any]:
 
 
 def check_same_aim(recipe: TuningRecipe, begun: TuningRecipe, *, folder: Path) -> None:
-    """Raise InvalidRequestError when a command trains something else than the run in its folder, by the options that it leaves out."""
+    """Raise InvalidRequestError if `recipe` has another kind, trigger or base weights than `begun`, the recipe of the
+    run in `folder`.
+
+    This catches commands that differ by omitting an option that the run was begun with.
+    """
     differing = [name for name in ("kind", "trigger") if getattr(recipe, name) != getattr(begun, name)]
     now, then = (each.weights and each.weights.partition("@")[0] for each in (recipe, begun))  # the hub may have a newer commit
     if then is not None and now != then and not is_same_path(recipe.weights, begun.weights):
@@ -57,7 +67,9 @@ def check_same_aim(recipe: TuningRecipe, begun: TuningRecipe, *, folder: Path) -
 def check_seen(
     recipe: TuningRecipe, begun: TuningRecipe, family: Family, clips: Sequence[Clip], *, folder: Path, steps: Mapping[str, int]
 ) -> None:
-    """Raise InvalidRequestError where too few steps are left to see what has changed since the `steps` that were taken."""
+    """Raise InvalidRequestError if clips or settings have changed since the `steps` taken, and too few steps are left
+    to learn that.
+    """
     if not any(steps.values()):
         return
     left = recipe.steps - min(steps.values())

@@ -47,12 +47,15 @@ from aiprod_components.files.user_files import replacing, write_file
 
 LOCK = ".lock"
 EXPORTED = ".exported"  # marker file: the fully fine-tuned weights in the folder are those of its checkpoint
-SMALLER = "lower size.width and size.height"
+SMALLER = "lower size.width and size.height"  # the advice in out-of-memory errors
 
 
 @contextmanager
 def claim_run(folder: Path) -> Iterator[None]:
-    """Lock a run's folder, until the process ends at the latest. Raises InvalidRequestError while another process trains there."""
+    """Lock a run's folder inside the block. Raises InvalidRequestError if another process is training there.
+
+    The lock is also released if the process dies.
+    """
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / LOCK).open("a") as lock:
         try:
@@ -67,9 +70,10 @@ def claim_run(folder: Path) -> Iterator[None]:
 
 
 def carry_out(run: Run, *, watcher: Watcher) -> Path:
-    """Train to the last step, from where the run was. Return the file of the LoRA (of two, the last), or the folder of the weights.
+    """Train from the last checkpoint to the last step, and return the LoRA's file, or the folder of fully fine-tuned weights.
 
-    Several ranks all call this, and the first writes the files.
+    For a model with two denoisers, the second LoRA is returned. In a distributed run all ranks call this, and rank 0
+    writes the files.
     """
     tuning_of(run).train_alone(watcher)
     return result_of(run)
@@ -80,10 +84,12 @@ def result_of(run: Run) -> Path:
 
 
 def tuning_of(run: Run) -> Training:
+    """Wrap a planned run in the `Training` interface, which fine-tuning shares with pretraining."""
     return Training(run.recipe.name, run.folder, run.recipe, partial(_note, run), partial(_parts, run))
 
 
 def _note(run: Run, watcher: Watcher) -> None:
+    """Record the run's settings and clips in its folder, and tell the user what has changed since the last start."""
     if is_first():
         steps = steps_taken(run.recipe, run.family, folder=run.folder)
         for change in note_start(run.recipe.model_dump(mode="json"), rows_of(run.clips), run.folder, steps=steps):
@@ -91,10 +97,11 @@ def _note(run: Run, watcher: Watcher) -> None:
 
 
 def _parts(run: Run, watcher: Watcher) -> Generator[PartToTrain]:
+    """Encode the clips, and yield one part to train for each unfinished denoiser. Then make the last samples and the report."""
     recipe, family, folder = run.recipe, run.family, run.folder
-    left = [expert.label for expert, file in zip(run.experts, run.results, strict=True) if not _has_ended(run, expert, file)]
-    narrower = "add stored_as=float8, or " if hooks_of(family).offloads and recipe.kind != "full" and not recipe.stored_as else ""
-    with _memory_errors(recipe, "the encoders", way_out=f"{narrower}{SMALLER}"):
+    unfinished = [expert.label for expert, file in zip(run.experts, run.results, strict=True) if not _has_ended(run, expert, file)]
+    float8_advice = "add stored_as=float8, or " if hooks_of(family).offloads and recipe.kind != "full" and not recipe.stored_as else ""
+    with _memory_errors(recipe, "the encoders", way_out=f"{float8_advice}{SMALLER}"):
         examples, prompts = _encode(run, watcher)
     gc.collect()  # hooks hold their networks in cycles
     sampler = Sampler(recipe, family, examples, folder=folder)
@@ -103,7 +110,7 @@ def _parts(run: Run, watcher: Watcher) -> Generator[PartToTrain]:
         with _memory_errors(recipe, "the samples", way_out=f"add samples.count=0, or {SMALLER}"):
             sampler.make(0, None)
     for number, expert in enumerate(run.experts):
-        if (label := expert.label) in left:
+        if (label := expert.label) in unfinished:
             title = f"training {label.replace('_', ' ')}".strip()
             train = partial(_train, run, expert, examples, prompts, sampler, watcher)
             yield PartToTrain(label, title, folder / label, recipe.steps, number * recipe.steps, train)

@@ -25,22 +25,24 @@ from aiprod_components.plan import Plan, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.values import Footage, InputImage
 
-FOLDER, WITHOUT = "samples", "without"
+FOLDER, WITHOUT = "samples", "without"  # a run's folder of samples, and its subfolder for those made without the LoRA
 FOLLOWING = "ic_lora"  # the pipeline of LoRAs that follow a reference video
-# the recipe's name for a request's field, for error messages
+# Maps a request's fields to the recipe's fields that set them, for error messages.
 SETTINGS = {"num_inference_steps": "samples.steps", "prompt": "samples.prompts"}
 
 
 @dataclass(frozen=True)
 class Trained:
-    """Describes the result as it is served: the family that has it, and the names of its LoRAs (none after full fine-tuning)."""
+    """Describes how to generate with a training result: the family that loads it, and the LoRAs' names (none after
+    full fine-tuning).
+    """
 
     family: Family
     loras: tuple[str, ...] = ()
 
 
 def name_of_step(step: int, expert: str = "") -> str:
-    """Return the name of the folders with a step's samples and LoRA. `expert` is the label of one of two."""
+    """Return the name of the subfolders for a step's samples and LoRA. `expert` labels the denoiser, if the model has two."""
     return f"{expert}-{step:06}" if expert else f"{step:06}"
 
 
@@ -51,12 +53,12 @@ def prompt_of(video: Path) -> str | None:
 
 
 def for_samples(family: Family, recipe: TuningRecipe) -> Family:
-    """Return the family with options by which its stages fit where training does."""
-    # memory suffices for only the one transformer that is trained
+    """Return the family with memory-saving options, so that samples fit on any GPU on which the training fits."""
+    # A model with two transformers runs them as separate stages, since the GPU may have memory for only one.
     options: dict[str, Any] = {"split": True} if family.can_split else {}
     if recipe.device.startswith("cuda"):
         options |= {"offload": GROUP} if recipe.offloads_weights else {}
-        # `auto` decodes short videos whole, and Wan 2.2 5B takes 22 GB for nine of its frames.
+        # Always tile: `auto` decodes short videos without tiling, and Wan 2.2 5B then needs 22 GB for nine frames.
         options |= {"tiling": "always"} if "tiling" in family.options.names() else {}
     return replace(family, options=family.options.changed(**options)) if options else family
 

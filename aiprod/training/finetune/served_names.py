@@ -14,18 +14,25 @@ from aiprod_components.lora.trained import holder_of, publish, published
 
 
 def offer(recipe: TuningRecipe, family: Family, *, folder: Path, takes_name: bool = False) -> Path | None:
-    """Serve this run's LoRAs under their name. If another run has it, return that one's folder, or its served file."""
+    """Register this run's LoRAs under their name, and return None. With `takes_name`, do so even if another run holds the name.
+
+    Otherwise, if another run holds the name, register nothing, and return that run's folder, or its registered file
+    if the folder is gone.
+    """
     files = lora_files(recipe, family, folder=folder)
 
     def held_by_others(served: dict[str, Path]) -> list[Path]:
+        """Return the registered files, among `served`, that have the names of this run's LoRAs but come from another run."""
         versions = ((served[file.stem], file) for file in files if file.stem in served and not takes_name)
         return [version for version, file in versions if not _is_own(version, file)]
 
     if held := [version for version in held_by_others(family.trained_lora_files) if _fits(version, family)]:
         holder = holder_of(held[0])
         return holder if holder is not None and holder != folder.resolve() and is_run(holder) else held[0]
+    # A family may be registered under several keys. Under each, leave alone what another run has registered, such as
+    # a LoRA for other weights with the same model name.
     for key in family.lora_keys:
-        for file in () if held_by_others(published(key)) else files:  # as for other weights of the same name
+        for file in () if held_by_others(published(key)) else files:  # a key that another run holds is skipped
             publish(file, family=key, run=folder)
     return None
 
