@@ -50,7 +50,7 @@ from tests.support.small_videos import CPU, NEAR, distances, plan_small_video, r
 from tests.support.threads import torch_threads
 from tests.support.tiny_models import make_folder, write_model
 
-PLACES = ("*.yaml", "aiprod/cli/*.yaml", "compose/**/*.yaml", "examples/**/*.yaml", "k8s/**/*.yaml")
+PLACES = ("*.yaml", "aiprod/*.yaml", "compose/**/*.yaml", "examples/**/*.yaml", "k8s/**/*.yaml")
 SHIPPED = sorted(
     path.relative_to(ROOT).as_posix()
     for place in PLACES

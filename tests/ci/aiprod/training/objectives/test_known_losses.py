@@ -5,7 +5,6 @@ from functools import partial
 import pytest
 
 from aiprod import training
-from aiprod.training import miniature
 from aiprod.training.finetune.flow import Flow
 from aiprod.training.objectives.preview import PreviewObjective
 from tests.support.aiprod.training import lab_oracles, oracles
@@ -42,7 +41,7 @@ OTHER_FIGURES = ("control in its own steps", "text encoder", "RAFT", "reward")  
 
 def test_every_objective_has_an_oracle(tiny):
     checked = {type(make(tiny)) for make, _ in ORACLES.values()}
-    assert checked == objectives_in(training) | objectives_in(miniature)
+    assert checked == objectives_in(training)
 
 
 @pytest.mark.parametrize("error", [0.0, ERROR])

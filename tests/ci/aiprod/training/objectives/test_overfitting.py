@@ -11,6 +11,7 @@ import torch
 import torch.nn.functional as F
 
 from aiprod import training
+from aiprod.training import miniature
 from aiprod.training.finetune.flow import Flow
 from aiprod.training.objectives.sources import Pair
 from aiprod_components.architectures import make_family
@@ -119,7 +120,7 @@ def street():
 
 
 def test_every_objective_for_footage_is_overfitted():
-    assert objectives_in(training) == OVERFITTED
+    assert objectives_in(training) - objectives_in(miniature) == OVERFITTED
 
 
 @overfits(known.FlowObjective)
