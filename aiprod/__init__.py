@@ -28,7 +28,7 @@ if TYPE_CHECKING:
         UnknownModelError,
     )
 
-limit_default_threads()  # before anything loads torch
+limit_default_threads()  # must run before anything imports torch
 
 __all__ = [
     "AiprodError",
@@ -45,7 +45,7 @@ __all__ = [
     "VideoSettings",
 ]
 
-# Where the public names are. They are imported at their first use, since `aiprod --help` imports this package too.
+# The modules that define the public names. They are imported on first use, because `aiprod --help` imports this package too.
 _MODULES = ("aiprod_components.errors", "aiprod_client.settings", "aiprod_client.video", "aiprod.local.generator")
 
 

@@ -6,8 +6,9 @@
         video = client.generate("a big red ball bounces on a navy background", VideoSettings(size="128x128", seed=7))
         Path("ball.mp4").write_bytes(video.data)
 
-`generate` creates a video, waits for it and downloads it; `create`, `wait` and `download` are the same in three steps. `AsyncClient` has
-the same methods for asyncio, `aiprod_client.grpc_client` speaks gRPC. Every error is an AiprodClientError with a stable `code`.
+`generate` creates a video, waits for it and downloads it; `create`, `wait` and `download` do the same in three steps.
+`AsyncClient` has the same methods for asyncio, and `aiprod_client.grpc_client` speaks gRPC.
+Every error is an AiprodClientError with a stable `code`.
 """
 
 from aiprod_client.async_client import AsyncClient

@@ -21,7 +21,7 @@ from aiprod_client.retries import DEFAULT_RETRIES, NO_RETRIES, Deadline, Retries
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import Content, Event, GeneratedVideo, VideoEvent, VideoJob, VideoLinks, VideoPage, time_of
 
-RUNNING, DEPLOY_FAILED = "RUNNING", "DEPLOY_FAILED"  # states of an application, in Ray Serve's words
+RUNNING, DEPLOY_FAILED = "RUNNING", "DEPLOY_FAILED"  # Ray Serve's statuses of an application
 CANCEL_SECONDS = 10.0  # the timeout of a cancellation; the server responds only once the work has stopped
 
 log = logging.getLogger("aiprod_client")
@@ -61,8 +61,8 @@ class Calls(OperatorCalls, BatchCalls):
           priority: Jobs of a higher priority run first among your own.
           idempotency_key: Repeating the call with the same key returns the same job. By default each call has a new key.
           user: Your end user, for usage reports and erasure.
-          metadata: Up to 16 texts of your own, such as an order's id. The job and its webhook show them.
-          deadline_seconds: How soon you need the video. Where videos divide a group of GPUs, it gets more of your share.
+          metadata: Up to 16 key-value pairs of your own, such as an order's id. The job and its webhook show them.
+          deadline_seconds: How soon you need the video. On a replica with several GPUs, an urgent video gets more of your share of them.
         """
         body = settings.body(prompt) | _given(
             webhook_url=webhook_url, priority=priority, user=user, metadata=metadata, deadline_seconds=deadline_seconds
@@ -72,12 +72,12 @@ class Calls(OperatorCalls, BatchCalls):
     def create_many(
         self, requests: Items[Wanted], *, idempotency_key: str | None = None, patience: float = DEFAULT_PATIENCE
     ) -> AsyncGenerator[Result[VideoJob], None]:
-        """Create a video job for each request, and iterate over a Result for each. A full queue or the rate limit makes it wait.
+        """Create a video job for each request, and yield a Result for each. Waits while the queue is full or the rate limit applies.
 
         Args:
           requests: Prompts, or pairs of a prompt and its VideoSettings. They are read as the server takes them.
           idempotency_key: Repeating the call with the same key and requests returns the same jobs. By default each call has a new key.
-          patience: As in `wait`.
+          patience: Seconds to wait for a server that has stopped to come back.
         """
         prefix = many.key_prefix(idempotency_key)
 

@@ -1,8 +1,8 @@
 """Define how the two clients do I/O: `AsyncBackend` awaits, and `BlockingBackend` blocks.
 
 Each API call is written once, as a coroutine that awaits only its backend. With a BlockingBackend that coroutine never suspends, so `run`
-can finish it in the caller's thread, without an event loop. Unlike with a loop in a background thread, Ctrl-C is raised inside the call,
-and neither a running event loop nor a fork causes trouble.
+can finish it in the caller's thread, without an event loop. This is better than an event loop in a background thread: Ctrl-C
+interrupts the call itself, and the client also works inside a running event loop and after a fork.
 """
 
 import inspect
@@ -24,13 +24,16 @@ T = TypeVar("T")
 
 
 class AsyncBackend:
-    """Does I/O in an event loop. `options` are the arguments of httpx2's client, and `request` those of its `build_request`."""
+    """Does I/O in an event loop. `options` are the arguments of httpx2's client."""
 
     def __init__(self, options: dict[str, Any]) -> None:
         self._http = httpx2.AsyncClient(**options, transport=AsyncTransport())
 
     async def send(self, request: dict[str, Any], *, follow_redirects: bool) -> httpx2.Response:
-        """Return the response as soon as its headers arrive; its body is read with `aread` or `aiter_bytes`."""
+        """Send a request, given as the arguments of httpx2's `build_request`.
+
+        Return the response as soon as its headers arrive; its body is read with `aread` or `aiter_bytes`.
+        """
         return await self._http.send(self._http.build_request(**request), stream=True, follow_redirects=follow_redirects)
 
     def time_limit(self, response: httpx2.Response, seconds: float) -> AbstractContextManager[Any]:
@@ -45,7 +48,7 @@ class AsyncBackend:
         await anyio.to_thread.run_sync(function, *args)
 
     async def notify(self, callback: Callable[[T], object], value: T) -> None:
-        """Call the user's own function."""
+        """Call a user's callback, and await its result if it is async."""
         result = callback(value)
         if inspect.isawaitable(result):
             await result
@@ -76,7 +79,7 @@ class BlockingBackend:
         if math.isinf(seconds):
             yield
             return
-        # httpx2's own limit starts anew with every byte, so a timer ends the connection.
+        # httpx2's read timeout restarts with every byte, so a timer shuts the socket down instead.
         connection: socket.socket = response.extensions["network_stream"].get_extra_info("socket")
         timer = threading.Timer(seconds, _shut_down, (connection,))
         timer.daemon = True

@@ -18,12 +18,12 @@ from aiprod_client.video import JobError, VideoJob
 
 MAX_LINES, MAX_BATCH_BYTES = 50_000, 200_000_000  # the server's limits on the requests and bytes of one batch
 ENDS = ("completed", "expired", "failed", "cancelled")  # the final statuses of a batch
-POLL_SECONDS = 1.0
+POLL_SECONDS = 1.0  # between two checks of a batch's progress
 
 
 @dataclass(frozen=True)
 class Batch:
-    """A batch of `total` lines, of which some are `completed` and some have `failed`. `record` is the server's whole response."""
+    """A batch of `total` requests, also called lines. `completed` and `failed` are counts. `record` is the server's whole response."""
 
     id: str
     status: str
@@ -40,7 +40,7 @@ class Batch:
 
 @dataclass(frozen=True)
 class BatchResult:
-    """The result of one line of a batch: a complete `video`, or an `error`."""
+    """The result of one request of a batch: a complete `video`, or an `error`. `custom_id` is the id that you gave the request."""
 
     custom_id: str | None
     video: VideoJob | None
@@ -56,7 +56,7 @@ class BatchCalls:
         """Upload the requests of a batch, and return the id of their file.
 
         Args:
-          requests: At most 50,000 pairs of an id of your own and a body, as `VideoSettings.body(prompt)` returns it.
+          requests: At most 50,000 pairs (id, body). You choose the id, and `VideoSettings.body(prompt)` returns the body.
           expires_after: Seconds after which the server deletes the file, from an hour to 30 days. By default the server decides.
         """
         content = bytearray()
@@ -94,7 +94,7 @@ class BatchCalls:
 
         Args:
           file_id: What `upload_requests` has returned.
-          hours: Lines that are not finished after so many expire.
+          hours: Requests that are not finished after this many hours expire.
           idempotency_key: Repeating the call with the same key returns the same batch. By default each call has a new key.
         """
         body = json.dumps({"input_file_id": file_id, "endpoint": VIDEOS, "completion_window": f"{hours}h"}).encode()

@@ -63,7 +63,7 @@ class Client:
         run(self._connection.backend.close())
 
     def perform(self, flow: Awaitable[T]) -> T:
-        """Return the result of one of `calls`."""
+        """Run a coroutine of `self.calls` to completion, and return its result."""
         return run(flow)
 
     create = _blocking(Calls.create)

@@ -20,7 +20,7 @@ from aiprod_client.responses import error_of
 from aiprod_client.retries import NO_DEADLINE, Deadline, Retries
 
 DEFAULT_SERVER = "http://127.0.0.1:8000"
-CONNECT_SECONDS = 10.0
+CONNECT_SECONDS = 10.0  # the timeout for opening a connection
 
 
 @dataclass(frozen=True)
@@ -45,7 +45,10 @@ class Connection:
         self._timeout = timeout or math.inf
 
     async def send(self, request: Request, *, deadline: Deadline = NO_DEADLINE, retries: Retries | None = None) -> httpx2.Response:
-        """Return the complete response, retrying if that may help. Raises AiprodClientError with the last failure's message."""
+        """Return the complete response, retrying after transient errors. Raises AiprodClientError with the last failure's message.
+
+        No wait lasts beyond `deadline`. `retries` overrides the connection's own.
+        """
         for failures in count(1):
             response = None
             try:

@@ -25,9 +25,10 @@ async def download(connection: Connection, request: Request, target: Target | No
     Raises AiprodClientError if the server refuses, or if the connection breaks too often without any progress.
     """
     with _opened(target) as file:
+        # `part` tracks how much of the file has arrived, so that a new request can ask for the rest.
         part, failures = _Part(file), 0
         while True:
-            size, response = part.size, None
+            size_before, response = part.size, None
             try:
                 async with connection.open(part.rest_of(request)) as response:
                     if not response.is_error:
@@ -40,7 +41,7 @@ async def download(connection: Connection, request: Request, target: Target | No
                     error = error_of(response)
             except NoAnswerError as lost:
                 response, error = None, lost
-            failures = 0 if part.size > size else failures + 1
+            failures = 0 if part.size > size_before else failures + 1  # an attempt that brought new bytes resets the count
             delay = connection.retries.delay(failures, response)
             if delay is None:
                 raise error
@@ -49,7 +50,7 @@ async def download(connection: Connection, request: Request, target: Target | No
 
 @contextmanager
 def _opened(target: Target | None) -> Iterator[IO[bytes]]:
-    """Open what the bytes are written to. A path gets its file once the download is complete, not before."""
+    """Open the file or buffer to download into. A path is written atomically, once the download is complete."""
     if target is None:
         yield io.BytesIO()
     elif isinstance(target, str | os.PathLike):

@@ -2,7 +2,8 @@
 
 from aiprod_client.video import CANCELLED, FAILED, JobError, VideoJob
 
-_NOT_BAD_INPUT_STATUSES = {401, 403, 408, 409, 429}  # 4xx statuses that do not mean bad input: any other request would get them too
+# The 4xx statuses that do not mean bad input. They concern authentication, timing, a conflict or a limit, not the request's fields.
+_NOT_BAD_INPUT_STATUSES = {401, 403, 408, 409, 429}
 # Error codes that mean bad input, whatever the status.
 _BAD_INPUT_CODES = {"invalid_request", "invalid_media", "model_not_found", "not_finite", "out_of_memory", "moderation_blocked"}
 
@@ -13,12 +14,12 @@ class AiprodClientError(Exception):
     Attributes:
       message: What is wrong, in the server's words.
       code: A stable name of the error, such as `invalid_request`.
-      param: The field of the request that is wrong, if it is one.
+      param: The name of the request's invalid field, if the error concerns one field.
       status: The HTTP status, None if there was no response.
       request_id: The request's id in the server's log.
-      retry_after: The seconds that the server has asked to wait before another try, if it has.
-      subcode: Which of the errors with this code it is, for the few that say so.
-      hint: The suggested fix with which `message` ends, if there is a `subcode`.
+      retry_after: The seconds that the server has asked to wait before a retry, or None.
+      subcode: A more specific name than `code`. Only a few errors have one.
+      hint: The suggested fix, which is also the end of `message`. It is set only together with a `subcode`.
     """
 
     def __init__(

@@ -23,7 +23,9 @@ SHORTEST_POLL, LONGEST_POLL = 0.1, 60.0  # bounds on the interval that the serve
 
 log = logging.getLogger("aiprod_client")
 
-Detail = Literal["previews", "changes", "end"]  # which events the caller needs; previews and polls cost the server work
+# Which events the caller needs: all of them with preview images, each change of state, or only the end.
+# Asking for less saves the server work.
+Detail = Literal["previews", "changes", "end"]
 
 
 async def follow(
@@ -31,31 +33,31 @@ async def follow(
 ) -> AsyncGenerator[Event, None]:
     """Yield every change of a job once; the last one has a final status.
 
-    If the server goes down after it has responded, wait up to `patience` seconds for it, since jobs survive a restart. Raises
-    VideoTimeoutError, or AiprodClientError if the server refuses or does not respond.
+    If the server goes down after it has responded once, wait up to `patience` seconds for it to return, since jobs survive a restart.
+    Raises VideoTimeoutError, or AiprodClientError if the server refuses or does not respond.
     """
     last: VideoJob | None = None
-    gone_at: float | None = None
+    down_since: float | None = None  # when the server stopped responding, by `time.monotonic()`
     while last is None or not last.is_final:
         try:
-            async with aclosing(_follow_while_there(connection, video, wanted=wanted, deadline=deadline)) as events:
+            async with aclosing(_follow_until_outage(connection, video, wanted=wanted, deadline=deadline)) as events:
                 async for event in events:
-                    gone_at = None
+                    down_since = None
                     if isinstance(event, VideoEvent):
                         if event.job == last:
                             continue
                         last = event.job
                     yield event
         except AiprodClientError as error:
-            if last is None or not is_away(error):
+            if last is None or not is_away(error):  # `is_away`: the server is down, starting or stopping
                 raise
             now = time.monotonic()
-            if gone_at is None and patience:
-                gone_at = now
+            if down_since is None and patience:
+                down_since = now
                 log.warning("%s does not answer; waiting %g s for it to return", connection.server, patience)
-            if gone_at is None or now - gone_at >= patience:
+            if down_since is None or now - down_since >= patience:
                 raise
-            pause = pause_for(error, POLL_SECONDS, left=gone_at + patience - now)
+            pause = pause_for(error, POLL_SECONDS, left=down_since + patience - now)
             await connection.backend.sleep(deadline.cap(pause))
 
 
@@ -64,7 +66,7 @@ def is_away(error: AiprodClientError) -> bool:
     return isinstance(error, NoAnswerError) or error.code == "http_error" or is_outage(error)
 
 
-async def _follow_while_there(
+async def _follow_until_outage(
     connection: Connection, video: str | VideoJob, *, wanted: Detail, deadline: Deadline
 ) -> AsyncGenerator[Event, None]:
     """Yield events until one has a final status; the same state may come again. Raises AiprodClientError when repeating does not help."""

@@ -1,6 +1,7 @@
 """Write a file atomically: whole or not at all.
 
-The client can be installed without `aiprod_components`, so this repeats a small part of its `user_files`. One test covers both.
+The client can be installed without `aiprod_components`, so this repeats a small part of that package's `user_files`.
+One test covers both copies.
 """
 
 import errno
@@ -18,11 +19,11 @@ def writing(path: Path) -> Iterator[BinaryIO]:
     """Open a temporary file that replaces `path` when the block ends. Pipes and devices are written directly."""
     is_replaceable = not path.exists() or (path.is_file() and os.access(path, os.W_OK))
     if not is_replaceable or str(path).startswith(("/dev/std", "/dev/fd/")):
-        with path.open("ab") as stream:  # which raises the usual error for a folder or a read-only file
+        with path.open("ab") as stream:  # for a folder or a read-only file, this raises the usual error
             yield stream
         return
-    target = Path(os.path.realpath(path))  # a link stays
-    partial = target.with_name(f".{target.name[:50]}.{secrets.token_hex(4)}.partial")
+    target = Path(os.path.realpath(path))  # replace a symlink's target, and keep the symlink
+    partial = target.with_name(f".{target.name[:50]}.{secrets.token_hex(4)}.partial")  # the name is shortened to fit the length limit
     try:
         with partial.open("xb") as file:
             with suppress(FileNotFoundError):
@@ -33,11 +34,12 @@ def writing(path: Path) -> Iterator[BinaryIO]:
         try:
             partial.replace(target)
         except OSError as error:
-            if error.errno != errno.EBUSY:  # a single file that is mounted into a container
+            if error.errno != errno.EBUSY:  # EBUSY: the file is mounted into a container, and can only be overwritten
                 raise
             shutil.copyfile(partial, target)
     finally:
         partial.unlink(missing_ok=True)
+    # Sync the folder, so that the rename survives a crash.
     with suppress(OSError):  # Windows and some network file systems cannot sync a folder
         folder = os.open(target.parent, os.O_RDONLY)
         try:

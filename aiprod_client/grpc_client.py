@@ -39,13 +39,13 @@ try:
 except ImportError as error:
     raise ImportError(f"the gRPC client needs more packages ({error}); install them with: pip install 'aiprod-client[grpc]'") from error
 
-# The settings with a protobuf field of their own.
-_TYPED = {field.name for field in pb.CreateVideoRequest.DESCRIPTOR.fields} - {"settings", "files"}
-STATUSES = [name.lower() for name, number in pb.Video.Status.items() if number]
+# The request fields that have a protobuf field of their own. All others are sent in the message's generic `settings`.
+_PROTOBUF_FIELDS = {field.name for field in pb.CreateVideoRequest.DESCRIPTOR.fields} - {"settings", "files"}
+STATUSES = [name.lower() for name, number in pb.Video.Status.items() if number]  # job statuses; the enum's 0 means unspecified
 SENT_AHEAD = 16  # requests that `create_many` keeps in flight; they hide the round trip, but each is held in memory
 PIECE_BYTES = 2**20  # bytes of an upload per message
 CHANNEL_OPTIONS = {
-    # A stream may be silent for hours. Pings find a connection that died unnoticed; servers refuse more than one in five minutes.
+    # A stream may be silent for hours, so pings detect a dead connection. Servers refuse more than one ping in five minutes.
     "grpc.keepalive_time_ms": 360_000,
     "grpc.http2.max_pings_without_data": 0,
     "grpc.max_reconnect_backoff_ms": 5_000,  # gRPC's default of two minutes would notice a restarted server late
@@ -53,17 +53,19 @@ CHANNEL_OPTIONS = {
 
 
 def ask_for(prompt: str, settings: VideoSettings = VideoSettings()) -> pb.CreateVideoRequest:
-    """Return the message for `GrpcClient.create`, `generate` and `plan`."""
-    sent = {name: getattr(settings, setting) for setting, (name, _) in FILES.items()}
+    """Build the request message for `GrpcClient.create`, `generate` and `plan`."""
+    # Files are sent as raw bytes in `request.files`, instead of as data URLs in the body. A list of videos or audio files
+    # refers to its entries there by name, such as `reference_videos.0`. Only lists of images stay in the body.
+    attachments = {name: getattr(settings, setting) for setting, (name, _) in FILES.items()}
     lists = [name for name, key in FILE_LISTS.items() if key != "image_url" and getattr(settings, name)]
     body = replace(settings, **dict.fromkeys([*FILES, *lists])).body(prompt)
     for name in lists:
         files = {f"{name}.{index}": media for index, media in enumerate(as_list(getattr(settings, name)))}
-        body[name] = [{"file": at} for at in files]
-        sent |= files
-    request = pb.CreateVideoRequest(**{name: value for name, value in body.items() if name in _TYPED})
-    request.settings.update({name: value for name, value in body.items() if name not in _TYPED})
-    for name, media in sent.items():
+        body[name] = [{"file": attachment_name} for attachment_name in files]
+        attachments |= files
+    request = pb.CreateVideoRequest(**{name: value for name, value in body.items() if name in _PROTOBUF_FIELDS})
+    request.settings.update({name: value for name, value in body.items() if name not in _PROTOBUF_FIELDS})
+    for name, media in attachments.items():
         if media is not None:
             request.files[name] = read_media(media)
     return request

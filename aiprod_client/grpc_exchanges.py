@@ -22,7 +22,7 @@ from aiprod_client.retries import is_outage
 Q = TypeVar("Q")  # the type of a request
 Results = list[tuple[str, pb.Video | None, AiprodClientError | None]]  # each request's key, video and error
 Responses = SimpleQueue[Any]  # the server's messages, followed by an AiprodClientError when the stream ends
-Take = Callable[[Responses], Awaitable[Any]]  # waits for the next of them, blocking or asynchronously
+Take = Callable[[Responses], Awaitable[Any]]  # waits for the queue's next item: `take_blocking` or `take_async`
 
 
 async def take_blocking(responses: Responses) -> Any:
@@ -35,8 +35,9 @@ async def take_async(responses: Responses) -> Any:
 
 
 class _Stream:
-    """Wraps one streaming call. A thread of gRPC sends `requests`, and one of ours fills `responses`.
+    """Wraps one streaming call. A gRPC thread sends what is put into `requests`, and a thread of this class fills `responses`.
 
+    `start` opens the call, and `explain` converts a gRPC error into an AiprodClientError.
     The caller's limit on requests in flight bounds both queues.
     """
 
@@ -45,7 +46,7 @@ class _Stream:
         self.responses: Responses = SimpleQueue()
         self.sent: dict[str, None] = {}  # the keys of the sent requests that have no result yet, in order
         self.results_read = 0
-        self._call = start(iter(self.requests.get, None))
+        self._call = start(iter(self.requests.get, None))  # a None in the queue ends the requests
         threading.Thread(target=self._read, args=(explain,), name="aiprod-stream", daemon=True).start()
 
     def _read(self, explain: Callable[[Any], AiprodClientError]) -> None:
@@ -94,7 +95,10 @@ class StreamExchange(ABC, Generic[Q]):
         return results
 
     def is_away(self, error: AiprodClientError) -> bool:
-        """Without a status the error is gRPC's or Serve's. 429: the server may still count the stream that broke."""
+        """Return whether an error means that the server is down for now, so that waiting may help.
+
+        An error without a status comes from gRPC or Serve. A 429 may mean that the server still counts the stream that broke.
+        """
         return error.status is None or error.status == 429 or is_outage(error)
 
     def close(self) -> None:

@@ -17,8 +17,9 @@ from aiprod_client.responses import read_record, read_video, video_of
 from aiprod_client.retries import LONGEST_RETRY_AFTER, pause_for
 from aiprod_client.video import VideoJob
 
-BUSY_SECONDS = 1.0  # the pause after a 429 that outlasted the client's retries, unless `retry-after` asks for more
-# Statuses that fail only their own request. 500 is included, or the same request would stop every later run at the same point.
+BUSY_SECONDS = 1.0  # the pause after a 429 once the client's retries are used up, unless `retry-after` asks for more
+# The statuses that fail only their own request, so that the other requests go on.
+# 500 is included; otherwise one bad request would stop every later run at the same point.
 REQUEST_ERROR_STATUSES = (400, 404, 409, 413, 415, 422, 429, 500)
 
 Results = list[tuple[str, VideoJob | None, AiprodClientError | None]]  # each request's key, video and error
@@ -32,6 +33,7 @@ class _Exchange:
         self.responded_at: float | None = None
 
     def is_away(self, error: AiprodClientError) -> bool:
+        """Return whether an error means that the server is down, starting or stopping."""
         return is_away(error)
 
     async def _send(self, request: Request) -> httpx2.Response:
@@ -58,7 +60,8 @@ class CreateExchange(_Exchange):
         try:
             return [(key, read_video(await self._send(request)), None)]
         except AiprodClientError as error:
-            if error.status == 413 or (error.status in REQUEST_ERROR_STATUSES and error.code != "http_error"):  # 413 may be a proxy's
+            # The code "http_error" marks a response that is not from the API, such as a proxy's. Of those, only 413 concerns one request.
+            if error.status == 413 or (error.status in REQUEST_ERROR_STATUSES and error.code != "http_error"):
                 return [(key, None, error)]
             raise
 
@@ -67,7 +70,7 @@ class FollowExchange(_Exchange):
     """Asks in one request which of the pending videos have ended."""
 
     async def __call__(self, pending: Mapping[str, None], *, wait: bool) -> Results:
-        # The first request does not wait: only a server that has answered is given time to return.
+        # The first request is no long poll. It shows at once that the server is there, and only then is a restart waited for.
         request = routes.ended(pending, wait=wait and self.responded_at is not None)
         record = read_record(await self._send(request), required="ended")
         jobs = [video_of(each) for each in record["ended"]]

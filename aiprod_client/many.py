@@ -1,6 +1,6 @@
 """Process an iterable of any length with a bounded number of requests in flight, and yield one Result per item.
 
-`each_result` is the loop of `create_many` and `follow`, for HTTP and gRPC. They differ in their Exchange.
+`each_result` is the loop behind `create_many` and `follow`. An `Exchange` does the sending, over HTTP or gRPC.
 """
 
 import logging
@@ -16,8 +16,8 @@ from aiprod_client.errors import AiprodClientError
 from aiprod_client.retries import pause_for
 from aiprod_client.settings import VideoSettings
 
-IN_FLIGHT, MAX_IN_FLIGHT = 100, 1000  # videos that are followed at once: by default, and by the server's limit
-LONGEST_KEY = 200  # characters of an idempotency key; the server allows 255, and the item's index is appended
+IN_FLIGHT, MAX_IN_FLIGHT = 100, 1000  # how many videos are followed at once: the default, and the server's limit
+LONGEST_KEY = 200  # the most characters of the user's idempotency key; an index is appended, and the server allows 255
 DEFAULT_PATIENCE = 300.0  # the default `patience`: seconds to wait for a stopped server to come back
 GATHER_SECONDS = 1.0  # how long `follow` collects ids from the iterable before it asks about them
 AWAY_SECONDS = 1.0  # between two tries to reach a server that has stopped
@@ -25,12 +25,12 @@ AWAY_SECONDS = 1.0  # between two tries to reach a server that has stopped
 log = logging.getLogger("aiprod_client")
 
 T = TypeVar("T")
-Q = TypeVar("Q")
+Q = TypeVar("Q")  # a prepared request
 Q_contra = TypeVar("Q_contra", contravariant=True)
-V = TypeVar("V")
+V = TypeVar("V")  # a video job, as the protocol represents it
 Items = Iterable[T] | AsyncIterable[T]
 Sleep = Callable[[float], Awaitable[None]]
-Wanted = str | tuple[str, VideoSettings]  # a prompt, alone or with its settings
+Wanted = str | tuple[str, VideoSettings]  # one request: a prompt, alone or with its settings
 
 
 @dataclass(frozen=True)
@@ -51,11 +51,14 @@ class Exchange(Protocol[Q_contra, V]):
     responded_at: float | None
 
     async def __call__(self, pending: Mapping[str, Q_contra], /, *, wait: bool) -> list[tuple[str, V | None, AiprodClientError | None]]:
-        """Send what the server does not have yet. Return the results that have come, by their keys; with `wait` it may wait for one."""
+        """Send those `pending` requests that have not been sent yet, and return the results that have arrived, as (key, video, error).
+
+        With `wait`, it may block until there is a result.
+        """
         ...
 
     def is_away(self, error: AiprodClientError, /) -> bool:
-        """Whether an error of the call means that the server has stopped or starts."""
+        """Return whether an error means that the server is down, stopping or starting."""
         ...
 
 
@@ -69,18 +72,19 @@ async def each_result(
     sleep: Sleep,
     gather_seconds: float = 0.0,
 ) -> AsyncGenerator[Result[V], None]:
-    """Yield the results as they come. `prepare` makes the key and the request of an item, or raises what fails it alone.
+    """Send a request for each item, and yield the results as they arrive.
 
-    An item that is a Result keeps its index, and passes through if it has an error.
+    `prepare` returns an item's key and request; an error that it raises fails only that item.
+    An item that is itself a Result keeps its index, and is passed through if it has an error.
     """
     if not 1 <= in_flight <= MAX_IN_FLIGHT:
         raise ValueError(f"in_flight must be 1 to {MAX_IN_FLIGHT}, got {in_flight}")
-    source, flying = _Source(items), 0
+    source, num_in_flight = _Source(items), 0
     pending: dict[str, Q] = {}
     indexes: dict[str, list[int]] = {}  # an id may be given twice
     while pending or not source.has_ended:
         until = time.monotonic() + gather_seconds
-        while flying < in_flight and (entry := await source.read()) is not None:
+        while num_in_flight < in_flight and (entry := await source.read()) is not None:
             index, item = entry
             if isinstance(item, Result) and item.error is not None:
                 yield item
@@ -91,16 +95,16 @@ async def each_result(
                 except (AiprodClientError, OSError, TypeError, ValueError) as error:
                     yield Result(index, error=_as_refusal(error))
                 else:
-                    pending[key], flying = request, flying + 1
+                    pending[key], num_in_flight = request, num_in_flight + 1
                     indexes.setdefault(key, []).append(index)
             if time.monotonic() >= until:
                 break
         if pending:
-            wait = flying >= in_flight or source.has_ended
+            wait = num_in_flight >= in_flight or source.has_ended
             for key, video, failure in await _call_with_patience(exchange, pending, wait=wait, patience=patience, sleep=sleep):
                 del pending[key]
                 for index in indexes.pop(key):
-                    flying -= 1
+                    num_in_flight -= 1
                     yield Result(index, video, failure)
     if source.error is not None:
         raise source.error

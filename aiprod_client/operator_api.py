@@ -32,10 +32,10 @@ class JobFilter:
       model: Their model.
       status: Their status.
       error: The code with which they failed.
-      since: When they ended at the earliest, such as "2026-11", "2026-11-30T08:00Z" or "2h".
-        For live jobs it is the time of creation.
-      until: The same at the latest. A month or a day is included.
-      id: The beginning of their id.
+      since: The earliest time at which they ended, such as "2026-11", "2026-11-30T08:00Z" or "2h" (two hours ago).
+        For unfinished jobs, the time of creation counts.
+      until: The latest such time. A month or a day is included in full.
+      id: A prefix of their id.
     """
 
     tenant: str | None = None
@@ -55,10 +55,9 @@ class OperatorCalls:
     _connection: Connection
 
     async def resolve_names(self, where: JobFilter) -> JobFilter:
-        """Check a filter's names, and return it with the whole id of its key, which may be a beginning or `last`.
+        """Check that the names in a filter exist, and return the filter with its `key` expanded from a prefix or `last` to the whole id.
 
-        The other calls take an unknown name for an empty selection. This one raises AiprodClientError
-        for it.
+        Raises AiprodClientError for an unknown name, for which the other calls would just select no jobs.
         """
         names = _given({name: getattr(where, name) for name in NAMES})
         if not names:

@@ -25,27 +25,33 @@ class Failures:
     def __init__(self, retries: Retries, *, patience: float) -> None:
         self._retries, self._patience = retries, patience
         self._count = 0
-        self._gone_at: float | None = None
+        self._down_since: float | None = None  # when the wait of `patience` began
 
     def clear(self) -> None:
-        self._count, self._gone_at = 0, None
+        self._count, self._down_since = 0, None
 
     def pause_after(self, error: AiprodClientError, response: httpx2.Response | None = None, *, is_away: bool) -> float:
-        """Return the seconds until the next request, or raise the error."""
+        """Count a failure, and return the seconds until the next request, or raise the error to give up.
+
+        `is_away` says whether the error means that the server is down.
+        """
         self._count += 1
         if (delay := self._retries.delay(self._count, response)) is not None:
-            return pause_for(error, delay)  # gRPC has no `response`
-        if is_away and self._patience and self._gone_at is None:
-            self._gone_at = time.monotonic()
+            return pause_for(error, delay)  # also honours the error's `retry_after`, since gRPC has no `response`
+        if is_away and self._patience and self._down_since is None:
+            self._down_since = time.monotonic()
             log.warning("%s; waiting %g s for the server to return", error, self._patience)
-        if not is_away or self._gone_at is None or time.monotonic() - self._gone_at >= self._patience:
+        if not is_away or self._down_since is None or time.monotonic() - self._down_since >= self._patience:
             raise error
-        return pause_for(error, AWAY_SECONDS, left=self._gone_at + self._patience - time.monotonic())
+        return pause_for(error, AWAY_SECONDS, left=self._down_since + self._patience - time.monotonic())
 
 
 async def play(connection: Connection, video: str | VideoJob, *, offset: int, patience: float) -> AsyncGenerator[bytes, None]:
-    """Ask for the next bytes until a response has none. Raises the job's error, or AiprodClientError when repeating does not help."""
-    if patience:  # only a server that has answered is waited for
+    """Yield the video's bytes from `offset` on, with one request after another until a response is empty.
+
+    Raises the job's error, or AiprodClientError when retrying does not help.
+    """
+    if patience:  # check that the server is there; only then is a restart waited for
         await connection.send(routes.retrieve(video))
     failures = Failures(connection.retries, patience=patience)
     while True:

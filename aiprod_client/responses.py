@@ -11,6 +11,7 @@ from aiprod_client.errors import AiprodClientError
 from aiprod_client.retries import read_retry_after
 from aiprod_client.video import Event, PreviewEvent, VideoEvent, VideoJob, VideoLinks, VideoPage
 
+# Validators that turn JSON into the dataclasses.
 _JOB = TypeAdapter(VideoJob)
 _LINKS = TypeAdapter(VideoLinks)
 _PAGE = TypeAdapter(VideoPage)
@@ -39,7 +40,7 @@ def error_of(response: httpx2.Response) -> AiprodClientError:
 
 
 def read_record(response: httpx2.Response, *, required: str) -> dict[str, Any]:
-    """Return a JSON object that has the required field. Raises AiprodClientError for anything else."""
+    """Return the response's JSON object. Raises AiprodClientError if it lacks the field `required`, as another server's would."""
     try:
         record = response.json()
     except ValueError:

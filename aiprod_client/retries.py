@@ -18,13 +18,13 @@ LONGEST_RETRY_AFTER = 120.0  # seconds; if the server's `retry-after` is longer,
 
 @dataclass(frozen=True)
 class Retries:
-    """How failed requests are repeated.
+    """Says how often and how soon a failed request is retried.
 
     Args:
-      most: How many times a request is repeated; 0 sends it once.
-      first_delay: Seconds before the first repetition. Each further delay is twice as long.
-      longest_delay: The longest delay, in seconds. A server's `retry-after` takes precedence; one
-        beyond two minutes ends the repetitions.
+      most: The maximum number of retries; with 0 a request is sent once.
+      first_delay: Seconds before the first retry. Each further delay is twice as long.
+      longest_delay: The longest delay, in seconds. A server's `retry-after` takes precedence, but if that
+        exceeds two minutes, the client gives up.
     """
 
     most: int = 4
@@ -41,7 +41,8 @@ class Retries:
         retry_after = None if answer is None else read_retry_after(answer)
         if retry_after is not None:
             return retry_after if retry_after <= LONGEST_RETRY_AFTER else None
-        # Random, so that clients that failed together do not come back together.
+        # Exponential backoff; the exponent is capped so that the power cannot overflow.
+        # The random factor keeps clients that failed together from retrying together.
         return min(self.first_delay * 2.0 ** min(failures - 1, 1000), self.longest_delay) * random.uniform(0.75, 1)
 
 
@@ -83,8 +84,8 @@ def read_retry_after(answer: httpx2.Response) -> float | None:
 class Deadline:
     """The moment by which a video must be finished."""
 
-    seconds: float = math.inf
-    moment: float = math.inf
+    seconds: float = math.inf  # the time limit, for the error message
+    moment: float = math.inf  # by `time.monotonic()`
 
     @classmethod
     def after(cls, seconds: float | None) -> Self:

@@ -18,7 +18,7 @@ VIDEOS = "/v1/videos"
 JSON = "application/json"
 DATA_URL = re.compile(r"data:[^,]*;base64,")
 MODELS = Request("GET", "/v1/models")
-MAX_JSON_BYTES = 35_000_000  # the largest JSON body; a larger one could break the connection before the server refuses it
+MAX_JSON_BYTES = 35_000_000  # the server's limit; a larger body could break the connection before the refusal arrives
 MAX_FORM_BYTES = 535_000_000  # the largest multipart form, which carries videos and audio as files
 SILENCE_SECONDS = 45.0  # an event stream that is silent this long counts as broken; the server sends something every 15 s
 STREAM_BYTES = 4 * 2**20  # bytes of a video stream per response, which bounds what the server buffers for a slow reader
@@ -35,22 +35,26 @@ def ready(*, timeout: float) -> Request:
 
 
 def new_video(body: Mapping[str, Any], *, key: str | None, path: str = "") -> Request:
-    """Build a request that creates a video. The idempotency `key`, by default a new one, makes it safe to retry."""
-    return _keyed(path, *_encode(body), key=key)
+    """Build a request that creates a video. `path` is appended to /v1/videos, as for a remix.
+
+    The idempotency `key`, by default a new one, makes the request safe to retry.
+    """
+    return _idempotent_post(path, *_encode(body), key=key)
 
 
 def edit(body: Mapping[str, Any], video: bytes, *, key: str | None) -> Request:
-    return _keyed("/edits", *_encode_form(body, {"video": video}), key=key)
+    return _idempotent_post("/edits", *_encode_form(body, {"video": video}), key=key)
 
 
 def _encode(body: Mapping[str, Any]) -> tuple[bytes, str]:
-    """Return a body and its type: JSON, or a form where videos and audio make that too large."""
-    # Not httpx2's encoding, which raises on NaN: the server refuses it and names the field.
+    """Return the encoded body and its content type: JSON, or a multipart form if videos and audio make the JSON too large."""
+    # httpx2's JSON encoding is not used, because it raises on NaN. The server's error for NaN is better: it names the field.
     content = dumps(body).encode()
     if len(content) <= MAX_JSON_BYTES or not (files := dict(_large_files(body))):
         return content, JSON
     del content
     fields = {name: value for name, value in body.items() if name not in files}
+    # In a list, each file that became a part of the form is replaced by that part's name.
     for name in FILE_LISTS:
         if isinstance(listed := body.get(name), list):
             fields[name] = [{"file": at} if (at := f"{name}.{index}") in files else each for index, each in enumerate(listed)]
@@ -58,7 +62,7 @@ def _encode(body: Mapping[str, Any]) -> tuple[bytes, str]:
 
 
 def _large_files(body: Mapping[str, Any]) -> Iterator[tuple[str, bytes]]:
-    """Yield the videos and audio that a body has as data URLs, by their places in it."""
+    """Yield the videos and audio that a body has as data URLs, each with its field's name, such as `reference_videos.0`."""
     media = [(name, key, body.get(name)) for name, key in FILES.values()]
     for name, key in FILE_LISTS.items():
         if isinstance(listed := body.get(name), list):
@@ -76,7 +80,7 @@ def _encode_form(body: Mapping[str, Any], files: Mapping[str, bytes]) -> tuple[b
     return form.read(), form.headers["content-type"]
 
 
-def _keyed(path: str, content: bytes, content_type: str, *, key: str | None) -> Request:
+def _idempotent_post(path: str, content: bytes, content_type: str, *, key: str | None) -> Request:
     headers = {"content-type": content_type, "idempotency-key": key or str(uuid4())}
     return Request("POST", VIDEOS + path, content=content, headers=headers)
 

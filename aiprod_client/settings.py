@@ -1,7 +1,7 @@
 """Define the settings of a video, and convert them into the body of an HTTP request.
 
-The client needs no code of the server: `more` passes any field on. A setting that has a name here is an option of the command line too,
-with its line of the docstring as help. tests/quick/client/test_settings.py checks that the server knows each.
+The client needs no code of the server: the setting `more` passes any other field on. Each setting is also an option of the command
+line, whose help is the setting's line in the docstring of VideoSettings. A test checks that the server knows each setting.
 """
 
 import base64
@@ -11,12 +11,12 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
-Track = Sequence[tuple[int, float, float]]  # points of frame, x and y
+Track = Sequence[tuple[int, float, float]]  # a path of motion, as points (frame, x, y)
 Media = bytes | str | os.PathLike[str]  # the content of a file, or its path
 
 # Media types by a file's first bytes. This only labels the data URL; the server checks the file itself.
 _MEDIA_TYPES = {b"\x89PNG": "image/png", b"\xff\xd8\xff": "image/jpeg", b"RIFF": "image/webp", b"\x1aE\xdf\xa3": "video/webm"}
-_ANY = "application/octet-stream"
+_ANY = "application/octet-stream"  # the media type of all other files
 # For each setting that is a file: its field in the request body, and the key of its URL there.
 FILES = {
     "image": ("input_reference", "image_url"),
@@ -47,7 +47,7 @@ class Keyframe:
 
 @dataclass(frozen=True, kw_only=True)
 class VideoSettings:
-    """The settings of a video. What is left out is the model family's default. A file is given by its bytes or its path.
+    """The settings of a video. An omitted setting takes the model family's default. A file is given as its bytes or its path.
 
     Args:
       model: A model family, or `FAMILY/PIPELINE`.

@@ -1,4 +1,4 @@
-"""Choose each request's HTTP transport: direct to this machine, and with the environment's proxy and certificates to others.
+"""Choose each request's HTTP transport. Requests to this machine go direct; others use the environment's proxy and certificates.
 
 The environment is read only at the first request to another machine, so a broken setting cannot block a local server.
 """
@@ -28,11 +28,11 @@ def is_this_machine(host: str) -> bool:
 
 
 class _Transports(Generic[T]):
-    """Creates and caches one transport for each combination of proxy and TLS."""
+    """Creates and caches one transport for each combination of proxy and TLS. `kind` is httpx2's blocking or async transport class."""
 
     def __init__(self, kind: Callable[..., T]) -> None:
         self._kind = kind
-        self._made: dict[tuple[str | None, bool], T] = {}
+        self._made: dict[tuple[str | None, bool], T] = {}  # by the proxy's URL, and whether TLS is used
 
     def __iter__(self) -> Iterator[T]:
         return iter(self._made.values())
@@ -41,13 +41,14 @@ class _Transports(Generic[T]):
         """Return the transport for a URL. Raises AiprodClientError if the environment's proxy or certificates are unusable."""
         proxy = None if is_this_machine(url.host) else _proxy_for(url)
         needs_certificates = "https" in (url.scheme, (proxy or "").partition(":")[0])
-        way = proxy, needs_certificates
-        if way not in self._made:
-            certificates = self._certificates if needs_certificates else False
-            self._made[way] = self._kind(verify=certificates) if proxy is None else self._behind(proxy, url, certificates)
-        return self._made[way]
+        cache_key = proxy, needs_certificates
+        if cache_key not in self._made:
+            certificates = self._certificates if needs_certificates else False  # without TLS, there is nothing to verify
+            self._made[cache_key] = self._kind(verify=certificates) if proxy is None else self._through_proxy(proxy, url, certificates)
+        return self._made[cache_key]
 
-    def _behind(self, proxy: str, url: httpx2.URL, certificates: ssl.SSLContext | bool) -> T:
+    def _through_proxy(self, proxy: str, url: httpx2.URL, certificates: ssl.SSLContext | bool) -> T:
+        """Create a transport through a proxy. An error names the environment variable that has set the proxy."""
         names = [name for scheme in (url.scheme, "all") for name in (f"{scheme}_proxy", f"{scheme}_proxy".upper())]
         name = next((name for name in names if os.environ.get(name)), "proxy")  # macOS and Windows have settings of their own too
         try:

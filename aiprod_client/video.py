@@ -27,7 +27,7 @@ class JobError:
 
 @dataclass(frozen=True)
 class JobProgress:
-    """The step that a job is at: `done` of `total` parts of it, such as denoising steps."""
+    """The step that a job is running, and its progress: `done` of `total` parts, such as denoising steps."""
 
     step: str
     stage: str
@@ -37,9 +37,10 @@ class JobProgress:
 
 @dataclass(frozen=True)
 class Verdict:
-    """What the server's moderator found in the texts and frames that it `checked`.
+    """The result of the server's content moderation.
 
-    `scores` has the highest of each label. If it has `flagged` something, `subject` says what, and `categories` why.
+    `checked` is the number of texts and frames that were scored, and `scores` has the highest score for each label.
+    If something was `flagged`, `subject` says what it was, and `categories` says why.
     """
 
     flagged: bool
@@ -51,7 +52,10 @@ class Verdict:
 
 @dataclass(frozen=True)
 class AppliedLora:
-    """A LoRA that acted in a step. `transformer` says which of two it changed: `high`, `low` or `both` (None: the model has one)."""
+    """A LoRA that was applied in a step.
+
+    For a model with a high-noise and a low-noise transformer, `transformer` is `high`, `low` or `both`. Otherwise it is None.
+    """
 
     name: str
     scale: float = 0.0
@@ -62,10 +66,10 @@ class AppliedLora:
 class StageReceipt:
     """A finished step of a job: where it ran, and for how many seconds it waited and ran.
 
-    With `cache_hit`, nothing ran: an earlier result was used. A check by the moderator has a `verdict`. `loras` acted in the step.
-    `run_seconds` are those on the device, and `host_seconds` those of work before and after, such as encoding.
-    `left_out` is what `acceleration` saved, such as `50 of 100 passes`.
-    `ranks` says on how many ranks each of its sampler steps ran, if its replica has several.
+    With `cache_hit`, nothing ran: an earlier result was used. A moderation step has a `verdict`. `loras` are the LoRAs applied.
+    `run_seconds` is the time on the device, and `host_seconds` the time of the work before and after, such as encoding.
+    `left_out` is the work that `acceleration` skipped, such as `50 of 100 passes`.
+    For a replica with several GPUs, `ranks` has the number of GPUs that ran each sampler step.
     """
 
     step: str

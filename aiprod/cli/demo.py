@@ -21,7 +21,7 @@ from aiprod_components.files.user_files import write_new
 PROMPT = "a big red ball bounces on a navy background"
 SETTINGS = VideoSettings(model="miniature", size="128x128", num_frames=33, seed=3)
 OUTPUT = Path("demo.mp4")
-TIMEOUT_SECONDS = 600.0
+TIMEOUT_SECONDS = 600.0  # how long to wait for the video
 
 
 def make_demo(as_json: AsJson = False) -> None:
@@ -38,8 +38,9 @@ def make_demo(as_json: AsJson = False) -> None:
         err.say(f"“{PROMPT}”")
         with Client(server.url) as client, job_progress(console=err) as show:
             video = client.generate(PROMPT, SETTINGS, timeout=TIMEOUT_SECONDS, on_change=show)
-        is_there = OUTPUT.is_file() and OUTPUT.read_bytes() == video.data
-        output = OUTPUT if is_there else write_new(OUTPUT, video.data)
+        # An existing demo.mp4 is never overwritten: if its content differs, the video gets a numbered name.
+        is_already_written = OUTPUT.is_file() and OUTPUT.read_bytes() == video.data
+        output = OUTPUT if is_already_written else write_new(OUTPUT, video.data)
         err.say(summary(video, path=str(output), size=len(video.data)))
         for warning in video.warnings:
             warn(warning)

@@ -8,9 +8,9 @@ UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400}  # seconds per unit
 
 
 def read_expires_in(text: str) -> int:
-    """Return the seconds of a time such as `12h`. Raises InvalidRequestError."""
-    read = re.fullmatch(r"(\d{1,9})([smhd]?)", text, re.ASCII)
-    if read is None or not int(read[1]):
+    """Convert a duration such as `12h` to seconds. Raises InvalidRequestError."""
+    parsed = re.fullmatch(r"(\d{1,9})([smhd]?)", text, re.ASCII)
+    if parsed is None or not int(parsed[1]):
         message = f"--expires-in must be a number and s, m, h or d, such as 12h, got {text!r}"
         raise InvalidRequestError(message, field="expires_in")
-    return int(read[1]) * UNITS[read[2]]
+    return int(parsed[1]) * UNITS[parsed[2]]

@@ -8,6 +8,7 @@ from aiprod_components.files.text_files import check_encoding
 
 
 def _check(name: str | None) -> str | None:
+    """Validate the encoding's name, and report an unknown one as a usage error."""
     try:
         return None if name is None else check_encoding(name)
     except ValueError as error:

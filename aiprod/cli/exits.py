@@ -20,7 +20,7 @@ from aiprod_components.extras import explain_import
 
 BAD_INPUT, FAILED = 2, 1  # exit codes
 NO_BARS = "HF_HUB_DISABLE_PROGRESS_BARS"  # the environment variable that hides the progress bars of downloads
-RETURN_SECONDS = 600.0  # how long a command waits for a server that stopped during its job to come back
+RETURN_SECONDS = 600.0  # how long a command waits for its server to restart in the middle of a job
 
 # Hints by error subcode. They replace the API's hints, which name headers and routes instead of commands.
 HINTS: dict[str, str] = {
@@ -33,6 +33,7 @@ HINTS: dict[str, str] = {
 # Characters that `json.dumps` does not escape, although they break a line, control a terminal, or are invalid in UTF-8.
 UNESCAPED = re.compile(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
+# The console for progress and messages. `--quiet` silences it.
 err = Terminal(stderr=True)
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON.")]
@@ -45,7 +46,7 @@ def warn(text: str) -> None:
 
 
 def report(text: str) -> None:
-    """Print a message of a lower layer on stderr. With --quiet, print it only if it is a warning."""
+    """Print a progress message from library code on stderr. With --quiet, print it only if it is a warning."""
     if text.startswith("warning: "):
         warn(text)
     else:
@@ -54,7 +55,7 @@ def report(text: str) -> None:
 
 @contextmanager
 def quietly() -> Iterator[None]:
-    """Hide the block's progress and hints, and the bars of downloads."""
+    """Hide progress, hints and download bars while the block runs."""
     with ExitStack() as stack:
         stack.callback(setattr, err, "quiet", err.quiet)
         err.quiet = True

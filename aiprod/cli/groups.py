@@ -40,7 +40,7 @@ class Command(TyperCommand):
 
 
 class Commands(TyperGroup):
-    """A group that prints an expected error as one line on stderr, and ends with its exit code."""
+    """A group of commands that turns an expected error into one line on stderr and an exit code."""
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
@@ -85,7 +85,7 @@ class Entry(NamedTuple):
 
 
 class LazyCommands(Mapping[str, Any]):
-    """Imports each command when it is asked for."""
+    """Maps command names to commands, and imports a command's module only when the command is looked up."""
 
     def __init__(self, entries: Mapping[str, Entry]) -> None:
         self._entries = entries

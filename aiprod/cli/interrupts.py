@@ -1,7 +1,8 @@
 """End a command on Ctrl-C or SIGTERM, also while it is stuck in native code.
 
-Python runs a signal's handler only between two bytecodes, but writes its number to the wakeup
-pipe at once. A watchdog reads that pipe. It is a process, since native code may hold the GIL.
+Python runs a signal's handler only between two bytecodes, so native code can delay the handler indefinitely.
+But Python writes the signal's number to a pipe at once (`signal.set_wakeup_fd`). A watchdog reads that pipe, and kills
+the command if it does not end in time. The watchdog is a process, not a thread, because native code may hold the GIL.
 That process runs this file, which therefore imports only the standard library.
 """
 
@@ -25,7 +26,7 @@ SHOW_CURSOR = "\x1b[?25h"  # the escape sequence that restores the cursor, which
 
 @contextmanager
 def interruptible(on_signal: Callable[[], None] = lambda: None) -> Iterator[None]:
-    """Raise KeyboardInterrupt on SIGINT and SIGTERM, even where a shell has them ignored."""
+    """Raise KeyboardInterrupt in the block on SIGINT and SIGTERM, even if the parent shell has set them to be ignored."""
 
     def interrupt(number: int, frame: FrameType | None) -> NoReturn:
         on_signal()

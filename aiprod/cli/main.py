@@ -15,6 +15,7 @@ HELP = """Make videos from prompts, on this machine or on a server.
 `aiprod serve` runs the included demo model, with a playground at http://127.0.0.1:8000.
 On a GPU, `aiprod serve wan2.2-5b` runs a real one.
 """
+# The commands, under their headings in the help. An entry is the command's MODULE:NAME below `aiprod.cli`, and its summary.
 SECTIONS = {
     "Getting started": {
         "serve": Entry("serving.serve:serve", "Run the server on this machine."),
@@ -54,7 +55,7 @@ SECTIONS = {
 
 
 class AllCommands(Commands):
-    """Lists the commands of the table without importing them."""
+    """Lists the commands of SECTIONS in the help, without importing their modules."""
 
     def __init__(self, **options: Any) -> None:
         entries = {name: entry for section in SECTIONS.values() for name, entry in section.items()}

@@ -17,17 +17,18 @@ from rich.text import Text
 from aiprod_client.video import GeneratedVideo, StageReceipt, StageTime, VideoJob
 from deployments.server_events import Event, JobEnded, QueuePaused, StageState, StartWaiting, receiving_events
 
-# The fields of a job that are printed as they are. Those of TIMES are printed as local time.
+# The fields of a job that are printed unchanged.
 PLAIN = (
     *("id", "status", "progress", "queue_position", "queue_hold", "model", "pipeline", "prompt", "size", "num_frames", "fps"),
     *("seconds", "seed", "priority", "deadline_seconds", "cost"),
     *("remixed_from_video_id", "finished_from_video_id", "media_type", "frames_sha256", "quality"),
 )
+# The fields of a job that are timestamps, and are printed as local time.
 TIMES = ("created_at", "completed_at", "expires_at")
 # Characters that a terminal would interpret: control characters except tab and newline, and bidirectional overrides.
 CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 CONTINUED = "| "  # the prefix of a text's second and later lines
-# Explains each value of a job's `queue_hold`.
+# The explanation for each value of a job's `queue_hold`, the reason why a queued job is not started.
 HOLDS = {
     "paused": "the server is paused, until an operator resumes it",
     "tenant_held": "your tenant is held, until an operator lets it run jobs",
@@ -35,7 +36,7 @@ HOLDS = {
 SHORTEST_CUT = 16  # a truncated value keeps at least this many characters
 WIDEST = 10_000  # the line width in a pipe or a file, so that nothing wraps
 
-Warn = Callable[[Sequence[str]], None]
+Warn = Callable[[Sequence[str]], None]  # prints a list of warnings
 
 
 class Terminal(Console):
@@ -54,11 +55,11 @@ class Terminal(Console):
         return super().render_str(f"\n  {CONTINUED}".join(_lines_of(text)), **options)
 
     def say(self, text: str) -> None:
-        """Print a line, which only the terminal itself may wrap: then it can be copied whole."""
+        """Print a line without inserting line breaks, so that it can be copied whole."""
         self.print(text, soft_wrap=True)
 
     def say_lines(self, text: str) -> None:
-        """Print each line of a text of our own, without marks."""
+        """Print a multi-line text without the continuation prefix. Use it only for AIPROD's own text, never for a user's."""
         for line in text.split("\n"):
             self.say(line)
 
@@ -80,8 +81,8 @@ def _lines_of(text: str) -> list[str]:
 def print_rows(header: Sequence[str], rows: Iterable[Sequence[str]], *, spare: Sequence[str] = ()) -> None:
     """Print a line for each row, below its header.
 
-    Where a terminal is too narrow, the `spare` columns are left out, the first one first, and then the last column is cut. No other
-    value ever is, since people paste ids.
+    If the terminal is too narrow, the columns named in `spare` are dropped in that order, and then the last column is truncated.
+    No other column is ever truncated, since people paste ids.
     """
     console = Terminal()
     lines = [[one_line(value) for value in row] for row in (header, *rows)]

@@ -32,13 +32,13 @@ def find_device(named: str | torch.device | None) -> torch.device:
     """Return the named device, or by default the best one. Raises ConfigError if it is not available."""
     if named is None:
         return best_device()
-    known = ["cpu"]
+    available = ["cpu"]
     if (gpu := torch.accelerator.current_accelerator(check_available=True)) is not None:
-        known.append(gpu.type)
-        known += [f"{gpu.type}:{index}" for index in range(torch.accelerator.device_count())]
-    if str(named) not in known:
+        available.append(gpu.type)
+        available += [f"{gpu.type}:{index}" for index in range(torch.accelerator.device_count())]
+    if str(named) not in available:
         raise ConfigError(
-            f"device {str(named)!r} is not available to torch {torch.__version__}; take {' or '.join(known)}",
+            f"device {str(named)!r} is not available to torch {torch.__version__}; take {' or '.join(available)}",
             field="device",
         )
     return torch.device(named)
@@ -54,8 +54,8 @@ class DeviceStages:
         self.device = device
         self._family = family
         self._loaded: dict[str, Stage[Any, Any]] = {}
-        self._gpu = GPU(device)
-        self._finishers = Finishers()
+        self._gpu = GPU(device)  # moves the stages' weights between the GPU and RAM
+        self._finishers = Finishers()  # threads for a call's work on the host, such as encoding the mp4
 
     def __getitem__(self, name: str) -> Stage[Any, Any]:
         return _NamedStage(self, name)
@@ -83,7 +83,7 @@ class DeviceStages:
         self._gpu.recover()
 
     def _call_stage(self, name: str, call: Any, progress: Progress) -> Any:
-        """Return a stage's result or its future: while a GPU decodes, another thread encodes."""
+        """Return a stage's result, or a future of it if a host thread encodes the frames while the GPU decodes more."""
         stage = self._loaded[name]
         if self._gpu.is_cpu or not isinstance(stage, FinishingStage):
             return stage.run(call, progress)

@@ -30,7 +30,7 @@ def read_request(prompt: str, settings: VideoSettings, *, reader: RequestReader)
     try:
         text = json.dumps(settings.body(prompt))
     except WRONG_TYPE:
-        _check_types(settings)  # only now, since it reads the files again
+        _check_types(settings)  # finds the setting at fault; not done first, because it reads the files again
         raise
     planned = reader.read(parse_json(text.encode()))
     if planned.webhook_url is not None:
@@ -39,7 +39,7 @@ def read_request(prompt: str, settings: VideoSettings, *, reader: RequestReader)
 
 
 def _check_types(settings: VideoSettings) -> None:
-    """Raise InvalidRequestError for the first setting that a body cannot hold."""
+    """Raise InvalidRequestError for the first setting that cannot be encoded as JSON."""
     for name, value in vars(settings).items():
         try:
             json.dumps(VideoSettings(**{name: value}).body(""))
@@ -55,7 +55,7 @@ def generate(
     stages: "StageTable",
     watch: "Callable[[Step], Progress]",
 ) -> GeneratedVideo:
-    """Run a request's plan and time its steps. `watch` returns the progress of a step that starts."""
+    """Run a request's plan and time its steps. `watch` is called as each step starts, and returns that step's progress callback."""
     from aiprod_components.local import run_plan
 
     ran: list[Step] = []

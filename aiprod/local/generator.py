@@ -26,7 +26,7 @@ OnProgress = Callable[[JobProgress], object]
 
 
 class VideoGenerator:
-    """A model in this process. Threads can share it; it makes one video at a time.
+    """Makes videos with a model in this process. Threads can share a generator; it makes one video at a time.
 
     The constructor reads only the model's configs, and each stage is loaded when a video
     first needs it. `from_pretrained` loads all stages at once.
@@ -54,7 +54,7 @@ class VideoGenerator:
         name, self._pipeline = split_model(_expand_path(model), folder)
         given = {key: _expand_path(value) for key, value in options.items() if value is not None}
         self._family = check_args(resolve_args(name, folder, given)).make()
-        if error := self._family.unshared_error:
+        if error := self._family.unshared_error:  # an option needs several GPUs, and this process uses one
             raise ConfigError(error)
         if self._pipeline:
             self._check_pipeline()

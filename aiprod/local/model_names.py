@@ -23,7 +23,7 @@ Spell = Callable[[str], str]  # returns an arg's name as the user writes it, suc
 
 
 def split_name(model: str) -> tuple[str | None, str]:
-    """Return the two parts of [NAME=]MODEL. A path may have an equals sign of its own."""
+    """Split [NAME=]MODEL into the name, or None, and the model. An equals sign inside a path does not split it."""
     name, equals, rest = model.partition("=")
     if not equals or "/" in name or os.path.lexists(model.partition("/")[0]):
         return None, model
@@ -31,13 +31,14 @@ def split_name(model: str) -> tuple[str | None, str]:
 
 
 def split_model(model: str, weights: str | None = None) -> tuple[str, str]:
-    """Return the two parts of MODEL[/PIPELINE], where MODEL may have slashes of its own."""
+    """Split MODEL[/PIPELINE] into the model and the pipeline, or "". MODEL may contain slashes, as a path or ORG/NAME does."""
     from aiprod_components.architectures import FAMILIES
     from aiprod_components.pipelines import PIPELINES
 
     if not weights and holds_model(split_name(model)[1]):
         return model, ""
     name, slash, pipeline = model.rpartition("/")
+    # The last part is a pipeline if `weights` are given separately, if the first part is a known model, or if a pipeline has that name.
     return (name, pipeline) if slash and (weights or name in (*FAMILIES, *CATALOGUE) or pipeline in PIPELINES) else (model, "")
 
 
@@ -53,10 +54,10 @@ def resolve_args(
     *,
     spell: Spell = str,
 ) -> dict[str, Any]:
-    """Return a family's args with absolute paths, and with names on the hub at one commit.
+    """Return a family's args, with absolute paths, and with each name on the hub pinned to a commit.
 
-    `model` is a family's name, or without `weights` anything that stands for weights,
-    also as NAME=MODEL. Raises AiprodError.
+    `model` is a family's name. Without `weights`, it may also be a short name, a name on the hub, a folder, or NAME=MODEL.
+    Raises AiprodError.
     """
     from aiprod_components.architectures import ARCHITECTURES, FAMILIES, ON_THE_HUB, check_packages, name_family, pin_names
     from aiprod_components.families.base import RANDOM

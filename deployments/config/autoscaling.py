@@ -1,21 +1,22 @@
 """Define the arguments of the autoscaling policy in serve_config.yaml.
 
-The policy itself is in `deployments/autoscaling`, which Serve pickles by value; pydantic's classes do not survive that.
+The policy itself is in `deployments/autoscaling`. These classes stay out of that package, because Serve pickles the policy's code
+by value, which breaks pydantic's classes.
 """
 
 from typing import Any
 
 from pydantic import BaseModel, ConfigDict, Field, PositiveInt
 
-POLICY = "deployments.autoscaling:WorkPolicy"
+POLICY = "deployments.autoscaling:WorkPolicy"  # the policy's import path
 
 
 class GPUsArgs(BaseModel):
     """Describes a fixed pool of interchangeable GPUs, which the policy divides according to the pending work.
 
     count          the number of GPUs
-    deployments    each APPLICATION.DEPLOYMENT on them, with the GPUs that one of its replicas takes
-    start_seconds  how long a replica takes to start; a GPU moves only when the gain outweighs this
+    deployments    each APPLICATION.DEPLOYMENT that uses these GPUs, with the number of GPUs per replica
+    start_seconds  how long a replica takes to start; a GPU moves to another deployment only when the gain outweighs this
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)
@@ -28,10 +29,10 @@ class GPUsArgs(BaseModel):
 class PolicyArgs(BaseModel):
     """Holds the policy's `policy_kwargs`. Delays before a change are Serve's options of each deployment (`upscale_delay_s` …).
 
-    horizon_seconds    known work should be done within this time; not less than a replica takes to start
-    smoothing_seconds  a falling need is followed this slowly; 0: at once
-    stale_seconds      after so long without news from the dispatchers, Serve's count of ongoing requests decides
-    cards              sets of fixed GPUs; each is repeated in the policy of every application that it names
+    horizon_seconds    the policy aims to finish the known work within this time; at least a replica's start time
+    smoothing_seconds  how slowly the replica count follows a falling demand; with 0, at once
+    stale_seconds      after this long without a report from the dispatchers, Serve's count of ongoing requests is used
+    cards              fixed pools of GPUs; repeat each pool in the policy of every application that it names
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)
@@ -43,4 +44,5 @@ class PolicyArgs(BaseModel):
 
 
 def is_ours(function: Any) -> bool:
+    """Return whether a config's `policy_function` names POLICY. A colon and a dot count as the same separator."""
     return str(function).replace(":", ".") == POLICY.replace(":", ".")

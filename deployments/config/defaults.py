@@ -12,15 +12,17 @@ from aiprod_components.stage_table import STAGES, StageKind
 
 FAMILY, INGRESS, DISPATCHER, MODERATOR = "family", "ingress", "dispatcher", "moderator"  # names of the deployments that are not stages
 FAMILY_BUILDER, API_BUILDER = "deployments.graph:family", "deployments.graph:api"  # import paths of the applications
-SHARED_BUILDER, SHARED = "deployments.graph:shared", "stages"  # the application of a shared process, and its one deployment
-API = "api"  # the application in which stages find the dispatcher
+SHARED_BUILDER, SHARED = "deployments.graph:shared", "stages"  # the builder of a process that several stages share, and its deployment
+API = "api"  # the name of the application with the ingress and the dispatcher
 MAX_TOGETHER = 8  # max requests batched into one sampler step on a GPU; a group of ranks works on one request
+# The options that make a deployment use our own request router, which chooses a stage's replica for each call.
 ROUTED = {
     "request_router_config": {"request_router_class": "deployments.head.stage_router:StageRouter", "request_routing_stats_period_s": 3}
 }
 
 
 def _options(*, ongoing: int, queued: int, drain: float = 60, health_period: float = 10, health_timeout: float = 60) -> dict[str, Any]:
+    """Return Serve's options from short names. `drain` and the health check's values are in seconds."""
     return {
         "max_ongoing_requests": ongoing,
         "max_queued_requests": queued,
@@ -31,31 +33,32 @@ def _options(*, ongoing: int, queued: int, drain: float = 60, health_period: flo
 
 
 def _stage_options(stage: StageKind) -> dict[str, Any]:
-    light = {"ray_actor_options": {"num_cpus": 0.02}} if stage.is_light else {}
+    light = {"ray_actor_options": {"num_cpus": 0.02}} if stage.is_light else {}  # a light stage reserves almost no CPU
     return _options(ongoing=stage.ongoing, queued=stage.queued, drain=stage.drain) | ROUTED | light
 
 
-# A replica runs urgent calls first, and denoiser and refiner choose again after each step. Calls beyond `ongoing` wait
-# in their caller, in order of arrival, where any replica that becomes free can take them.
+# The default options, by deployment name. A replica accepts up to `ongoing` calls and runs the most urgent first; the denoiser
+# and the refiner choose anew after each sampler step. Further calls wait in their caller, in order of arrival, where any
+# replica that becomes free can take them.
 DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     **{name: _stage_options(stage) for name, stage in STAGES.items()},
-    # It accepts every call that the dispatchers send: only among these can it prefer those whose weights are on the GPU.
+    # A shared process accepts every call at once, so that it can prefer the calls whose weights are already on the GPU.
     SHARED: _options(ongoing=256, queued=256, drain=max(stage.drain for stage in STAGES.values())) | ROUTED,
-    # No `autoscaling_config` here: it would win over a `num_replicas` that a config sets.
+    # No `autoscaling_config` here: it would override a `num_replicas` that a config sets.
     FAMILY: {
         "max_ongoing_requests": 64,
         "max_queued_requests": 64,
         "graceful_shutdown_timeout_s": 300,
         "ray_actor_options": {"num_cpus": 0},
     },
-    # A waiting client costs little, and the job queue has bounds of its own. Streams may take all but 100.
+    # High, because a waiting client costs little, and the job queue has its own limits. Streams may take all but 100 of the requests.
     INGRESS: _options(ongoing=2100, queued=1000, health_period=5, health_timeout=30)
     | {"backpressure_config": {"status_code": 429, "retry_after_s": 5}},
-    # It gets the stages' reports, which are quick to handle. It starts work when it is configured, which Serve does
-    # only with a `user_config`.
+    # The dispatcher's requests are the stages' reports, which are quick to handle. It starts work when Serve configures it,
+    # and Serve does that only if there is a `user_config`, even an empty one.
     DISPATCHER: _options(ongoing=1000, queued=1000, health_period=5, health_timeout=10)
     | {"user_config": {}, "request_router_config": {"request_router_class": "deployments.head.owner_router:OwnerRouter"}},
-    # Only with `args.moderation`. It asks for no CPU, so that it starts beside whatever a config has planned.
+    # Deployed only with `args.moderation`. It reserves no CPU, so it can start even if the config has assigned all CPUs.
     MODERATOR: _options(ongoing=64, queued=1000) | {"ray_actor_options": {"num_cpus": 0}},
 }
 

@@ -1,4 +1,4 @@
-"""Build the model families that the config names. One with a damaged folder is left out and reported; the others are served."""
+"""Build the model families that the config names. A family that cannot be built is left out and reported; the others are served."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -15,16 +15,16 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-HUB_SECONDS = 60.0  # how long the other families wait for one whose model hub is unreachable
+HUB_SECONDS = 60.0  # how long to retry a family whose model hub is unreachable; the other families wait meanwhile
 
 
 @dataclass(frozen=True)
 class LoadedFamilies:
-    """Holds the families by name, the reasons why others cannot be served, and the default for a request without `model`."""
+    """Holds the outcome of `load_families`."""
 
-    families: Mapping[str, Family]
-    faults: Mapping[str, str]
-    default: str
+    families: Mapping[str, Family]  # the families that were built, by name
+    faults: Mapping[str, str]  # for each other family, why it cannot be served
+    default: str  # the family for a request without `model`
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -37,9 +37,8 @@ def load_families(args: ApiArgs) -> LoadedFamilies:
     errors: dict[str, AiprodError] = {}
     for family in args.families:
         try:
-            once_copied = partial(
-                call_with_retries, family.make, retry_on=COPYING
-            )  # a copy in progress ends by itself, while an outage may not
+            # Wait while the weights are still being copied, which ends by itself. An outage may not end, so its retries have a timeout.
+            once_copied = partial(call_with_retries, family.make, retry_on=COPYING)
             made = families[family.name] = call_with_retries(once_copied, timeout=HUB_SECONDS)
             if made.warning is not None:
                 log.warning("model %s: %s", family.name, made.warning)
@@ -59,7 +58,8 @@ def load_families(args: ApiArgs) -> LoadedFamilies:
 
 
 def redact_paths(message: str, family: FamilyArgs) -> str:
-    """Shorten the family's folders to their last name: clients need not know the server's paths."""
+    """Shorten the family's folders in a message to their last component: clients need not know the server's paths."""
+    # Maps each spelling of a local folder's path to the folder's name.
     names = {
         spelling: Path(folder).name
         for folder in (getattr(family, name) for name in ON_THE_HUB)

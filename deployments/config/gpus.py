@@ -7,16 +7,21 @@ from deployments.config.autoscaling import GPUsArgs
 from deployments.config.defaults import FAMILY
 from deployments.config.view import Deployment, ServeConfig
 
+# Serve's scaling delays. They must be 0 in a fixed pool, or they would hold up a GPU that the policy moves.
 DELAYS = ("upscale_delay_s", "downscale_delay_s", "downscale_to_zero_delay_s")
 
 
 def gpus_errors(config: ServeConfig) -> Iterator[str]:
-    """Check that the `cards` of all applications agree. Each application's own options are already valid."""
+    """Yield a message for each mistake in the policies' `cards`, such as a pool that two applications describe differently.
+
+    Each application's own options have been validated already.
+    """
     policies = {each.name: each.policy for each in (*config.pools, *config.shared, *config.apis) if each.policy}
+    # The deployments that a policy scales, by APPLICATION.DEPLOYMENT.
     scaled = {each.place: each for each in config.deployments if each.application in policies and each.name != FAMILY}
     for application, policy in policies.items():
         for number, gpus in enumerate(policy.cards):
-            at = f"{application}.autoscaling_policy.policy_kwargs.cards.{number}"
+            at = f"{application}.autoscaling_policy.policy_kwargs.cards.{number}"  # the option's path, for messages
             for name in gpus.deployments:
                 if name not in scaled:
                     known = meant_or_all(name, scaled, others="it scales")
@@ -32,6 +37,7 @@ def gpus_errors(config: ServeConfig) -> Iterator[str]:
 
 
 def _deployment_errors(deployment: Deployment, cards: int, *, at: str) -> Iterator[str]:
+    """Check one deployment of a pool. `cards` is the number of GPUs that the pool counts for each of its replicas."""
     for option in DELAYS:
         if delay := getattr(deployment.scaling, option):
             reason = "which holds up a card that the policy moves"
@@ -41,14 +47,15 @@ def _deployment_errors(deployment: Deployment, cards: int, *, at: str) -> Iterat
 
 
 def _count_errors(gpus: GPUsArgs, scaled: Mapping[str, Deployment], *, at: str) -> Iterator[str]:
+    """Check that a pool has enough GPUs for its deployments' minimum replicas, and for their initial replicas."""
     minimum = 0
-    first = 0
+    initial = 0
     for name, each in gpus.deployments.items():
         minimum += each * max(scaled[name].scaling.min_replicas, 1)
-        first += each * scaled[name].first_replicas
+        initial += each * scaled[name].first_replicas
     given = f"{at}.count is {gpus.count}"
     if minimum > gpus.count:
         way_out = "lower min_replicas, or let stages take turns in a shared process"
         yield f"{given}, but its deployments need {minimum} cards when all have work; {way_out}"
-    elif first > gpus.count:
-        yield f"{given}, but its deployments start on {first} cards; lower initial_replicas"
+    elif initial > gpus.count:
+        yield f"{given}, but its deployments start on {initial} cards; lower initial_replicas"

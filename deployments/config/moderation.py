@@ -8,13 +8,13 @@ from aiprod_components.files.written_values import matching
 
 
 class ScorerArgs(BaseModel):
-    """Chooses what scores texts or images: a `transformers` classifier, or with `url` a server with OpenAI's moderations API.
+    """Configures a scorer of texts or images: a local `transformers` classifier, or with `url` a server with OpenAI's moderations API.
 
-    model         the classifier's folder, or ORG/NAME on the hub; with `url`, the model's name there
-    refuse        labels, each with the score from which it is refused; with `url`, in addition to what the server flags
-    url           the server's address up to /v1
-    key_variable  the environment variable with its API key
-    timeout_s     for its whole response on one text or image; a classifier counts as hung after ten times as long
+    model         the classifier's folder, or ORG/NAME on the hub; with `url`, the model's name on that server
+    refuse        for each label, the lowest score that is refused; with `url`, in addition to what the server flags
+    url           the server's address, ending in /v1
+    key_variable  the environment variable with the server's API key
+    timeout_s     seconds for the server to score one text or image; a local classifier counts as hung after ten times as long
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)
@@ -33,11 +33,11 @@ class ScorerArgs(BaseModel):
 
 
 class ModerationArgs(BaseModel):
-    """Configures [moderation](../operating/moderation.md) of all jobs. What is left out is not checked.
+    """Configures [moderation](../operating/moderation.md) of all jobs. Without `text` or `pictures`, that kind of content is not checked.
 
     text               scores prompts
     pictures           scores uploaded images and videos, and all frames before they are shown
-    frames_per_second  how many frames of each second are scored, beside the last one
+    frames_per_second  how many frames per second of video are scored; the last frame always is
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)

@@ -1,7 +1,7 @@
 """Check a deployment's placement group, in which several processes (ranks) share the work of one replica.
 
-Serve puts the replica into the first bundle with the resources of its `ray_actor_options`, whatever the bundle has.
-Each other rank gets a whole bundle.
+Serve puts the replica, which is the first rank, into the first bundle. That rank gets only the resources of its
+`ray_actor_options`, however large the bundle is. Each other rank gets a whole bundle.
 """
 
 from collections.abc import Iterator
@@ -10,15 +10,15 @@ from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from deployments.config.view import ActorOptions, Deployment
 
-ONE_NODE = "STRICT_PACK"
+ONE_NODE = "STRICT_PACK"  # Ray's placement strategy that keeps all bundles on one node
 # Misspelt resource names, and the right ones. Ray takes a misspelt name for a custom resource, and waits for it forever.
 SPELLINGS = {"cpu": "CPU", "num_cpus": "CPU", "gpu": "GPU", "num_gpus": "GPU"}
 Bundle = dict[str, float]
 
 
 def placement_errors(deployment: Deployment) -> Iterator[str]:
-    """Find what would put ranks on several nodes, or leave one without a GPU."""
-    at = deployment.place
+    """Yield a message for each mistake that would put ranks on several nodes, or leave a rank without a GPU."""
+    at = deployment.place  # APPLICATION.DEPLOYMENT, with which each message begins
     bundles = deployment.placement_group_bundles
     strategy = deployment.placement_group_strategy
     if not bundles and strategy is not None:
@@ -38,16 +38,19 @@ def placement_errors(deployment: Deployment) -> Iterator[str]:
 
 
 def min_ranks_error(min_ranks: int | None, *, stage: str, ranks: int) -> str | None:
-    """Return why a stage with this many ranks cannot be divided into subgroups of `min_ranks`, or None."""
+    """Return why `min_ranks` is invalid for a stage, or None.
+
+    A replica's ranks can split into subgroups that work on different videos. `min_ranks` is the size of the smallest subgroup.
+    """
     if min_ranks is None:
         return None
-    said = f"min_ranks is {min_ranks}, but"
+    prefix = f"min_ranks is {min_ranks}, but"
     if stage not in SAMPLING:
-        return f"{said} videos divide only the ranks of {', '.join(SAMPLING)}; leave it out"
+        return f"{prefix} videos divide only the ranks of {', '.join(SAMPLING)}; leave it out"
     if ranks == 1:
-        return f"{said} the stage has one rank; give it placement_group_bundles, or leave min_ranks out"
+        return f"{prefix} the stage has one rank; give it placement_group_bundles, or leave min_ranks out"
     if min_ranks not in (sizes := subgroup_sizes(ranks)):
-        return f"{said} {ranks} ranks divide by halving; take {', '.join(map(str, sizes))}"
+        return f"{prefix} {ranks} ranks divide by halving; take {', '.join(map(str, sizes))}"
     return None
 
 

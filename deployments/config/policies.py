@@ -9,7 +9,10 @@ from deployments.config.view import Application, Deployment, read_deployments
 
 
 def policy_errors(application: Mapping[str, Any], *, at: str, stages: Collection[str]) -> Iterator[str]:
-    """Check an application's policies as written. `at` is its path in the config, and `stages` names its stage deployments."""
+    """Yield a message for each mistake in an application's autoscaling policies.
+
+    `application` is the raw YAML mapping, `at` is its path in the config, and `stages` names its stage deployments.
+    """
     policy = application.get("autoscaling_policy")
     deployments = read_deployments(application)
     for deployment in deployments:
@@ -20,7 +23,7 @@ def policy_errors(application: Mapping[str, Any], *, at: str, stages: Collection
         return
     if is_ours(policy.get("policy_function")):
         arguments = policy.get("policy_kwargs") or {}
-        for error in correct(arguments, PolicyArgs):
+        for error in correct(arguments, PolicyArgs):  # fixes unambiguous slips in place, and returns the other errors
             yield describe(arguments, error, PolicyArgs, at=f"{at}.autoscaling_policy.policy_kwargs")[1]
         yield from _stage_errors([each for each in deployments if each.name in stages], at=at)
     elif application.get("import_path", "").endswith(":family"):
@@ -28,11 +31,10 @@ def policy_errors(application: Mapping[str, Any], *, at: str, stages: Collection
 
 
 def slot_errors(application: Application[Any], *, slots: float) -> Iterator[str]:
-    """Find stages with more replicas than the dispatchers have slots for jobs: a job keeps one replica busy, so the
-    others never work.
+    """Yield a message for each stage whose `max_replicas` exceeds `slots`, the number of jobs that the dispatchers run at once.
 
-    Fewer slots than all stages' `max_replicas` together are not an error: stages seldom need their maximum at the same
-    time.
+    A job keeps only one replica of a stage busy, so further replicas would never work. The sum over all stages may exceed
+    `slots`, because stages seldom need their maximum at the same time.
     """
     if application.policy is None:
         return

@@ -7,19 +7,20 @@ from collections.abc import Iterator, Mapping
 
 from deployments.config.view import ServeConfig
 
-NOUNS = {"CPU": "CPUs", "GPU": "GPUs"}
+NOUNS = {"CPU": "CPUs", "GPU": "GPUs"}  # how messages name Ray's resources
 
 
 def lacking_resources(config: ServeConfig, available: Mapping[str, float]) -> Iterator[str]:
-    """Describe each resource of which the initial replicas need more than the cluster has. Resources have Ray's names."""
-    needs: dict[str, dict[str, float]] = {}
+    """Yield a message for each resource of which the initial replicas need more than is `available`. Keys are Ray's, such as GPU."""
+    needs: dict[str, dict[str, float]] = {}  # for each resource, the amount that each deployment needs
     for deployment in config.deployments:
         for resource, amount in deployment.needs.items():
             if total := amount * deployment.first_replicas:
                 needs.setdefault(resource, {})[deployment.place] = total
-    for resource, users in needs.items():
-        needed, there = sum(users.values()), available.get(resource, 0)
-        if needed > there + 1e-6:
-            maximum = [f"{name} {amount:g}" for name, amount in sorted(users.items(), key=lambda user: -user[1])]
-            shown = ", ".join([*maximum[:3], *["…"] * (len(maximum) > 3)])
-            yield f"the config asks for {needed:g} {NOUNS.get(resource, resource)} ({shown}), and there are {there:g}"
+    for resource, by_deployment in needs.items():
+        needed, supply = sum(by_deployment.values()), available.get(resource, 0)
+        if needed > supply + 1e-6:  # tolerates rounding in sums of fractions
+            # The message names the three deployments that need the most.
+            largest_first = [f"{name} {amount:g}" for name, amount in sorted(by_deployment.items(), key=lambda user: -user[1])]
+            shown = ", ".join([*largest_first[:3], *["…"] * (len(largest_first) > 3)])
+            yield f"the config asks for {needed:g} {NOUNS.get(resource, resource)} ({shown}), and there are {supply:g}"

@@ -1,7 +1,8 @@
 """Read serve_config.yaml and find its mistakes before anything starts.
 
-Ray Serve ignores misspelt options and fails late, or never, on values that do not fit together. Checks return messages
-that begin with the option's path, as in `miniature.denoiser.num_replicas`, and name the value and the way out.
+Ray Serve ignores misspelt options, and fails late or never on values that do not fit together. The checks here yield messages
+that begin with the option's path, as in `miniature.denoiser.num_replicas`, and name the value and the fix.
+A builder is the function in `deployments/graph.py` that an application's `import_path` names.
 """
 
 import re
@@ -38,7 +39,7 @@ from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, N
 from deployments.config.shared import coverage_errors, group_errors, shared_errors
 from deployments.config.view import Application, Deployment, ServeConfig, name_of
 
-PRETRAINED_FILES = ("config.json",)  # every model of `transformers` has it; its other files have many names
+PRETRAINED_FILES = ("config.json",)  # marks the folder of a `transformers` model, whose other files vary in name
 
 # For each builder: the type of its args, and the type of each of its deployments' `user_config`.
 BUILDERS: dict[str, tuple[type[BaseModel], dict[str, type[BaseModel]]]] = {
@@ -46,7 +47,7 @@ BUILDERS: dict[str, tuple[type[BaseModel], dict[str, type[BaseModel]]]] = {
     SHARED_BUILDER: (SharedArgs, {SHARED: SharedConfig}),
     API_BUILDER: (ApiArgs, {INGRESS: NoConfig, DISPATCHER: DispatcherConfig, MODERATOR: NoConfig}),
 }
-# Blocks of a deployment in which Serve ignores unknown keys.
+# The sections of a deployment in which Serve ignores unknown keys, each with the schema to check them against.
 BLOCKS: dict[str, type[BaseModel]] = {"ray_actor_options": RayActorOptionsSchema, "autoscaling_config": AutoscalingConfig}
 
 
@@ -57,7 +58,7 @@ class _Replicas(BaseModel):
 
 
 def check_config(path: str | Path) -> dict[str, Any]:
-    """Return the config as the file has it. Raises ConfigError with all its mistakes."""
+    """Check a config file, and return its content. Raises ConfigError with all its mistakes."""
     return dict(read_config(path)[0].content)
 
 
@@ -70,10 +71,12 @@ def read_config(
     """Return the config and its families, which the check has to build anyway. Raises ConfigError like `check_config`.
 
     The families named in `elsewhere` have their folders on other machines, and are not built.
-    A config `in_cluster` may lack keys, and have applications of one's own, which are left out.
+    `in_cluster` is for a config on Kubernetes. Such a config need not require API keys, and may have the operator's own
+    applications, which are ignored.
     """
     file, config = _read(path, in_cluster=in_cluster)
     built = {name: _build(args) for name, args in config.families.items() if name not in elsewhere}
+    # On a single machine, a server that other machines can reach must require API keys.
     exposure = () if in_cluster else _exposure_errors(config, host=config.proxies.http_options.host or LOOPBACK)
     _refuse(file, [*_family_errors(config, built), *exposure])
     return config, tuple(family for family in built.values() if isinstance(family, Family))
@@ -85,7 +88,7 @@ def load_config(path: str | Path, *, in_cluster: bool = False) -> ServeConfig:
 
 
 def _is_foreign(application: Mapping[str, Any]) -> bool:
-    """Return whether an application is an operator's own. A misspelt builder of ours is not."""
+    """Return whether an application is the operator's own, not AIPROD's. A misspelt builder in our module still counts as ours."""
     return not application["import_path"].startswith(API_BUILDER.partition(":")[0])
 
 

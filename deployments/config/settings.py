@@ -1,4 +1,4 @@
-"""Define the schema of serve_config.yaml: the builders' arguments (`args`), and the `user_config` of their deployments."""
+"""Define the schema of serve_config.yaml: each application's `args`, and the `user_config` of its deployments."""
 
 import math
 import os
@@ -21,12 +21,12 @@ from deployments.outgoing import OutgoingPolicy
 from deployments.scheduling.state import JOBS_PER_ROUND
 
 MAX_DAYS = 400  # longest period that analytics can cover
-MIN_DRAFT_HOURS = 168.0  # drafts are stored at least this long by default: somebody must choose among them before one is finished
-HOST_BYTES = 2_000_000_000
+MIN_DRAFT_HOURS = 168.0  # drafts are stored at least this long by default, so that the user has time to choose one to finish
+HOST_BYTES = 2_000_000_000  # the default of `host_bytes`: the RAM for frames and calls that wait in a replica
 HOST = r"(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"  # a URL's host, with an optional port
 PREFIX = r"(?:/[A-Za-z0-9_~-][A-Za-z0-9._~:@-]*)*"  # a path under which a proxy serves the API
-OWN_FOLDERS = ("/v1/", "/docs/", "/playground/")  # the API's own paths, which it could not tell from a prefix
-ORIGIN = re.compile(r"https?://[^/\s?#@,*]+")
+OWN_FOLDERS = ("/v1/", "/docs/", "/playground/")  # the API's own paths; as a prefix they would be ambiguous
+ORIGIN = re.compile(r"https?://[^/\s?#@,*]+")  # a web origin for CORS: scheme and host, without a path
 
 
 class _Strict(BaseModel):
@@ -40,7 +40,7 @@ def _check_stages(named: list[str]) -> list[str]:
 
 
 class CommonArgs(_Strict):
-    """Holds the args that a family has in every architecture."""
+    """Holds the args that every model family has, whatever its architecture."""
 
     name: str = Field(description="The model's name in requests, and that of its application.")
     weights: str | None = Field(

@@ -11,9 +11,10 @@ from deployments.config.view import Application
 
 
 def shared_errors(application: Application[SharedArgs]) -> Iterator[str]:
-    """Find options that a shared process cannot honour."""
+    """Yield a message for each option that a shared process cannot honour."""
     for deployment in application.deployments:
         place = deployment.place
+        # `user_config.prompts` needs the text encoder. A process without a list of `stages` has all stages.
         if deployment.stage_config.prompts and EncodePrompt.stage not in (application.args.stages or [EncodePrompt.stage]):
             yield f"{place}.user_config.prompts: these stages encode no prompts; move them to the process with {EncodePrompt.stage}"
         if (ranks := deployment.ranks) > 1 and len(application.args.families) > 1:
@@ -24,7 +25,10 @@ def shared_errors(application: Application[SharedArgs]) -> Iterator[str]:
 
 
 def group_errors(family: Family, stages: Sequence[str], *, at: str) -> Iterator[str]:
-    """Check that a shared process can use its ranks: its denoiser and refiner must support them, or without these another stage."""
+    """Yield a message if the stages of a shared process with several ranks (GPUs) cannot use those ranks.
+
+    Its denoiser and refiner must support ranks. If the process has neither, another of its stages must.
+    """
     needed = [stage for stage in stages if stage in SAMPLING] or stages_on_ranks(family, stages) or stages[:1]
     for error in dict.fromkeys(filter(None, map(family.sharing_error, needed))):
         yield f"{at}: {error}"
@@ -35,11 +39,12 @@ def coverage_errors(
     processes: Mapping[str, SharedArgs],
     pooled: FamilyArgs | None,
 ) -> Iterator[str]:
-    """Check that each stage of a family is served by exactly one application, and that each of its shared processes
-    serves a stage.
+    """Check that each stage of a family is served by exactly one application, and that no shared process of the family is empty.
 
-    `pooled` are the args of the family's own application, if it has one.
+    `processes` has the args of all shared processes, by application name. `pooled` are the args of the family's own application,
+    which has a deployment for each stage, or None if there is no such application.
     """
+    # The stages of this family in each shared process.
     shared = {name: args.stages_of(family) for name, args in processes.items() for each in args.families if each.name == family.name}
     own = () if pooled is None else pooled.own_stages(family)
     for name, stages in shared.items():

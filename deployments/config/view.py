@@ -1,7 +1,7 @@
 """Give typed, read-only access to the applications and deployments of a serve_config.yaml.
 
-`serve_config.py` checks a file before it becomes such a view. Code that writes a config changes `content` instead,
-which has all of Serve's options.
+`serve_config.py` checks a file before it becomes such a view. The view has only the options that AIPROD reads. So code that writes a
+config edits the raw mapping, `ServeConfig.content`, which has all of Serve's options.
 """
 
 import math
@@ -20,15 +20,19 @@ from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, S
 UNNAMED = "default"  # Serve's name for an application without one
 MAX_AUTO = 100  # max replicas that Serve allows with `num_replicas: auto`
 ACCELERATOR_FRACTION = 1e-3  # how much of an accelerator_type resource Ray reserves for a replica
+# Serve's default ports.
 HTTP_PORT = 8000
 GRPC_PORT = 9000
 
-Written = Mapping[str, Any]
+Written = Mapping[str, Any]  # a part of the config as the YAML file has it
 Args = TypeVar("Args", bound=BaseModel)
 
 
 class _Options(BaseModel):
-    """Parses those of Serve's options that AIPROD reads, with Serve's defaults. A null value counts as left out."""
+    """Is the base of the classes below, which mirror the Serve options that AIPROD reads, with Serve's defaults.
+
+    A null value counts as omitted.
+    """
 
     model_config = ConfigDict(extra="ignore", frozen=True, defer_build=True)  # built lazily: replicas import these models, but use none
 
@@ -82,7 +86,7 @@ class ActorOptions(_Options):
 
 
 class Deployment(_Options):
-    """A deployment with the options that Serve will use. `application` is the name of the one that has it."""
+    """A deployment with the options that Serve will use. `application` is the name of the application that it belongs to."""
 
     name: str
     application: str = UNNAMED
@@ -102,6 +106,7 @@ class Deployment(_Options):
 
     @property
     def place(self) -> str:
+        """APPLICATION.DEPLOYMENT, as messages and autoscaling policies name it."""
         return f"{self.application}.{self.name}"
 
     @property

@@ -11,7 +11,8 @@ from deployments.config.defaults import API_BUILDER
 from deployments.config.settings import ApiArgs
 from deployments.storage.stores import Storage, find_or_create_storage, find_storage
 
-DATABASE = "AIPROD_ADMIN_DATABASE"  # an environment variable, set in containers, where the default config is not the server's
+# The environment variable with the database's URL. Containers set it, because there the default config is not the server's.
+DATABASE = "AIPROD_ADMIN_DATABASE"
 
 
 def open_admin(config: Path) -> Storage:
@@ -25,12 +26,13 @@ def find_admin(config: Path) -> Storage | None:
 
 
 def _storage_args(config: Path) -> ApiArgs:
+    """Return the API's args, with the environment's database if the config names no storage. Raises ConfigError."""
     args = _api_args(config)
     if args.database is None and args.data is None:
         args = args.model_copy(update={"database": os.environ.get(DATABASE) or None})
     is_in_kuberay = "KUBERAY_GEN_RAY_START_CMD" in os.environ
     if is_in_kuberay and not (args.database and os.environ.get("AIPROD_PEPPER")):
-        # Going on would create a new database or pepper (the server's secret), whose API keys would open nothing.
+        # Going on would create a new database or a new pepper (the secret that hashes API keys). The server would reject keys made so.
         lacking = "AIPROD_PEPPER" if args.database else DATABASE
         way_out = "run this in a pod with the label aiprod-api=yes"
         raise ConfigError(f"this pod has no {lacking}; {way_out}", field=lacking)
@@ -38,7 +40,7 @@ def _storage_args(config: Path) -> ApiArgs:
 
 
 def _api_args(config: Path) -> ApiArgs:
-    """Read the args of the API alone. A whole check takes seconds for Ray and the models, so only a config with mistakes gets one."""
+    """Read only the API's args. Checking the whole config takes seconds, so that is done only to explain a mistake."""
     content = read_yaml(config, refuse=ConfigError).content
     try:
         (api,) = [each for each in content["applications"] if each["import_path"] == API_BUILDER]

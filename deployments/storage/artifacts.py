@@ -2,14 +2,15 @@
 
     videos/{job}/{attempt}/…        finished files; the job's row names the attempt that completed it
     videos/{job}/uploads/{digest}   files that were sent with the request
-    videos/{job}/stream/{number}    the parts of its stream; in `checked-stream` where the moderator has passed them
-    videos/{job}/notes/{step}       what the next attempt at a step must know of the last one
-    steps/{scope}/{identity}        results of finished steps, those of drafts too; `deployments.results` knows their owners
+    videos/{job}/stream/{number}    the parts of a streamed video; under `checked-stream` once the moderator has passed them
+    videos/{job}/notes/{step}       what a step's earlier attempt has left for its next attempt
+    steps/{scope}/{identity}        cached results of steps; the scope says who may reuse them, and the identity is their hash
     steps/{scope}/{identity}.state  a long step's checkpoint, for the replica that resumes it
     files/{file}                    the requests or the results of a batch
     aiprod-database                 the identity of the job database that these files belong to
 
-A file appears whole or not at all, also in a folder. The user may keep other files anywhere among these.
+A file appears whole or not at all, even in a local folder. The user may keep other files anywhere among these,
+so OWN_ENTRIES and OWN_KEY say which names are ours.
 """
 
 import errno
@@ -43,23 +44,24 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-CHUNK_BYTES = 1 << 20
-PARTS_AT_ONCE = 2  # concurrent 5 MB parts of an upload: each must arrive within the bucket's timeout, also over a slow line
-LINK_SECONDS = 600
-PROBE_BYTES = 1 << 20  # size of the test file; an empty one would fit into a full store
+CHUNK_BYTES = 1 << 20  # the size of the pieces in which a file is read
+PARTS_AT_ONCE = 2  # concurrent 5 MB parts of an upload; few, so that each arrives in time over a slow line
+LINK_SECONDS = 600  # how long a signed link to the bucket is valid
+PROBE_BYTES = 1 << 20  # the size of the file that tests writing; an empty one would fit into a full store
 DELETES_AT_ONCE = 64
-CREATION_TRIES = 5
+CREATION_TRIES = 5  # tries to create a local file, since a concurrent deletion may remove its empty folder
 UNFINISHED = re.compile(r"#\d+$")  # an unfinished file: in a folder, obstore writes KEY#1 and then renames it
 ABANDONED_SECONDS = 3600.0  # an unfinished file of this age has no writer any more
-BATCH_FILES = "files"
-MARKER = "aiprod-database"
+BATCH_FILES = "files"  # the folder of the batches' files
+MARKER = "aiprod-database"  # the key of the file with the job database's identity
 JOB_ID = re.compile(r"video_[0-9a-f]{32}")
-# The names that any release has put directly into each folder.
+# For each top-level folder, the names that any release has put directly into it.
 OWN_ENTRIES = {
     "videos": JOB_ID,
     "steps": re.compile(r"shared|tenant-[0-9a-f]{32}|video_[0-9a-f]{32}"),
     BATCH_FILES: re.compile(r"file-[0-9a-f]{32}(#\d+)?"),
 }
+# Matches every key that any release has written.
 OWN_KEY = re.compile(
     r"""
     videos/[^/]+/ (
@@ -73,6 +75,7 @@ OWN_KEY = re.compile(
     """,
     re.VERBOSE,
 )
+# Thread pools for syncing local files to disk, and for deleting.
 _syncing = ThreadPoolExecutor(32, "sync")
 _deleting = ThreadPoolExecutor(2 * DELETES_AT_ONCE, "delete")
 

@@ -10,10 +10,11 @@ from typing import Any
 import obstore
 from obstore.store import ObjectStore, from_url
 
-# For each kind of bucket: the prefix of its environment variables, as in AWS_ALLOW_HTTP, and the option for its address.
+# For each kind of bucket: the prefix of its environment variables, as in AWS_ALLOW_HTTP, and obstore's option for its address.
 KINDS = {"s3": ("AWS_", "endpoint"), "gcs": ("GOOGLE_", "base_url"), "azure": ("AZURE_", "endpoint")}
-S3_ADDRESS = "AWS_ENDPOINT_URL_S3"  # obstore prefers this variable to the option, and does not accept it as an option
+S3_ADDRESS = "AWS_ENDPOINT_URL_S3"  # obstore lets this variable override the `endpoint` option
 
+# obstore's HTTP client options, which the environment may set: `allow_http` as AWS_ALLOW_HTTP, for example.
 CLIENT_OPTIONS = (
     "allow_http",
     "allow_invalid_certificates",
@@ -39,23 +40,23 @@ CLIENT_OPTIONS = (
 
 @dataclass(frozen=True)
 class Timeouts:
-    """Limits waiting: an attempt fails after `silent_seconds` without data, and no retry begins after `retry_seconds`."""
+    """Limits waiting. An attempt fails after `silent_seconds` without data. No retry begins `retry_seconds` after the first try."""
 
     silent_seconds: int
     retry_seconds: int
 
 
-BRIEF = Timeouts(silent_seconds=10, retry_seconds=1)  # for clients and dispatchers: a bucket that hangs is an error within 12 s
-LONG = Timeouts(silent_seconds=30, retry_seconds=60)  # for results, which would have to be computed again
-# Chosen so that work resumes soon after a network outage. On an old connection TCP backs off ever longer, while a new
-# one is given up after 5 s; and obstore's own pauses grow to 15 s.
+BRIEF = Timeouts(silent_seconds=10, retry_seconds=1)  # for clients and dispatchers: a hung bucket fails within 12 s
+LONG = Timeouts(silent_seconds=30, retry_seconds=60)  # for storing results, which would otherwise have to be computed again
+# These make work resume soon after a network outage. Idle connections are dropped, because TCP backs off ever longer on an old
+# connection, while an attempt to open a new one is given up after 5 s. The pauses are short: obstore's default grows to 15 s.
 IDLE_SECONDS, MAX_RETRIES = 5, 200
 BACKOFF = {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=0.5), "base": 2}
 
 
 def open_bucket(url: str, *, timeouts: Timeouts, endpoint: str | None = None) -> ObjectStore:
     """Open s3://…, gs://… or az://…, at its usual address or another `endpoint`."""
-    if (kind := obstore.parse_scheme(url)) not in KINDS:  # obstore's store in memory
+    if (kind := obstore.parse_scheme(url)) not in KINDS:  # such as obstore's in-memory store
         return from_url(url)
     prefix, address_option = KINDS[kind]
     options: dict[str, Any] = {

@@ -1,6 +1,6 @@
 """Lock the data folder and the job database, so that only one `aiprod serve` uses them.
 
-Clusters lock neither: during an upgrade two of them share the database on purpose.
+A Kubernetes deployment takes neither lock, because during an upgrade two Ray clusters share the database on purpose.
 """
 
 import json
@@ -17,15 +17,15 @@ from deployments.jobs.db.database_url import parse_url, show_url
 from deployments.jobs.db.postgresql_engine import make_postgresql_engine
 from deployments.storage.data_folder import OWNER, claim_file, claim_folder, data_errors, second_server_error
 
-WAY_OUT = "give this one a `database` of its own in the api's args"
+WAY_OUT = "give this one a `database` of its own in the api's args"  # the hint for a second server
 
 
 @contextmanager
 def claim_storage(args: ApiArgs, *, url: str) -> Iterator[None]:
-    """Lock the storage that the args name, for the server at `url`. Raises ConfigError if another server has any of it."""
+    """Lock the storage that the args name, for the server at `url`. Raises ConfigError if another server has locked any of it."""
     database = parse_url(args.database_url)
     with ExitStack() as held:
-        if args.database is None or args.artifacts is None:
+        if args.database is None or args.artifacts is None:  # then the data folder holds one of them
             held.enter_context(claim_folder(args.folder, url=url))
         if database.get_backend_name() == "sqlite":
             held.enter_context(_claim_sqlite(Path(str(database.database)).resolve(), url=url))
@@ -36,6 +36,7 @@ def claim_storage(args: ApiArgs, *, url: str) -> Iterator[None]:
 
 @contextmanager
 def _claim_sqlite(file: Path, *, url: str) -> Iterator[None]:
+    """Lock an SQLite database through a lock file beside it."""
     with data_errors(file.parent):
         make_private_folder(file.parent)
     with claim_file(file.with_name(f"{file.name}-{OWNER}"), url=url, what=f"the job database {file}", way_out=WAY_OUT):
@@ -45,14 +46,14 @@ def _claim_sqlite(file: Path, *, url: str) -> Iterator[None]:
 @contextmanager
 def _claim_postgresql(database: URL) -> Iterator[None]:
     with ExitStack() as held:
-        with suppress(DBAPIError):  # opening the database says what is wrong, or waits for it
+        with suppress(DBAPIError):  # a connection error is handled later, when the database is opened
             if not _lock_postgresql(database, held):
                 raise second_server_error(f"the job database {show_url(database)}", other="", way_out=WAY_OUT)
         yield
 
 
 def _release(connection: Connection) -> None:
-    """Free the lock before the next start can ask for it. A closed connection frees it only a moment later."""
+    """Release the lock explicitly, so that an immediate restart gets it. Closing the connection releases it only a moment later."""
     with suppress(DBAPIError):  # the connection is lost, and the lock with it
         connection.execute(select(func.pg_advisory_unlock_all()))
         connection.rollback()
@@ -66,10 +67,10 @@ def _lock_postgresql(database: URL, held: ExitStack) -> bool:
     connection = engine.connect()
     held.callback(_release, connection)
     name = func.hashtextextended(func.concat("aiprod server ", func.current_schema()), 0)
-    if engine.get_execution_options().get("notifies"):
+    if engine.get_execution_options().get("notifies"):  # false behind a connection pooler
         with connection.begin():
             return bool(connection.scalar(select(func.pg_try_advisory_lock(name))))
-    # A pooler lends its connection for one transaction, and would keep a session's lock after this server has ended.
+    # A pooler would keep a session's lock after this server has ended. So take a transaction's lock, and keep the transaction open.
     is_locked = bool(connection.scalar(select(func.pg_try_advisory_xact_lock(name))))
     connection.execute(text("SET LOCAL idle_in_transaction_session_timeout = 0"))
     return is_locked

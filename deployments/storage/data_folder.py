@@ -14,7 +14,7 @@ OWNER = "server"  # name of the lock file, which contains the server's URL
 
 @contextmanager
 def data_errors(folder: Path) -> Iterator[None]:
-    """Turn the errors of using the folder into ConfigError."""
+    """Turn an OSError from using the folder into a ConfigError."""
     try:
         yield
     except OSError as error:
@@ -34,20 +34,23 @@ def claim_folder(folder: Path, *, url: str) -> Iterator[None]:
 
 @contextmanager
 def claim_file(file: Path, *, url: str, what: str, way_out: str) -> Iterator[None]:
-    """Lock a file that stands for `what`, and write the server's URL into it. The lock ends with the process, however that ends."""
+    """Lock a file, and write the server's URL into it. The lock is released when the process ends, even if it is killed.
+
+    If another server has the lock, raise a ConfigError that names `what` the file protects, and the `way_out`.
+    """
     with data_errors(file.parent):
-        owner = file.open("a+", encoding="utf-8")
-    with owner:
+        lock_file = file.open("a+", encoding="utf-8")
+    with lock_file:
         try:
-            fcntl.flock(owner, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(lock_file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            owner.seek(0)
-            raise second_server_error(what, other=owner.read(), way_out=way_out) from None
+            lock_file.seek(0)
+            raise second_server_error(what, other=lock_file.read(), way_out=way_out) from None
         except OSError:  # a network file system without locks
             pass
         with suppress(OSError):  # a server must start on a full disk, so that videos can be deleted
-            owner.truncate(0)
-            os.write(owner.fileno(), url.encode())
+            lock_file.truncate(0)
+            os.write(lock_file.fileno(), url.encode())
         yield
 
 

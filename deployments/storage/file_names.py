@@ -6,8 +6,8 @@ from urllib.parse import quote
 from aiprod_components.values import AUDIO_TYPES
 from aiprod_components.words import words_in
 
-LONGEST_WORDS, ID_DIGITS = 40, 6
-# file extensions of audio types; other types use their subtype
+LONGEST_WORDS, ID_DIGITS = 40, 6  # characters that a name takes from the prompt, and from the end of the id
+# The file extension of each audio type. Any other media type uses its subtype, such as `mp4`.
 EXTENSIONS = {media_type: extension for extension, media_type in AUDIO_TYPES.items()}
 
 
@@ -23,9 +23,9 @@ def with_extension(name: str, media_type: str) -> str:
 
 
 def describe_name(name: str) -> str:
-    """Return the `content-disposition` header (RFC 6266): shown in the browser, saved under this name.
+    """Return the `content-disposition` header (RFC 6266) that shows a file in the browser, and saves it under this name.
 
-    Clients that know ASCII only, such as curl, get the name without its other letters.
+    Clients that understand only ASCII, such as curl, get the name with its non-ASCII characters removed.
     """
     if name.isascii():
         return f'inline; filename="{name}"'

@@ -1,7 +1,7 @@
 """Make sure that the artifact store and the job database belong together.
 
-Both store the database's identity: the database in a row, and the store in the file MARKER. One may lack it, as after
-an upgrade or an incomplete copy. Then the store is accepted if it has the database's newest files.
+Both record the database's identity, a random id: the database in a row, and the store in the file MARKER. Either side may lack the
+identity, as after an upgrade or an incomplete copy. Then the pair is accepted if the store has one of the database's newest files.
 """
 
 import secrets
@@ -16,14 +16,17 @@ from deployments.jobs.records import COMPLETED
 from deployments.jobs.tables import database_identity, files, jobs
 from deployments.storage.artifacts import MARKER, ArtifactStore, batch_file_key, file_key
 
-PROBED_FILES = 10  # newest videos, and newest uploaded files, that are looked for in the store
+PROBED_FILES = 10  # how many of the newest videos, and of the newest uploads, are looked for in the store
 STORE_ERRORS = (StorageFullError, StoreRefusedError, StoreUnavailableError)
 
+# Inserts an identity unless the database has one, and returns the identity that the database has afterwards.
 ADD_IDENTITY = Upsert(database_identity, lambda new: {"name": database_identity.c.name}, returning=(database_identity.c.name,))
 _is_unexpired = or_(jobs.c.expires_at.is_(None), jobs.c.expires_at > Clock())
+# Selects the output records of the newest completed videos that have not expired.
 NEWEST_VIDEOS = (
     select(jobs.c.output).where(jobs.c.status == COMPLETED, _is_unexpired).order_by(jobs.c.created_at.desc()).limit(PROBED_FILES)
 )
+# Selects the ids of the newest batch files and uploads that have not expired.
 NEWEST_FILES = select(files.c.id).where(files.c.expires_at > Clock()).order_by(files.c.created_at.desc()).limit(PROBED_FILES)
 
 
@@ -35,12 +38,13 @@ class Pairing:
         self._artifacts = artifacts
 
     def start(self, *, adopt_command: str) -> None:
-        """Give both the same identity, and have the database watch its own from now on.
+        """Give the database and the store the same identity. From then on, the database detects if it is replaced.
 
-        Raises ConfigError if they do not belong together, and the store's errors if it cannot be asked at the first start.
+        Raises ConfigError if they do not belong together; its message suggests `adopt_command`.
+        At the very first start, an error of the store is raised too.
         """
         try:
-            marked = self._read_marker()  # read first: a process that starts at the same time writes it last
+            marked = self._read_marker()  # read first, because a process that starts at the same time writes the marker last
         except STORE_ERRORS:
             self._database.identity = self._database.read_identity()
             if self._database.identity is None:
@@ -69,7 +73,7 @@ class Pairing:
             raise ConfigError(f"{error}; name the server's config with --config", field="config")
 
     def adopt(self) -> None:
-        """Make the store this database's, whatever either has."""
+        """Pair the store with this database, even if the store belonged to another one."""
         self._artifacts.put(MARKER, self._add_identity(None).encode())
 
     def _find_error(self, own: str | None, marked: str | None) -> str | None:

@@ -22,17 +22,19 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-OS_ERROR = re.compile(r"\(os error (\d+)\)")
-# Transient errors, although their status blames the client or their text names a quota.
+OS_ERROR = re.compile(r"\(os error (\d+)\)")  # captures the errno from a message of obstore
+# Matches transient errors that would otherwise look permanent, because they have a 4xx status or their text names a quota.
 TRANSIENT = re.compile(r"code: (408|429|499)\b|\b(RequestTimeout|IncompleteBody|BadDigest|SlowDown)\b")
 FULL = re.compile(r"code: 507\b|QuotaExceeded|StorageFull|quota is reached|storage.cap.exceeded")
+# Matches errors that no retry can fix, such as missing permissions, a missing bucket or a wrong configuration.
 REFUSAL = re.compile(
     r"status code: (40[0-35-7]|41[0134]|451|501|505)\b"
     r"|\(code: (40[13]|AccessDenied)\)"  # for one file in a bulk deletion
     r"|NoSuchBucket|ContainerNotFound|bucket does not exist|incorrectly configured region"
-    r"|BlobImmutable|BlobArchived"  # Azure's, with the status of a conflict
-    r"|InvalidCertificate|BadScheme"  # the latter: http:// without AWS_ALLOW_HTTP
+    r"|BlobImmutable|BlobArchived"  # Azure sends these with status 409
+    r"|InvalidCertificate|BadScheme"  # BadScheme: an http:// address without AWS_ALLOW_HTTP
 )
+# The exception types and errno values that mean the same.
 REFUSAL_TYPES = (PermissionDeniedError, UnauthenticatedError, NotSupportedError, PermissionError)
 REFUSAL_NUMBERS = (
     errno.EACCES,
@@ -52,6 +54,7 @@ UNREACHABLE = "the artifact store cannot be reached now; try again in a few seco
 
 @contextmanager
 def translate_errors(key: str) -> Iterator[None]:
+    """Turn the block's errors into one of the four. `key` names the file, for the log."""
     try:
         yield
     except (BaseError, OSError) as error:
@@ -59,7 +62,7 @@ def translate_errors(key: str) -> Iterator[None]:
 
 
 def refused(key: str, error: Exception) -> StoreRefusedError:
-    """Log the error, and return one for clients, who need not know the bucket."""
+    """Log the error's details, and return an error for clients that does not reveal the bucket."""
     log.error("the artifact store refuses %s: %s", key, error)
     return StoreRefusedError(
         "the server's artifact store refuses to read, write or delete files; only the server's operator can correct this"

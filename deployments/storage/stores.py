@@ -30,33 +30,33 @@ from deployments.storage.buckets import BRIEF
 from deployments.storage.data_folder import OWNER, data_errors
 from deployments.storage.pairing import Pairing
 
-PEPPER_BYTES = 32
+PEPPER_BYTES = 32  # the length of the pepper, the server's secret, with which API keys are hashed
 OWN_NAMES = ("artifacts", "loras", "pepper", OWNER)  # what we put into a data folder, beside the database
-USUAL_MODE = 0o755  # permissions of a folder that nobody has shared on purpose
+USUAL_MODE = 0o755  # a folder's default permissions; any others were set on purpose
 
 
 @dataclass(frozen=True)
 class Storage:
-    """Holds the stores of one server. Their methods block: call them in a thread."""
+    """Holds the stores of one server. All but `artifacts` are views of the `database`. Their methods block: call them in a thread."""
 
     database: Database
     jobs: JobStore
     batches: BatchStore
-    files: FileStore
-    live: LiveJobs
-    ended: EndedJobs
-    acts: ActLog
-    outbox: Outbox
-    gauges: GaugeReader
+    files: FileStore  # the records of uploaded files and batch files
+    live: LiveJobs  # queries about unfinished and recent jobs
+    ended: EndedJobs  # queries about ended jobs, such as usage reports
+    acts: ActLog  # the log of operators' actions
+    outbox: Outbox  # the webhooks to deliver
+    gauges: GaugeReader  # the counts for Prometheus' gauges
     keys: KeyStore
     tenants: TenantStore
-    leftovers: Leftovers
+    leftovers: Leftovers  # where in the artifact store a crash may have left orphaned files
     artifacts: ArtifactStore
     pepper: bytes
-    reserve_bytes: int | None = None
+    reserve_bytes: int | None = None  # the free disk space below which new work is refused; None for the default
 
     def measure_disks(self) -> dict[str, Space]:
-        """Return the space of `database` and `artifacts`, where they are on this machine's disks."""
+        """Return the disk space of the stores `database` and `artifacts`, leaving out a store that is not on a local disk."""
         sqlite = self.database.space
         spaces = {
             "database": None if sqlite is None else sqlite.measure(self.reserve_bytes),
@@ -65,11 +65,11 @@ class Storage:
         return {store: space for store, space in spaces.items() if space is not None}
 
     def check_space(self, upload_bytes: int = 0) -> None:
-        """Raise StorageFullError if new work, with its uploads, would take from a disk's reserve."""
+        """Raise StorageFullError if new work and its uploads would leave a disk with less free space than its reserve."""
         for store, space in self.measure_disks().items():
             added = upload_bytes if store == "artifacts" else 0
             space.require(space.reserve + added, store=store)
-        if self.database.space is not None:  # only now, or it would take what accepted jobs need
+        if self.database.space is not None:  # only after the check, or the spare could take space that accepted jobs need
             self.database.space.keep_spare()
 
     def webhook_secret(self, tenant: str) -> str:

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from aiprod_components.errors import StoreUnavailableError
 
-THREADS = 32  # this many because they mostly wait
+THREADS = 32  # many, because they mostly wait for I/O
 WAIT_SECONDS = 120.0  # default timeout: enough for the largest upload over a slow line
 
 T = TypeVar("T")
@@ -18,7 +18,7 @@ _threads = ThreadPoolExecutor(THREADS, "artifact-store")
 
 
 async def in_store_thread(call: Callable[..., T], /, *arguments: object, seconds: float | None = WAIT_SECONDS) -> T:
-    """Call a function in one of these threads. Raises StoreUnavailableError after `seconds`, the wait for a thread included."""
+    """Call a function in one of these threads. Raises StoreUnavailableError after `seconds`, which include waiting for a free thread."""
     try:
         async with asyncio.timeout(seconds):
             return await asyncio.get_running_loop().run_in_executor(_threads, partial(copy_context().run, call, *arguments))

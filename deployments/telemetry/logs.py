@@ -1,8 +1,8 @@
 """Create the loggers of the server's modules, and add the fields that say which job a line is about.
 
-Ray Serve writes JSON lines with `logging_config: {encoding: JSON}` or RAY_SERVE_LOG_ENCODING=JSON, including all extra
-attributes of a record. Here these are `job` (Serve removes `job_id`, which is Ray's), `attempt`, `trace_id` and `step`.
-Never log a prompt.
+With `logging_config: {encoding: JSON}` or RAY_SERVE_LOG_ENCODING=JSON, Ray Serve writes JSON lines that include a record's extra
+attributes. We add `job`, `attempt`, `trace_id` and `step`. The first is not called `job_id`, because Serve takes that for Ray's
+own job id and removes it. Never log a prompt.
 """
 
 import logging
@@ -13,19 +13,20 @@ from contextvars import ContextVar
 from logging.handlers import MemoryHandler
 from typing import Any
 
-SERVE_LOGGER = "ray.serve"  # Serve sets its handlers up in every replica
-INNER_CALL = re.compile(r"CALL \w+ OK ")
+SERVE_LOGGER = "ray.serve"  # Serve attaches its handlers to this logger in every replica
+INNER_CALL = re.compile(r"CALL \w+ OK ")  # Serve's access log line for a successful call between deployments
+# The fields of the current `log_context`.
 _fields: ContextVar[Mapping[str, str]] = ContextVar("log_fields", default={})  # noqa: B039 never changed in place
 
 
 def logger(module: str) -> logging.Logger:
-    """Return a module's own logger, below Serve's: `log = logger(__name__)` in api/ingress.py is `ray.serve.aiprod.api.ingress`."""
+    """Return a module's logger, as a child of Serve's. For example, api/ingress.py gets `ray.serve.aiprod.api.ingress`."""
     return logging.getLogger(f"{SERVE_LOGGER}.aiprod.{module.removeprefix('deployments.')}")
 
 
 @contextmanager
 def log_context(**fields: str) -> Iterator[None]:
-    """Add these fields to every record made inside, also by tasks and copied contexts that start there."""
+    """Add these fields to every log record made in the block, including those of tasks that the block starts."""
     token = _fields.set({**_fields.get(), **fields})
     try:
         yield
@@ -49,7 +50,7 @@ def _is_worth_a_line(record: logging.LogRecord) -> bool:
 
 
 def _format_stderr_like_file(serve: logging.Logger) -> None:
-    """Write JSON to stderr too where the log file has it: Serve writes text there, and in a pod stderr is what log collectors read."""
+    """Format stderr as JSON if Serve's log file is JSON. Serve always writes text to stderr, but in a pod log collectors read stderr."""
     for file in [handler for handler in serve.handlers if isinstance(handler, MemoryHandler)]:
         for stream in [handler for handler in serve.handlers if type(handler) is logging.StreamHandler]:
             if file.target is not None and file.target.formatter is not stream.formatter:  # for text they share one

@@ -1,17 +1,18 @@
 """Declare all Prometheus metrics. No label may contain a tenant or a prompt.
 
-The metrics bypass Ray's exporter, which only estimates the sums of histograms, adds a prefix to names, and changes its
-ports.
+The metrics bypass Ray's exporter, because it only estimates the sums of histograms, adds a prefix to names, and changes its ports.
 """
 
 from dataclasses import dataclass
 from typing import Literal
 
-# Each series gets one of these labels, which names the process that counts it.
+# The series of a counter or histogram get one of these two labels. Its value names the process that has counted them.
 DISPATCHER = "dispatcher"
 INGRESS = "ingress"
+# The upper bounds of histogram buckets: for durations, and for batch sizes.
 SECONDS = (0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0)
 SIZES = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
+# The kinds of defect that the technical check of a finished video can report.
 FINDING_KINDS = ("black", "no_motion", "flicker", "cut", "silence", "first_frame", "low_quality")
 
 

@@ -1,6 +1,7 @@
 """Hold the counters and histograms of one dispatcher or ingress, and merge those of several processes.
 
-Each series has its process's name as a label, since its values start at zero with that process.
+Each series has its process's name as a label, because its values restart at zero when that process restarts.
+`Family` is Prometheus' metric family here, all series of one metric, and not a model family.
 """
 
 import time
@@ -14,7 +15,7 @@ from deployments.telemetry.metric_table import UPTIME, Metric
 
 
 class Registry:
-    """Holds the counters and histograms of one process. Thread-safe."""
+    """Holds the counters and histograms of one process. Thread-safe. `label` is the key of the label that names the process."""
 
     def __init__(self, metrics: Sequence[Metric], *, label: str) -> None:
         self._label = label
@@ -29,7 +30,7 @@ class Registry:
             uptime.set_function(lambda: time.monotonic() - started_at)
 
     def start(self, series: Iterable[tuple[Metric, dict[str, str]]]) -> None:
-        """Create series with the value 0, unless they exist."""
+        """Create these series with the value 0 unless they exist, so that Prometheus can see their first increase."""
         for metric, labels in series:
             instruments = self._counters if metric.kind == "counter" else self._histograms
             instruments[metric].labels(**labels)
@@ -41,7 +42,7 @@ class Registry:
         self._histograms[metric].labels(**labels).observe(max(value, 0.0))
 
     def collect(self, name: str) -> list[Family]:
-        """Return all series with `name` as their process, as plain data that can be sent to another process."""
+        """Return all series, labelled with the process's `name`, as plain data that can be sent to another process."""
         return [_named(family, {self._label: name}) for family in self._registry.collect()]
 
 

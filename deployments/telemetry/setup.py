@@ -5,6 +5,9 @@ from deployments.telemetry.span_export import exporter
 
 
 def start() -> None:
-    """Add job fields to log records, and create the exporter: with a collector it imports the SDK, which no request should wait for."""
+    """Add job fields to log records, and create the span exporter.
+
+    The exporter is created now because that may import OpenTelemetry's SDK, which would delay the first request.
+    """
     logs.install()
     exporter()

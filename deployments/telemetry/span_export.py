@@ -19,12 +19,12 @@ if TYPE_CHECKING:
 
 log = logger(__name__)
 
-ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
+ENDPOINTS = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")  # either of these variables turns the export on
 PROTOCOLS = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")  # the first of these variables that is set counts
-NANO = 1_000_000_000
+NANO = 1_000_000_000  # nanoseconds per second
 FLUSH_SECONDS = 2.0  # time to send the remaining spans when a process ends
 
-_creating = threading.Lock()  # without it the cache lets two threads create an exporter each
+_creating = threading.Lock()  # without this lock, `lru_cache` lets two threads each create an exporter
 
 
 def exporter() -> "Exporter | None":
@@ -57,8 +57,8 @@ def _is_otlp_wanted() -> bool:
 
 def flush() -> None:
     """Send the remaining spans. A process calls this before it ends."""
-    if (to := exporter()) is not None:
-        to.flush()
+    if (span_exporter := exporter()) is not None:
+        span_exporter.flush()
 
 
 class Exporter:

@@ -4,22 +4,22 @@ Names follow OpenTelemetry's conventions for generative AI where those have one,
 test compares the `gen_ai.` names with the conventions that the SDK ships. No value may contain a prompt or a tenant.
 """
 
-SERVICE = "aiprod"
+SERVICE = "aiprod"  # the default `service.name`
 
-# Spans. The span of a request has the name of its route or RPC.
-JOB = "generate_content {model}"  # operation and model, as the conventions want it
-QUEUE = "queue"
-ATTEMPT = "attempt"
-ASSIGN = "assign"
-STEP = "step {step}"
-QUEUED = "queued"
-FETCH = "fetch"
-PREPARE = "prepare"
-RUN = "run"
-BATCH = "steps {first}-{last}"
-FINISH = "finish"
-PUBLISH = "publish"
-WEBHOOK = "webhook"
+# The names of spans. A request's own span is not listed: it is named after its route or RPC.
+JOB = "generate_content {model}"  # a whole job; the conventions ask for the operation and the model
+QUEUE = "queue"  # the job's wait for a dispatcher
+ATTEMPT = "attempt"  # one attempt at the job
+ASSIGN = "assign"  # from the claim until the job is planned and its uploads are read
+STEP = "step {step}"  # one step of the plan; the next seven spans are nested in it
+QUEUED = "queued"  # the step's wait for its stage
+FETCH = "fetch"  # fetching the step's inputs
+PREPARE = "prepare"  # host work before the device's
+RUN = "run"  # the work on the device
+BATCH = "steps {first}-{last}"  # a range of denoising steps within RUN
+FINISH = "finish"  # host work after the device's, such as encoding
+PUBLISH = "publish"  # storing the finished video in the artifact store
+WEBHOOK = "webhook"  # one try at delivering a webhook
 
 # Attributes of the conventions for generative AI.
 OPERATION = "gen_ai.operation.name"

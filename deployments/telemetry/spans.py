@@ -12,7 +12,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 @dataclass(frozen=True)
 class TraceContext:
-    """Holds the ids of a span, for its children. Spans that are not `sampled` are not exported."""
+    """Identifies a span, so that its children can refer to it. Spans whose context is not `sampled` are not exported."""
 
     trace_id: str
     span_id: str
@@ -29,11 +29,15 @@ class TraceContext:
         return cls(secrets.token_hex(16), secrets.token_hex(8), sampled)
 
     def child(self, *names: object) -> "TraceContext":
-        """Return the context of a child span. The same names always give the same id; without names it is random."""
+        """Return the context of a child span.
+
+        The child's id is a hash of this span's id and the `names`, so any process derives the same id. Without names it is random.
+        """
         span_id = hashlib.sha256("/".join(map(str, (self.span_id, *names))).encode()).hexdigest()[:16] if names else secrets.token_hex(8)
         return TraceContext(self.trace_id, span_id, self.sampled)
 
     def __str__(self) -> str:
+        """Format the context as a W3C traceparent header."""
         return f"00-{self.trace_id}-{self.span_id}-{'01' if self.sampled else '00'}"
 
 
@@ -47,6 +51,6 @@ class Span:
     start: float
     end: float
     attributes: Mapping[str, Any] = field(default_factory=dict)
-    events: Sequence[tuple[str, float]] = ()
+    events: Sequence[tuple[str, float]] = ()  # each event's name and time
     error: str | None = None
-    kind: str = "internal"
+    kind: str = "internal"  # OpenTelemetry's SpanKind, in lower case

@@ -11,11 +11,12 @@ from deployments.telemetry import span_names
 from deployments.telemetry.spans import Span, TraceContext
 from deployments.telemetry.traces import is_recorded, record
 
-Mark = tuple[int, int, int, float]  # a run of denoising steps: its first, its last, the total number, and a timestamp
+# A range of denoising steps that has finished: its first step, its last step, the total number of steps, and the time of its end.
+Mark = tuple[int, int, int, float]
 
 
 class StepSpans:
-    """Wraps the work on a step as a context manager. If the trace is sampled, it records the spans on exit, also after an error."""
+    """Times the work on one step, as a context manager. If the trace is sampled, it records the spans on exit, also after an error."""
 
     def __init__(self, traceparent: str | None, job: str, *, step: str, stage: str, replica: str) -> None:
         parent = TraceContext.parse(traceparent)
@@ -27,17 +28,18 @@ class StepSpans:
             span_names.STAGE: stage,
             span_names.REPLICA: replica,
         }
-        self._started, self._queued = time.time(), 0.0
-        self._phases: list[tuple[str, float, float]] = []
-        self._work: Work | None = None
-        self.marks: Sequence[Mark] = ()
+        self._started, self._queued = time.time(), 0.0  # when the work began, and the seconds that it waited before
+        self._phases: list[tuple[str, float, float]] = []  # each phase's name, start and end
+        self._work: Work | None = None  # the step's tokens and network calls
+        self.marks: Sequence[Mark] = ()  # set by the caller; each mark becomes a span
 
     @property
     def are_wanted(self) -> bool:
+        """Whether the spans will be exported."""
         return self._parent is not None
 
     def begin(self, *, queued: float, work: Work | None) -> None:
-        """Note the start of the work. `queued`: seconds since all inputs were ready."""
+        """Record the start of the work. `queued` is the seconds that the step has waited since all its inputs were ready."""
         self._started, self._queued, self._work = time.time(), queued, work
 
     @contextmanager

@@ -1,8 +1,8 @@
-"""Record the spans of requests and jobs. A job's row stores the trace that it belongs to.
+"""Record the spans of requests and jobs. A job's database row stores the W3C traceparent of the request that created it.
 
-The ids of a job's span and of its attempts' spans are derived from the row, not random. So any process that continues a
+The ids of a job's span and of its attempts' spans are derived from that row, not random. So any process that continues a
 job after a crash adds to the same trace, and the job's own span is written once, at its end. OpenTelemetry's context
-managers could do neither.
+managers allow neither, so spans are built here as plain data.
 """
 
 import secrets
@@ -19,8 +19,8 @@ from deployments.telemetry.spans import Span, TraceContext
 
 def record(span: Span) -> None:
     """Queue a span for export, if its trace is sampled. Never blocks."""
-    if span.context.sampled and (to := exporter()) is not None:
-        to.take(span)
+    if span.context.sampled and (span_exporter := exporter()) is not None:
+        span_exporter.take(span)
 
 
 def is_recorded(context: TraceContext | None) -> bool:
@@ -39,17 +39,18 @@ def attempt_context(traceparent: str | None, job_id: str, attempt: int) -> Trace
     return None if job is None else job.child("attempt", attempt)
 
 
+# The context of the request that is being answered.
 _current: ContextVar[TraceContext | None] = ContextVar("trace", default=None)
 
 
 def current() -> TraceContext:
-    """Return the context of the current request. Outside of one it is a new trace that is not exported, so that logs have an id."""
+    """Return the context of the current request. Outside a request, return a new unsampled trace, so that logs still have an id."""
     return _current.get() or TraceContext.new(sampled=False)
 
 
 @dataclass
 class Request:
-    """The name, attributes and error of a request's span. Its protocol says what counts as an error."""
+    """Holds the name, attributes and error of a request's span. The HTTP or gRPC handler updates them while it answers."""
 
     name: str
     attributes: dict[str, Any]
@@ -71,8 +72,8 @@ def answering(traceparent: str | None, name: str, attributes: Mapping[str, Any])
 
 
 def _begin(parent: TraceContext | None, name: str) -> TraceContext:
-    to = exporter()
-    if to is None:
+    span_exporter = exporter()
+    if span_exporter is None:
         return parent or TraceContext.new(sampled=False)
     trace_id = TraceContext.new(sampled=False).trace_id if parent is None else parent.trace_id
-    return TraceContext(trace_id, secrets.token_hex(8), to.samples(trace_id, parent, name))
+    return TraceContext(trace_id, secrets.token_hex(8), span_exporter.samples(trace_id, parent, name))

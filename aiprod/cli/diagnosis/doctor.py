@@ -25,9 +25,10 @@ from aiprod_components.miniature.advice import FOR_SCENES
 from deployments.config.settings import ApiArgs
 from deployments.version import find_version
 
-PACKAGES = ("torch", "ray", "av", "transformers", "diffusers", "xformers")
+PACKAGES = ("torch", "ray", "av", "transformers", "diffusers", "xformers")  # the packages whose versions are reported
 MEGABYTE, GIGABYTE = 1e6, 1e9  # in bytes
-# The sandboxed media decoders to test, with their arguments. Uploads, `aiprod data check` and `aiprod data split` use them.
+# The media decoders that are tested in the sandbox: each function's name, with its arguments.
+# Uploads, `aiprod data check` and `aiprod data split` use these decoders.
 READERS: dict[str, dict[str, object]] = {
     "read_whole_image": {},
     "check_footage": {},
@@ -40,29 +41,24 @@ READERS: dict[str, dict[str, object]] = {
 
 @dataclass(frozen=True)
 class Report:
-    """Holds what `aiprod doctor` found. Sizes are in bytes; None means missing or unknown.
+    """Holds what `aiprod doctor` found. Sizes are in bytes; None means missing or unknown."""
 
-    `free` is the free disk space for each of `folders`. `extras` lists the missing packages of each optional install. `weights` has the
-    file size of each network, by model family; it is empty for a family that ships no weights. `mismatches` says why an installed package
-    cannot be used. `decoder_error` says why the sandbox cannot read an intact image or video.
-    """
-
-    device: str
+    device: str  # the GPU's name, or the device type
     device_memory: int | None
-    memory: int | None
-    folders: dict[str, str]
-    free: dict[str, int]
-    server: str
+    memory: int | None  # total RAM
+    folders: dict[str, str]  # the paths where "videos" and "models" are stored
+    free: dict[str, int]  # the free disk space for each of `folders`
+    server: str  # the URL at which a server was looked for
     is_server_ready: bool
-    server_answers: bool
-    extras: dict[str, list[str]]
-    versions: dict[str, str | None]
-    attention: str
-    threads: int
-    libx264: bool
-    decoder_error: str | None
-    weights: dict[str, dict[str, int | None]]
-    mismatches: dict[str, str]
+    server_answers: bool  # true also for a server that is not ready yet
+    extras: dict[str, list[str]]  # the missing packages of each optional install
+    versions: dict[str, str | None]  # by package
+    attention: str  # the attention backend that would be used
+    threads: int  # torch's CPU threads
+    libx264: bool  # whether the H.264 encoder is available
+    decoder_error: str | None  # why the sandbox cannot decode an intact image or video
+    weights: dict[str, dict[str, int | None]]  # each network's file size, by model family; empty if the family ships no weights
+    mismatches: dict[str, str]  # why an installed package cannot be used, by package
 
 
 def examine() -> Report:
@@ -83,6 +79,7 @@ def examine() -> Report:
         server=server,
         is_server_ready=is_ready,
         server_answers=answers,
+        # EXTRAS maps each optional package to the extra that installs it.
         extras={extra: [name for name, own in EXTRAS.items() if own == extra and not find_spec(name)] for extra in EXTRAS.values()},
         versions={
             "aiprod": find_version(),

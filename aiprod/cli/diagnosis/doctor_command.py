@@ -16,34 +16,35 @@ from aiprod_components.errors import InvalidRequestError
 if TYPE_CHECKING:
     from aiprod.cli.gpu_check.named_model import NamedModel
 
-REPORT = Path("aiprod-gpu-report.json")  # the default file for the report of --gpu
+DEFAULT_REPORT = Path("aiprod-gpu-report.json")  # the default file for the report of --gpu
 # The help texts of --model and --request.
-MODEL = "With --gpu, measure this model's default video instead of the small ones: a short name, ORG/NAME, or a folder."
-REQUEST = "A field in which the request to --model differs from the default one, such as num_inference_steps=4. Can be repeated."
+MODEL_HELP = "With --gpu, measure this model's default video instead of the small ones: a short name, ORG/NAME, or a folder."
+REQUEST_HELP = "A field in which the request to --model differs from the default one, such as num_inference_steps=4. Can be repeated."
 
 
 def doctor(
     gpu: Annotated[bool, typer.Option("--gpu", help="Check and time every kernel and option on the GPUs; exit 1 if one fails.")] = False,
-    out: Annotated[Path | None, typer.Option(help=f"The report of --gpu, to attach to a bug. [default: {REPORT}]")] = None,
+    out: Annotated[Path | None, typer.Option(help=f"The report of --gpu, to attach to a bug. [default: {DEFAULT_REPORT}]")] = None,
     only: Annotated[str | None, typer.Option(help="Only the checks of --gpu with this text in their names, such as attention.")] = None,
     as_json: AsJson = False,
-    model: Annotated[str | None, typer.Option(help=MODEL)] = None,
+    model: Annotated[str | None, typer.Option(help=MODEL_HELP)] = None,
     arg: FamilyArg = None,
-    request: Annotated[list[str] | None, typer.Option(metavar="FIELD=VALUE", help=REQUEST)] = None,
+    request: Annotated[list[str] | None, typer.Option(metavar="FIELD=VALUE", help=REQUEST_HELP)] = None,
 ) -> None:
     """Show what this machine has: device, memory, disk, a running server, extras and versions."""
-    if not model and (needing := "--arg" if arg else "--request" if request else None):
-        raise InvalidRequestError(f"{needing} needs --model; add that, or leave it out", field="model")
+    # Refuse options that have no effect without --model. The check for --gpu below does the same.
+    if not model and (dependent_option := "--arg" if arg else "--request" if request else None):
+        raise InvalidRequestError(f"{dependent_option} needs --model; add that, or leave it out", field="model")
     if gpu:
         from aiprod.cli.gpu_check import default_file
 
-        file = out or default_file(REPORT)
+        file = out or default_file(DEFAULT_REPORT)
         check_output(file)
         named = _fetch_model(model, arg or [], request or []) if model else None
         _check_gpus(file, only=only or "", model=named, as_json=as_json)
         return
-    if needing := "--out" if out else "--only" if only else "--model" if model else None:
-        raise InvalidRequestError(f"{needing} needs --gpu; add that, or leave it out", field="gpu")
+    if dependent_option := "--out" if out else "--only" if only else "--model" if model else None:
+        raise InvalidRequestError(f"{dependent_option} needs --gpu; add that, or leave it out", field="gpu")
     from aiprod.cli.diagnosis.doctor import examine, facts_of
 
     report = examine()

@@ -26,7 +26,7 @@ def describe_mismatch() -> str | None:
 
 
 def _check_extension(package: Path) -> str | None:
-    """Load the compiled extension, since xFormers' own import hides the loader's error."""
+    """Load xFormers' compiled extension, and return why that fails, or None. Importing xFormers would hide the loader's error."""
     extension = next(package.glob("_C*.so"), None)
     if extension is None:
         return None
@@ -40,6 +40,7 @@ def _check_extension(package: Path) -> str | None:
 
 
 def _check_attention() -> str | None:
+    """Return why xFormers' attention kernels are unavailable, or None."""
     try:
         operators = import_module("xformers.ops")
     except (ImportError, OSError, RuntimeError) as error:

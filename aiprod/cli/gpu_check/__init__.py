@@ -37,16 +37,17 @@ SHORTEST_SECRET = 6  # characters; a shorter value, such as `false`, is a settin
 
 @dataclass
 class Report:
-    """Holds the content of the report file. `fault` says why no check could run. `card` has the speeds of the first measured GPU."""
+    """Holds the content of the report file."""
 
     machine: Machine | None = None
-    fault: str | None = None
-    seconds: float = 0.0
+    fault: str | None = None  # why no check could run
+    seconds: float = 0.0  # the duration of all checks so far
     checks: list[Result] = field(default_factory=list[Result])
-    card: MeasuredGPU | None = None
+    card: MeasuredGPU | None = None  # the speeds of the first GPU that was measured
 
     @property
     def is_well(self) -> bool:
+        """Whether the checks could run, and none has failed."""
         return self.fault is None and all(check.verdict != FAILED for check in self.checks)
 
     def add(self, result: Result) -> None:
@@ -65,7 +66,7 @@ class Report:
 
 
 def default_file(usual: Path) -> Path:
-    """Return the default path of the report: `usual`, or a numbered name if that holds anything but an unedited report."""
+    """Return the default path of the report: `usual`, or a numbered name if another file or an edited report is at that path."""
     return next(path for path in numbered(usual) if not os.path.lexists(path) or _is_unedited(path))
 
 

@@ -1,7 +1,7 @@
 """Define the checks of `aiprod doctor --gpu` (`CHECKS`), and the `Checker` that runs them in a child process.
 
-Most checks compute a result twice, with an optimization and with a plain reference, and compare the two. Models are checked as they are
-served: a family's stages, built with a config's options, run the steps of a request.
+Most checks compute a result twice, with an optimization and with a plain reference, and compare the two.
+A model is checked the way a server runs it: its stages are built with a config's options, and run the steps of a request.
 """
 
 import gc
@@ -60,14 +60,15 @@ from deployments.version import find_version
 
 # The packages whose versions the report lists, in addition to those of `aiprod doctor`.
 KERNELS = ("diffusers", "triton", "flash-attn", "flash-attn-3", "flash-attn-4", "sageattention")
-VISIBLE = "CUDA_VISIBLE_DEVICES"
-VARIABLES = (VISIBLE, CHOICE, *ALLOCATOR)  # the only environment variables that the report includes
-COMPILING = ("cpu", "cuda", "mps", "xpu")  # the device types that torch.compile supports
+VISIBLE_DEVICES = "CUDA_VISIBLE_DEVICES"
+VARIABLES = (VISIBLE_DEVICES, CHOICE, *ALLOCATOR)  # the only environment variables that the report includes
+COMPILABLE_DEVICES = ("cpu", "cuda", "mps", "xpu")  # the device types that torch.compile supports
 LOUDNESS_WINDOW = 2048  # audio samples that are averaged before two waveforms are compared
-# Tolerances for the relative error. After a few layers, rounding causes about a third of each; a wrong kernel is off by about 1.
-FLOAT32 = 0.02  # GPUs compute it in TF32, with 10 bits of mantissa, and frames are rounded to 8 bits
+# The largest relative error that passes, for each precision.
+# After a few layers, rounding causes about a third of the tolerance; a wrong kernel causes an error of about 1.
+FLOAT32 = 0.02  # GPUs compute float32 in TF32, with 10 bits of mantissa, and frames are rounded to 8 bits
 BFLOAT16 = 0.1  # 7 bits of mantissa
-NARROW = 0.4  # FP8 has 3 bits of mantissa, and SageAttention quantizes to 8 bits in total
+NARROW = 0.4  # for 8-bit formats: FP8 has 3 bits of mantissa, and SageAttention quantizes to 8 bits in total
 
 Options = Mapping[str, Any]
 Results = Iterator[tuple[str, Tensor]]
@@ -75,7 +76,7 @@ Work = Callable[[], Results]  # runs one side of a comparison, and yields its na
 
 
 class Check(Protocol):
-    """Compares an optimized computation with the plain one that `reference` names."""
+    """Compares an optimized computation with a plain one. `reference` is the plain one's label in the report."""
 
     @property
     def tolerance(self) -> float: ...
@@ -90,10 +91,10 @@ class Check(Protocol):
 
 @dataclass(frozen=True)
 class Kernel:
-    """Checks a single operation. `forms` returns its optimized and its plain implementation."""
+    """Checks a single operation. `forms` returns two functions: the optimized implementation and the plain one."""
 
     forms: Callable[[CheckContext], tuple[Callable[[], Tensor], Callable[[], Tensor]]]
-    tolerance: float = FLOAT32  # one rounding to bfloat16 stays below that too
+    tolerance: float = FLOAT32  # one rounding to bfloat16 stays within this tolerance too
     reference: str = "plain PyTorch"
 
     def prepare(self, context: CheckContext) -> tuple[Work, Work]:
@@ -102,15 +103,16 @@ class Kernel:
 
 
 def _fused(kernel: fused.Kernel[..., Any], context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
+    """Return a fused kernel's Triton and PyTorch implementations, each bound to test inputs."""
     need_triton(kernel, context)
-    if error := kernel.find_error(context.device, torch.bfloat16):  # of all its variants and results
+    if error := kernel.find_error(context.device, torch.bfloat16):  # tests all variants and results of the kernel
         raise ConfigError(f"replicas fall back to plain PyTorch: {error}")
 
     def last_result(form: Callable[..., Any], given: tuple[Any, ...]) -> Tensor:
         made = form(*given)
         return made if isinstance(made, Tensor) else made[-1]
 
-    trial = partial(kernel.trial, context.device, torch.bfloat16, tokens=4096)  # for each form, since it may overwrite its arguments
+    trial = partial(kernel.trial, context.device, torch.bfloat16, tokens=4096)  # called once per form, which may overwrite its inputs
     return partial(last_result, kernel.triton, trial()), partial(last_result, kernel.plain, trial())
 
 
@@ -211,7 +213,7 @@ class RequestCheck:
         model, heads = MODELS[self.model], 8 if context.is_large else 2
         if self.shared and context.num_gpus < 2:
             raise CannotRunError("this needs two cards")
-        if self.own.get("compile") and context.device.type not in COMPILING:
+        if self.own.get("compile") and context.device.type not in COMPILABLE_DEVICES:
             raise CannotRunError(f"PyTorch does not compile for {context.device.type}; with {CHOICE}=cpu this is checked on the CPU")
         if self.model != "miniature":
             _need_diffusers()
@@ -278,14 +280,14 @@ def _numbers(result: Any) -> Tensor:
 
 def _start_rank(factory: Factory, setup: RankSetup) -> Child:
     """Start a rank that sees only its own GPU, as a Ray actor does. CUDA may read the variable at the rank's first import."""
-    before = os.environ.get(VISIBLE)
+    before = os.environ.get(VISIBLE_DEVICES)
     gpus = before.split(",") if before else [str(gpu) for gpu in range(setup.count)]
-    os.environ[VISIBLE] = gpus[setup.rank % len(gpus)]
+    os.environ[VISIBLE_DEVICES] = gpus[setup.rank % len(gpus)]
     try:
         return Child(f"{__name__}:follow", factory, setup)
     finally:
-        del os.environ[VISIBLE]
-        os.environ.update({} if before is None else {VISIBLE: before})
+        del os.environ[VISIBLE_DEVICES]
+        os.environ.update({} if before is None else {VISIBLE_DEVICES: before})
 
 
 def follow(factory: Factory, setup: RankSetup) -> RankWorker:

@@ -14,18 +14,16 @@ class CannotRunError(Exception):
 
 @dataclass(frozen=True)
 class CheckContext:
-    """Gives a check its device, the number of GPUs that it may use, and a temporary folder.
-
-    `held` is closed when the check ends. A device without CUDA gets small tensors, and a single timed run.
-    """
+    """Gives a check its device, the number of GPUs that it may use, and a temporary folder."""
 
     device: torch.device
     num_gpus: int
     folder: Path
-    held: ExitStack
+    held: ExitStack  # cleanup callbacks that run when the check ends
 
     @property
     def is_large(self) -> bool:
+        """Whether to use large tensors. A device without CUDA gets small tensors, and a single timed run."""
         return self.device.type == "cuda"
 
     def random(self, *shape: int, dtype: torch.dtype = torch.bfloat16) -> Tensor:

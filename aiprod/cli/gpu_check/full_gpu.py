@@ -29,7 +29,7 @@ from aiprod_components.devices.out_of_memory import is_out_of_memory
 # The shape of the test convolution: the last block of LTX-2's decoder at 1536x1024, with fewer frames.
 CHANNELS = 128
 FRAMES = 34
-SIDES = (256, 384)
+SIDES = (256, 384)  # height and width
 NEEDED_BYTES = 5e9  # free bytes that the check needs: the input, the output, and a workspace with a copy of each
 FREE_PER_INPUT_BYTE = 1.3  # free bytes left per byte of input: enough for the output, but not for a workspace
 FREE_BYTES = 1e9  # bytes left free before the check tries to allocate twice as many
@@ -39,10 +39,10 @@ TIMING_SECONDS = 0.3  # seconds for which each convolution is timed
 
 @dataclass(frozen=True)
 class AllocationFailure:
-    """Holds the first line of an error on a full GPU, and whether stages recognize it as out of memory."""
+    """Describes the error that an operation raised on a full GPU."""
 
-    words: str
-    is_recognised: bool
+    words: str  # the error's type, and the first line of its message
+    is_recognised: bool  # whether `is_out_of_memory` accepts the error
 
     @property
     def error(self) -> str | None:
@@ -54,42 +54,44 @@ class AllocationFailure:
 
 @dataclass(frozen=True)
 class ConvolutionCost:
-    """Holds a convolution's time and workspace size. The workspace tells cuDNN's engines apart."""
+    """Holds a convolution's time and workspace size. A different workspace size shows that cuDNN chose another engine."""
 
     seconds_per_frame: float
     workspace_gb: float
 
 
 def _check_allocation(context: CheckContext) -> Measured:
+    """Request more memory than is free, and report how that fails."""
     _need_own_memory(context)
     with _filled(leaving=FREE_BYTES):
-        refusal = _refusal_of(partial(torch.empty, int(2 * FREE_BYTES), dtype=torch.uint8, device="cuda"))
-    if refusal is None:
+        failure = _refusal_of(partial(torch.empty, int(2 * FREE_BYTES), dtype=torch.uint8, device="cuda"))
+    if failure is None:
         return Measured("succeeds, so the driver moves tensors to main memory, where they are slow", {"refusal": None})
-    return Measured(str(refusal), {"refusal": asdict(refusal)}, error=refusal.error)
+    return Measured(str(failure), {"refusal": asdict(failure)}, error=failure.error)
 
 
 def _check_convolution(layout: torch.memory_format, context: CheckContext) -> Measured:
+    """Run a convolution without memory for its workspace, and measure whether that shape stays slow afterwards."""
     _need_own_memory(context)
     need_free_memory(NEEDED_BYTES)
     weight = _noise(CHANNELS, CHANNELS, 3, 3, 3, layout=layout)
     before = _time(_noise(1, CHANNELS, FRAMES, *SIDES, layout=layout), weight)
     x = _noise(1, CHANNELS, FRAMES + 1, *SIDES, layout=layout)  # a shape for which torch has no engine yet
     with _filled(leaving=FREE_PER_INPUT_BYTE * x.nbytes):
-        refusal = _refusal_of(partial(_convolve, x, weight))
+        failure = _refusal_of(partial(_convolve, x, weight))
     afterwards = _time(x, weight)
     slowdown = afterwards.seconds_per_frame / before.seconds_per_frame
     keeps_slow_engine = slowdown > MAX_SLOWDOWN
     figures = {
-        "refusal": None if refusal is None else asdict(refusal),
+        "refusal": None if failure is None else asdict(failure),
         "with_room": asdict(before),
         "afterwards": asdict(afterwards),
         "keeps_slow_engine": keeps_slow_engine,
     }
     workspaces = f"a workspace of {afterwards.workspace_gb:.1f} GB (before: {before.workspace_gb:.1f})"
     verdict = "torch keeps a slow engine" if keeps_slow_engine else "it is not slowed"
-    summary = f"{refusal or 'succeeds'}; afterwards {verdict}: {slowdown:.1f} times the seconds, with {workspaces}"
-    return Measured(summary, figures, error=None if refusal is None else refusal.error)
+    summary = f"{failure or 'succeeds'}; afterwards {verdict}: {slowdown:.1f} times the seconds, with {workspaces}"
+    return Measured(summary, figures, error=None if failure is None else failure.error)
 
 
 def _need_own_memory(context: CheckContext) -> None:

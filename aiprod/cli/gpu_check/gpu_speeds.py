@@ -23,19 +23,21 @@ from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.kernels.float8 import multiplies, narrow, scaled_product
 from aiprod_components.kernels.frame_convolution import convolve_frames
 
+# The sizes of the model's transformer: sequence length, attention heads, and layer widths.
 TOKENS = 27_280
 HEADS = 24
-HEAD = 128  # channels per attention head
-WIDTH = HEADS * HEAD
-FEED_FORWARD = 14_336
-FRAMES = (6, 352, 640, 256)  # frames, height, width and channels in the VAE decoder's last block, including two earlier frames
-COPIED = 500_000_000  # bytes per copy, far more than a GPU's caches hold
+HEAD_DIM = 128  # channels per attention head
+WIDTH = HEADS * HEAD_DIM
+FEED_FORWARD_WIDTH = 14_336
+DECODER_SHAPE = (6, 352, 640, 256)  # frames, height, width and channels in the VAE decoder's last block; two frames are causal context
+COPY_BYTES = 500_000_000  # bytes per copy, far more than a GPU's caches hold
 NEEDED_BYTES = 3e9  # free bytes that the check needs; the float32 matmul takes the most
 TIMING_SECONDS = 1.0  # seconds for which each speed is timed, so that the clock settles at the power limit
 LAUNCHES = 500  # kernel launches per round; with more than the driver's queue holds, the host would wait for the GPU
-ROUNDS = 11  # rounds of launches; their median counts
+ROUNDS = 11  # rounds of kernel launches; the median is reported
 FIRST_WITH_TF32 = 8  # the first compute capability that supports TF32
 
+# PyTorch's fused attention backends, by their names in the report.
 FUSED: Mapping[str, SDPBackend] = {
     "cudnn": SDPBackend.CUDNN_ATTENTION,
     "flash": SDPBackend.FLASH_ATTENTION,
@@ -47,11 +49,11 @@ def check_speeds(context: CheckContext) -> Measured:
     """Measure the GPU, and store the result for `recall_speeds`."""
     need_cuda(context)
     need_free_memory(NEEDED_BYTES)
-    known = torch.cuda.get_device_properties(context.device)
+    properties = torch.cuda.get_device_properties(context.device)
     dtype = sixteen_bits()
     gpu = MeasuredGPU(
-        name=known.name,
-        memory_gb=round(known.total_memory / 1e9, 1),
+        name=properties.name,
+        memory_gb=round(properties.total_memory / 1e9, 1),
         has_bfloat16=dtype == torch.bfloat16,
         products=_time_products(context.device, dtype),
         attention=_time_attention(dtype),
@@ -81,7 +83,7 @@ def _noise(*sizes: int, dtype: torch.dtype) -> Tensor:
 
 def _time_products(device: torch.device, dtype: torch.dtype) -> dict[Numbers, float]:
     x = _noise(TOKENS, WIDTH, dtype=dtype)
-    weight = _noise(FEED_FORWARD, WIDTH, dtype=dtype)
+    weight = _noise(FEED_FORWARD_WIDTH, WIDTH, dtype=dtype)
     seconds: dict[Numbers, float] = {"16 bits": seconds_of(partial(F.linear, x, weight), duration=TIMING_SECONDS)}
     if multiplies(device):
         in_float8 = partial(scaled_product, *narrow.plain(x), *narrow.plain(weight), dtype=torch.bfloat16)
@@ -92,12 +94,12 @@ def _time_products(device: torch.device, dtype: torch.dtype) -> dict[Numbers, fl
             seconds["tf32"] = seconds_of(in_float32, duration=TIMING_SECONDS)
     with matmul_precision(FULL):
         seconds["float32"] = seconds_of(in_float32, duration=TIMING_SECONDS)
-    flops = 2 * TOKENS * WIDTH * FEED_FORWARD
+    flops = 2 * TOKENS * WIDTH * FEED_FORWARD_WIDTH
     return {numbers: rounded(flops / each / 1e12) for numbers, each in seconds.items()}
 
 
 def _time_attention(dtype: torch.dtype) -> dict[str, float]:
-    q, k, v = _noise(3, 1, TOKENS, HEADS, HEAD, dtype=dtype).transpose(2, 3)
+    q, k, v = _noise(3, 1, TOKENS, HEADS, HEAD_DIM, dtype=dtype).transpose(2, 3)
     flops = 4 * TOKENS * q.numel()
 
     def reached(*backends: SDPBackend) -> float:
@@ -117,27 +119,27 @@ def _time_attention(dtype: torch.dtype) -> dict[str, float]:
 
 
 def _time_convolution(dtype: torch.dtype) -> float:
-    frames, height, width, channels = FRAMES
-    x = _noise(*FRAMES, dtype=dtype)
+    frames, height, width, channels = DECODER_SHAPE
+    x = _noise(*DECODER_SHAPE, dtype=dtype)
     weight = _noise(channels, 3, 3, 3, channels, dtype=dtype).movedim(-1, 1)
     flops = 2 * (frames - 2) * height * width * weight.numel()
     return rounded(flops / seconds_of(partial(convolve_frames, x, weight), duration=TIMING_SECONDS) / 1e12)
 
 
 def _time_memory(dtype: torch.dtype) -> float:
-    a, b, total = _noise(3, COPIED // dtype.itemsize, dtype=dtype)
-    return rounded(3 * COPIED / seconds_of(partial(torch.add, a, b, out=total), duration=TIMING_SECONDS) / 1e9)
+    a, b, total = _noise(3, COPY_BYTES // dtype.itemsize, dtype=dtype)
+    return rounded(3 * COPY_BYTES / seconds_of(partial(torch.add, a, b, out=total), duration=TIMING_SECONDS) / 1e9)
 
 
 def _time_copy() -> float:
-    on_host = torch.ones(COPIED, dtype=torch.uint8)  # written, so that its pages exist
+    on_host = torch.ones(COPY_BYTES, dtype=torch.uint8)  # written, so that its pages exist
     on_gpu = torch.empty_like(on_host, device="cuda")
-    return rounded(COPIED / seconds_of(partial(on_gpu.copy_, on_host), duration=TIMING_SECONDS) / 1e9)
+    return rounded(COPY_BYTES / seconds_of(partial(on_gpu.copy_, on_host), duration=TIMING_SECONDS) / 1e9)
 
 
 @torch.inference_mode()
 def _time_launch() -> float:
-    x = _noise(HEAD, dtype=torch.float32)
+    x = _noise(HEAD_DIM, dtype=torch.float32)
     rounds: list[float] = []
     for _ in range(ROUNDS):
         torch.cuda.synchronize()

@@ -22,39 +22,43 @@ from aiprod_components.kernels.tokens import Angles, Norm
 
 AnyKernel = fused.Kernel[..., Any]
 Arguments = tuple[Any, ...]
-Case = tuple[Trial, int]  # a function that builds a kernel's arguments, and a token count that differs from all other dimensions
+# A case is a function that builds a kernel's arguments, with the token count to build them for.
+# That count must differ from all other dimensions of the arguments.
+Case = tuple[Trial, int]
 
-NO_FLOAT8 = "this device does not multiply float8 by rows, as an H100 does"
-SAMPLES = 16  # tokens that are compared; it must divide every token count, and the groups that share a scale
+NO_FLOAT8 = "this device does not multiply float8 by rows, as an H100 does"  # the reason for skipping an FP8 check
+# The number of tokens that are compared. It must divide every token count, and the token groups that share a scale.
+SAMPLES = 16
 OVERFLOW_ELEMENTS = 1.1 * 2**31  # elements in a kernel's first argument, so that 32-bit offsets overflow
 MEMORY_HEADROOM = 1.2  # free bytes needed per byte of arguments and results
 TIMING_SECONDS = 0.1  # seconds for which each kernel is timed
 ROUNDING = 0.02  # tolerated relative error with 16-bit floats; a wrong kernel is off by about 1
 FLOAT8_ROUNDING = 0.07  # the same with FP8
-HEAD = 128  # channels per attention head
-EPSILON = 1e-6
+HEAD_DIM = 128  # channels per attention head
+EPSILON = 1e-6  # of the normalizations
 # Each model's number of attention heads, and the tokens of its default video.
 TRANSFORMERS = {"Wan 5B": (24, 27_280), "Wan 14B": (40, 75_600), "LTX-2": (32, 24_576)}
 FEED_FORWARDS = {"Wan 5B": 14_336, "Wan 14B": 13_824, "LTX-2": 16_384}  # hidden widths
 # The sizes of MiniMax-H3.
 H3_TOKENS = 37_760
 H3_WIDTH = 5376
-H3_GROUPS = 9
+H3_GROUPS = 9  # groups of tokens, each with its own gate, shift and scale
 H3_HEADS = 56
-H3_ANGLES = 48
+H3_ANGLES = 48  # rotary angles per token
 H3_FEED_FORWARD = 14_336
 # Height, width and channels in Wan's VAE decoders. A frame's pixel rows count as its tokens.
 FRAMES = {"Wan 5B, 256 channels": (352, 640, 256), "Wan 5B, 512 channels": (352, 640, 512), "Wan 14B": (720, 1280, 96)}
 
 
+# Each function below builds random arguments for one kernel. `noise(*shape)` returns a random tensor, and `count` is the token count.
 def _norm(model: str, noise: Noise, count: int) -> Arguments:
-    width = HEAD * TRANSFORMERS[model][0]
+    width = HEAD_DIM * TRANSFORMERS[model][0]
     kind = "rms" if model == "LTX-2" else "layer"
     return noise(1, count, width), Norm(kind, EPSILON, None, noise(1, 1, width), noise(1, 1, width))
 
 
 def _sum(model: str, noise: Noise, count: int) -> Arguments:
-    width = HEAD * TRANSFORMERS[model][0]
+    width = HEAD_DIM * TRANSFORMERS[model][0]
     return noise(1, count, width), noise(1, count, width), noise(1, 1, width)
 
 
@@ -66,13 +70,13 @@ def _sum_and_norm(model: str, noise: Noise, count: int) -> Arguments:
 def _rotation(model: str, noise: Noise, count: int) -> Arguments:
     heads, _ = TRANSFORMERS[model]
     is_interleaved = model != "LTX-2"
-    angles = noise(1, count, 1 if is_interleaved else heads, HEAD // 2).float()
-    return noise(1, count, heads * HEAD), noise(heads * HEAD), EPSILON, Angles(angles.cos(), angles.sin(), is_interleaved)
+    angles = noise(1, count, 1 if is_interleaved else heads, HEAD_DIM // 2).float()
+    return noise(1, count, heads * HEAD_DIM), noise(heads * HEAD_DIM), EPSILON, Angles(angles.cos(), angles.sin(), is_interleaved)
 
 
 def _gates(model: str, noise: Noise, count: int) -> Arguments:
     heads, _ = TRANSFORMERS[model]
-    return noise(1, count, heads, HEAD), noise(1, count, heads)
+    return noise(1, count, heads, HEAD_DIM), noise(1, count, heads)
 
 
 def _numbered_sum_and_norm(noise: Noise, count: int) -> Arguments:
@@ -84,7 +88,7 @@ def _numbered_sum_and_norm(noise: Noise, count: int) -> Arguments:
 
 def _rotated_heads(noise: Noise, count: int) -> Arguments:
     angles = noise(count, H3_ANGLES).float()
-    return noise(1, count, H3_HEADS, HEAD), noise(HEAD), EPSILON, angles.cos(), angles.sin()
+    return noise(1, count, H3_HEADS, HEAD_DIM), noise(HEAD_DIM), EPSILON, angles.cos(), angles.sin()
 
 
 def _gated_rows(noise: Noise, count: int) -> Arguments:

@@ -11,7 +11,7 @@ import torch
 from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
 from aiprod_components.devices.detection import lacks_bfloat16
 
-MAX_REPEATS = 1000  # calls in one timing
+MAX_REPEATS = 1000  # the most calls that one timing averages
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,7 @@
 """Check the model of `aiprod doctor --gpu --model`, with its real weights and at full size.
 
-Its stages share one GPU, as they do when a server runs them in one process. They stay loaded from one check to the next.
+The model's stages share one GPU, as they do when a server runs them in one process. They stay loaded from one check to the next.
+The "cold" video is the first one after loading, and the "warm" video a later one.
 """
 
 import math
@@ -44,12 +45,12 @@ MIN_DEVIATION = 10.0  # standard deviation of the pixels (0 to 255); flatter fra
 
 
 class ModelChecks:
-    """Runs the checks of one model on one GPU. `table` returns them by name."""
+    """Runs the checks of one model on one GPU. `table` returns the checks by name."""
 
     def __init__(self, model: NamedModel) -> None:
         self._model = model
         self._stages: DeviceStages | None = None
-        self._needs: Mapping[str, StageNeeds] | None = None
+        self._needs: Mapping[str, StageNeeds] | None = None  # each step's estimated memory and work, computed on first use
 
     @cached_property
     def _family(self) -> Family:

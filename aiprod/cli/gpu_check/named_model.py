@@ -14,12 +14,12 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Plan
 
-FEW_STEPS = 2  # denoising steps of a short plan
+FEW_STEPS = 2  # the number of denoising steps in `short_plan`
 
 
 @dataclass(frozen=True)
 class NamedModel:
-    """Holds a model family's args, and the request fields that differ from its defaults."""
+    """Holds the model that the user has named: its family's args, and the request fields that differ from the defaults."""
 
     args: Mapping[str, Any]
     request: Mapping[str, Any] = field(default_factory=dict[str, Any])
@@ -30,13 +30,14 @@ class NamedModel:
 
     def plan(self, family: Family, **more: Any) -> Plan:
         """Plan the request, with additional fields. Raises InvalidRequestError."""
-        ((planned, _),) = plan_requests([({"seed": 0, **self.request, **more}, 1.0)], [family])
+        ((planned, _),) = plan_requests([({"seed": 0, **self.request, **more}, 1.0)], [family])  # 1.0 is its traffic weight
+        # `step.other` is set on a step that calls a stage of another model.
         if other := next((step.place for step in planned.plan.steps if step.other is not None), None):
             raise InvalidRequestError(f"{other} is another model's stage, and only one model is checked", field="request")
         return planned.plan
 
     def short_plan(self, family: Family, **more: Any) -> Plan:
-        """Plan the request with few steps, unless it names their number or the model has a fixed one."""
+        """Plan the request with FEW_STEPS denoising steps, unless the request or the model fixes the number of steps."""
         if "num_inference_steps" not in self.request:
             with suppress(InvalidRequestError):
                 return self.plan(family, num_inference_steps=FEW_STEPS, **more)

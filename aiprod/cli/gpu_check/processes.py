@@ -1,6 +1,6 @@
 """Run an object in a child process, and call its methods through a pipe.
 
-The GPU checks run in such a child. It also implements `RankHandle`, so multi-GPU checks use it instead of a Ray actor.
+The GPU checks run in such a child process. Multi-GPU checks also start their ranks this way, instead of as Ray actors.
 """
 
 import faulthandler
@@ -16,7 +16,7 @@ from typing import Any
 from aiprod_components.errors import UnavailableError
 
 PROCESSES = multiprocessing.get_context("spawn")  # CUDA does not survive a fork
-LAST_OUTPUT = 4000  # characters from the end of the child's log that an error includes
+LOG_TAIL_CHARACTERS = 4000  # characters from the end of the child's log that an error includes
 EXIT_SECONDS = 10.0  # seconds that an idle child gets to exit before it is killed
 
 
@@ -29,20 +29,22 @@ class ChildError(UnavailableError):
 
 
 class Child:
-    """Starts a process that calls `maker`, given as `package.module:name`, with the arguments, and serves the resulting object.
+    """Runs an object in a new process. The process builds the object by calling `maker(*arguments)`.
 
-    With a `log`, the child's output goes to that file, and the processes that it starts end with it.
+    `maker` is an import path, `package.module:name`. With a `log`, the child's output goes to that file, and `end` also
+    kills the processes that the child has started.
     """
 
     def __init__(self, maker: str, *arguments: Any, log: Path | None = None) -> None:
-        self._pipe, theirs = PROCESSES.Pipe()
-        self._process, self._log = PROCESSES.Process(target=_serve_calls, args=(theirs, log, maker, arguments)), log
+        self._pipe, child_end = PROCESSES.Pipe()
+        self._process, self._log = PROCESSES.Process(target=_serve_calls, args=(child_end, log, maker, arguments)), log
         os.environ["PYTHONSAFEPATH"] = "1"  # multiprocessing starts `python -c`, which would import from the current folder
         self._process.start()
-        theirs.close()
+        child_end.close()
         self._pending = 1  # calls without a reply yet; the child also replies once the object is built
 
     def send(self, method: str, *arguments: Any) -> None:
+        """Call a method of the object, without waiting for the result."""
         with suppress(OSError):  # if the child has ended, `wait` reports that
             self._pipe.send((method, arguments))
         self._pending += 1
@@ -77,7 +79,7 @@ class Child:
         self._process.join()
 
     def _output(self) -> str:
-        return "" if self._log is None or not self._log.exists() else self._log.read_text("utf-8", "replace")[-LAST_OUTPUT:]
+        return "" if self._log is None or not self._log.exists() else self._log.read_text("utf-8", "replace")[-LOG_TAIL_CHARACTERS:]
 
 
 def _serve_calls(pipe: multiprocessing.connection.Connection, log: Path | None, maker: str, arguments: tuple[Any, ...]) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
+PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"  # the values of `Result.verdict`
 SPEEDS = "card speeds"  # the name of the check whose figures are a `MeasuredGPU`
 MODEL_PREFIX = "model "  # the prefix of the names of the checks for --model
 INDENT = 10 * " "  # for the continuation lines of a summary
@@ -12,6 +12,8 @@ INDENT = 10 * " "  # for the continuation lines of a summary
 
 @dataclass(frozen=True)
 class GPU:
+    """Describes one GPU. `capability` is its CUDA compute capability."""
+
     name: str
     memory_gb: float | None = None
     capability: str | None = None
@@ -19,23 +21,27 @@ class GPU:
 
 @dataclass(frozen=True)
 class Machine:
-    """Describes the machine. A version is None if the package is missing. `fault` says why torch cannot use a GPU."""
+    """Describes the machine on which the checks run."""
 
-    system: str
-    versions: Mapping[str, str | None]
-    variables: Mapping[str, str]
+    system: str  # the operating system
+    versions: Mapping[str, str | None]  # by package; None if the package is missing
+    variables: Mapping[str, str]  # the environment variables that affect GPUs
     cards: tuple[GPU, ...] = ()
-    fault: str | None = None
+    fault: str | None = None  # why torch cannot use a GPU
 
 
 @dataclass(frozen=True)
 class Result:
     """Holds the outcome of one check.
 
-    errors             the relative error of each result against the `reference`
+    verdict            PASSED, FAILED or SKIPPED
+    card               the index of the GPU
+    reference          the label of the plain computation that the check compares with
+    errors             the relative error of each named result against that reference
     seconds            the time of a warm run, in total and by result; `first_seconds` includes compiling
-    reason, details    why it failed or was skipped; a traceback, or the last output of a process that has ended
-    summary, figures   the findings of a measuring check, in words and as JSON
+    reason             why the check failed or was skipped
+    details            a traceback, or the last output of a process that has ended
+    summary, figures   the findings of a check that measures instead of comparing, in words and as JSON
     """
 
     name: str

@@ -12,22 +12,23 @@ from typing import Any
 
 import torch
 
-HEAD = 128  # channels per attention head
-TEXT = 64  # the width of the text encoder
-LAYERS = 2
-SHARPNESS = 2.0  # scales queries and keys; with less, attention averages all tokens alike, which would hide a wrong kernel
-LOUDNESS = 3.0  # scales the prediction, so that it dominates the initial noise in the result
+HEAD_DIM = 128  # channels per attention head
+TEXT_WIDTH = 64  # the width of the text encoder
+LAYERS = 2  # in each text encoder and transformer
+QUERY_KEY_GAIN = 2.0  # scales queries and keys; with less, attention averages all tokens alike, which would hide a wrong kernel
+OUTPUT_GAIN = 3.0  # scales the prediction, so that it dominates the initial noise in the result
 
 
 def _wan(heads: int, *, expand_timesteps: bool = False) -> Any:
+    """Build a small diffusers pipeline of Wan, whose transformer has `heads` attention heads."""
     diffusers, transformers = import_module("diffusers"), import_module("transformers")
     pieces = [("<pad>", 0.0), ("</s>", 0.0), ("<unk>", 0.0), *((letter, -1.0) for letter in f"▁{ascii_lowercase}")]
-    text = transformers.UMT5Config(vocab_size=len(pieces), d_model=TEXT, d_kv=16, d_ff=2 * TEXT, num_layers=LAYERS, num_heads=4)
+    text = transformers.UMT5Config(vocab_size=len(pieces), d_model=TEXT_WIDTH, d_kv=16, d_ff=2 * TEXT_WIDTH, num_layers=LAYERS, num_heads=4)
     return diffusers.WanPipeline(
         tokenizer=transformers.T5Tokenizer(vocab=pieces, extra_ids=0),
         text_encoder=transformers.UMT5EncoderModel(text),
         transformer=diffusers.WanTransformer3DModel(
-            num_attention_heads=heads, attention_head_dim=HEAD, ffn_dim=2 * heads * HEAD, num_layers=LAYERS, text_dim=TEXT
+            num_attention_heads=heads, attention_head_dim=HEAD_DIM, ffn_dim=2 * heads * HEAD_DIM, num_layers=LAYERS, text_dim=TEXT_WIDTH
         ),
         vae=diffusers.AutoencoderKLWan(base_dim=8, dim_mult=[1, 1, 1, 1], num_res_blocks=1),
         scheduler=diffusers.UniPCMultistepScheduler(prediction_type="flow_prediction", use_flow_sigmas=True, flow_shift=3.0),
@@ -36,33 +37,34 @@ def _wan(heads: int, *, expand_timesteps: bool = False) -> Any:
 
 
 def _ltx2(heads: int) -> Any:
+    """Build a small diffusers pipeline of LTX-2, whose transformer has `heads` attention heads."""
     diffusers, transformers, parts = (import_module(name) for name in ("diffusers", "transformers", "diffusers.pipelines.ltx2"))
     tokens = ("<pad>", "<eos>", "<bos>", "<unk>", "<mask>", *(f"<0x{byte:02X}>" for byte in range(256)))
-    size = {"hidden_size": TEXT, "intermediate_size": 2 * TEXT, "num_hidden_layers": LAYERS, "num_attention_heads": 2}
+    size = {"hidden_size": TEXT_WIDTH, "intermediate_size": 2 * TEXT_WIDTH, "num_hidden_layers": LAYERS, "num_attention_heads": 2}
     gemma = transformers.Gemma3Config(
-        text_config={**size, "vocab_size": len(tokens), "num_key_value_heads": 1, "head_dim": TEXT // 2},
+        text_config={**size, "vocab_size": len(tokens), "num_key_value_heads": 1, "head_dim": TEXT_WIDTH // 2},
         vision_config={**size, "image_size": 28, "patch_size": 14},
         mm_tokens_per_image=1,
     )
-    connector = {"num_attention_heads": 1, "attention_head_dim": TEXT, "num_layers": 1}
+    connector = {"num_attention_heads": 1, "attention_head_dim": TEXT_WIDTH, "num_layers": 1}
     return diffusers.LTX2Pipeline(
         tokenizer=transformers.GemmaTokenizer(vocab={token: number for number, token in enumerate(tokens)}, add_bos_token=True),
         text_encoder=transformers.Gemma3ForConditionalGeneration(gemma),
         connectors=parts.LTX2TextConnectors(
-            caption_channels=TEXT,
+            caption_channels=TEXT_WIDTH,
             text_proj_in_factor=LAYERS + 1,
             rope_type="split",
             **{f"{stream}_connector_{name}": value for stream in ("video", "audio") for name, value in connector.items()},
         ),
         transformer=diffusers.LTX2VideoTransformer3DModel(
             num_attention_heads=heads,
-            attention_head_dim=HEAD,
-            cross_attention_dim=heads * HEAD,
+            attention_head_dim=HEAD_DIM,
+            cross_attention_dim=heads * HEAD_DIM,
             audio_num_attention_heads=heads,
-            audio_attention_head_dim=HEAD // 2,
-            audio_cross_attention_dim=heads * HEAD // 2,
+            audio_attention_head_dim=HEAD_DIM // 2,
+            audio_cross_attention_dim=heads * HEAD_DIM // 2,
             num_layers=LAYERS,
-            caption_channels=TEXT,
+            caption_channels=TEXT_WIDTH,
             rope_type="split",
             perturbed_attn=True,
         ),
@@ -89,11 +91,11 @@ def small_model(name: str, parent: Path, *, heads: int) -> Path:
         pipeline = PIPELINES[name](heads)
         for key, weight in pipeline.transformer.named_parameters():
             if key.endswith(("norm_q.weight", "norm_k.weight")):
-                weight.data *= SHARPNESS
+                weight.data *= QUERY_KEY_GAIN
             elif "scale_shift_table" in key:  # by default its gates are nearly zero
                 weight.data.normal_()
             elif key == "proj_out.weight":
-                weight.data *= LOUDNESS
+                weight.data *= OUTPUT_GAIN
         pipeline.save_pretrained(part := parent / f"{name}.part")
         part.rename(folder)
     return folder

@@ -18,7 +18,7 @@ class StepCost:
     """Holds the measured cost of a step. Memory is measured only on CUDA.
 
     peak_gb        the peak of allocated GPU memory, including the weights of other stages
-    working_gb     the part of it that was free again after the step
+    working_gb     the part of that peak that was freed by the end of the step
     out_of_memory  how often an allocation failed, even if torch or the stage then recovered
     """
 
@@ -30,11 +30,11 @@ class StepCost:
 
 @dataclass(frozen=True)
 class ComputedCost:
-    """Holds a step's estimated cost: `seconds` from the GPU's measured speeds, `sheet_seconds` from its data sheet (None: unknown)."""
+    """Holds a step's estimated cost. A time is None if the GPU's speeds are unknown."""
 
-    seconds: float | None
-    sheet_seconds: float | None
-    working_gb: float
+    seconds: float | None  # estimated from the GPU's measured speeds
+    sheet_seconds: float | None  # estimated from the GPU's data sheet
+    working_gb: float  # GPU memory beyond the weights
 
 
 @contextmanager
@@ -42,7 +42,7 @@ def measuring_step(device: torch.device) -> Iterator[StepCost]:
     """Yield a cost that is filled in at the end of the block."""
     cost = StepCost()
     is_cuda = device.type == "cuda"
-    refused = _count_refusals() if is_cuda else 0
+    earlier_failures = _count_failed_allocations() if is_cuda else 0
     if is_cuda:
         torch.cuda.reset_peak_memory_stats()
     began = perf_counter()
@@ -53,16 +53,16 @@ def measuring_step(device: torch.device) -> Iterator[StepCost]:
         peak = torch.cuda.max_memory_allocated()
         cost.peak_gb = round(peak / 1e9, 2)
         cost.working_gb = round((peak - torch.cuda.memory_allocated()) / 1e9, 2)
-        cost.out_of_memory = _count_refusals() - refused
+        cost.out_of_memory = _count_failed_allocations() - earlier_failures
 
 
-def _count_refusals() -> int:
+def _count_failed_allocations() -> int:
     return torch.cuda.memory_stats().get("num_ooms", 0)
 
 
 def compute_costs(steps: Mapping[str, StageNeeds], device: torch.device, measured: MeasuredGPU | None) -> dict[str, ComputedCost]:
     """Return the costs of rehearsed steps on this device."""
-    reached = None if measured is None else kind_of_measured(measured)
+    measured_gpu = None if measured is None else kind_of_measured(measured)
     sheet = None
     if device.type == "cuda":
         with suppress(InvalidRequestError):
@@ -72,7 +72,8 @@ def compute_costs(steps: Mapping[str, StageNeeds], device: torch.device, measure
         return None if gpu is None or gpu.speeds is None else round(needs.seconds(gpu), 4)
 
     return {
-        name: ComputedCost(seconds(needs, reached), seconds(needs, sheet), round(needs.working / 1e9, 2)) for name, needs in steps.items()
+        name: ComputedCost(seconds(needs, measured_gpu), seconds(needs, sheet), round(needs.working / 1e9, 2))
+        for name, needs in steps.items()
     }
 
 

@@ -23,25 +23,28 @@ from aiprod_components.stages import make_stage
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import InputImage, VideoShape
 
-Form = Callable[[], Tensor]  # runs the stage once
+Form = Callable[[], Tensor]  # runs the stage once, either with the optimization or without it
 Size = tuple[int, int, int]  # frames, height, width
 
-LARGE: Size = (49, 480, 832)  # the video on a CUDA GPU
+LARGE: Size = (49, 480, 832)  # the video size that is used on a CUDA GPU
 CHANNELS = 16  # latent channels
-SPACE = 8  # the VAE's spatial compression: pixels per latent along each side
-ROUNDING = 0.025  # tolerated relative error; these frames vary by 20 to 30 levels, so it means a PSNR of 50 dB or more
-SEAMS = 0.4  # the same for tiling; with random weights the receptive field exceeds the tiles' overlap, which causes about 0.1
+SPATIAL_COMPRESSION = 8  # the VAE's spatial compression: pixels per latent along each side
+# The tolerated relative error. The pixels of these frames vary by 20 to 30 levels of 255, so it means a PSNR of 50 dB or more.
+TOLERANCE = 0.025
+# The tolerance for comparing with a tiled decode. With random weights, the receptive field exceeds the tiles' overlap,
+# which causes an error of about 0.1.
+TILING_TOLERANCE = 0.4
 
 
 def _decode(family: Family, size: Size, device: torch.device) -> Form:
     """Return a function that decodes random latents to frames."""
     frames, height, width = size
-    shape = (1, CHANNELS, 1 + frames // family.grid.time, height // SPACE, width // SPACE)
+    shape = (1, CHANNELS, 1 + frames // family.grid.time, height // SPATIAL_COMPRESSION, width // SPATIAL_COMPRESSION)
     latents = torch.randn(shape, generator=torch.Generator().manual_seed(0))
     clip: Any = TensorTree.of(([latents], {}))
     call = DecodeVideo((clip,), VideoShape(num_frames=frames, height=height, width=width, frame_rate=16.0))
     stage = make_stage(call.stage, family, device=device)
-    return lambda: torch.cat(list(stage.frames(call, NoProgress())), dim=1) - 127.5
+    return lambda: torch.cat(list(stage.frames(call, NoProgress())), dim=1) - 127.5  # centres the pixel values on zero
 
 
 def _encode(family: Family, size: Size, device: torch.device) -> Form:
@@ -83,7 +86,7 @@ class VAEOptimization:
     small: Size
     precision: str = "float32"
     without: tuple[str, Any] = ("reference", True)
-    tolerance: float = ROUNDING
+    tolerance: float = TOLERANCE
 
     @property
     def reference(self) -> str:
@@ -101,6 +104,6 @@ class VAEOptimization:
 VAE_OPTIMIZATIONS: Mapping[str, VAEOptimization] = {
     "wan vae decoder": VAEOptimization(_decode, (5, 32, 32)),
     "wan vae decoder in 16 bits": VAEOptimization(_decode, (5, 32, 32), "bfloat16"),
-    "wan vae without tiles": VAEOptimization(_decode, (1, 32, 320), "bfloat16", ("tiling", "always"), SEAMS),
+    "wan vae without tiles": VAEOptimization(_decode, (1, 32, 320), "bfloat16", ("tiling", "always"), TILING_TOLERANCE),
     "wan vae empty frames": VAEOptimization(_encode, (17, 32, 32)),
 }

@@ -1,7 +1,7 @@
 """Implement `aiprod k8s`, which deploys and operates the server on Kubernetes.
 
-`init` and `render` are in `overlay_commands.py`; the other commands are here. Each imports its modules only when it runs, because they need
-the `k8s` extra.
+`init` and `render` are in `overlay_commands.py`; the other commands are here. Each command imports its modules only when it runs,
+because those modules need the `k8s` extra. An overlay is the kustomize folder that `aiprod k8s init` writes.
 """
 
 import os
@@ -44,7 +44,10 @@ def secret(
     namespace: DefaultNamespace = "aiprod",
     as_json: AsJson = False,
 ) -> None:
-    """Create or complete an overlay's Secret. It generates the pepper and the trial stores' passwords, once."""
+    """Create or complete an overlay's Secret.
+
+    It generates, once, the pepper (the secret with which API keys are hashed) and the passwords of the stores of --trial-stores.
+    """
     from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
     from aiprod.kubernetes.cluster.manifests import read_manifests
     from aiprod.kubernetes.cluster.secrets import write_secret
@@ -56,6 +59,7 @@ def secret(
         raise InvalidRequestError(f"the environment has no {unset}; {way_out}", field="variables")
     manifests = read_manifests(source, namespace=namespace)
     server = ApiServer(context, warn=exits.warn)
+    # Before the Secret changes, record hashes of the values that the running pods have, so that `apply` can detect the change.
     for service in (each for each in manifests if each.kind == "RayService"):
         with suppress(KubernetesError):  # writing the Secret needs neither KubeRay nor rights to its kinds
             note_first_digests(server, namespace=service.namespace, name=service.name)

@@ -16,11 +16,12 @@ from aiprod.kubernetes.cluster.service import HEAD, Pod, Service, find_service, 
 from aiprod_components.errors import InvalidRequestError
 
 JOB = re.compile(r"video_\w+")  # a job's id
-SERVE_RECORD = re.compile(r"[A-Z]+ \d{4}-\d\d-\d\d \S+ (?P<component>\S+) ")  # a replica's component is APPLICATION_DEPLOYMENT
+# The start of a log record of Serve: level, date, time and component. A replica's component is APPLICATION_DEPLOYMENT.
+SERVE_RECORD = re.compile(r"[A-Z]+ \d{4}-\d\d-\d\d \S+ (?P<component>\S+) ")
 # The start of a log record of Serve, or of Ray's Python or C++ code. Other lines, such as a traceback's, continue the previous record.
 RECORD = re.compile(r'[A-Z]+ \d{4}-\d\d-\d\d |\[?\d{4}-\d\d-\d\d |\{"|:[a-z_]+:')
 
-Wanted = Callable[[str], bool]  # decides from its first line whether a log record is shown
+Wanted = Callable[[str], bool]  # receives a log record's first line, and returns whether to show the record
 
 
 @dataclass(frozen=True)
@@ -36,7 +37,7 @@ class Line:
     """Holds one log line. `time` is the kubelet's UTC timestamp with nanoseconds, so the strings sort chronologically."""
 
     time: str
-    source: str
+    source: str  # the label printed before the line, which says where it came from
     text: str
 
     def __str__(self) -> str:
@@ -44,20 +45,24 @@ class Line:
 
 
 def select(server: ApiServer, who: str, *, namespace: str, name: str) -> Selection:
-    """Select the logs of `who`: a job, a deployment, a pool or a pod. The service's pools never match another Ray cluster's pods."""
-    service, everyone = find_service(server, namespace=namespace, name=name), read_pods(server, namespace=namespace)
+    """Select the logs for `who`, which is a job's id, or the name of a deployment, a pool or a pod.
+
+    `name` is the RayService's name. A pool of that service matches only its own pods, never those of another Ray cluster.
+    """
+    service, all_pods = find_service(server, namespace=namespace, name=name), read_pods(server, namespace=namespace)
     if service and JOB.fullmatch(who):
         return Selection([pod for pod in service.pods if pod.has_started], lambda record: who in record)
-    hosts = service.pools_of(who) if service else []
-    pools = hosts or [who]
+    deployment_pools = service.pools_of(who) if service else []
+    pools = deployment_pools or [who]
     is_own_pool = service is not None and pools[0] in (HEAD, *(each.name for each in service.pools))
-    pods = service.pods if service and is_own_pool else everyone
+    pods = service.pods if service and is_own_pool else all_pods
+    # A gated pod has not been scheduled yet, so it has no log.
     if chosen := [pod for pod in pods if (who == pod.name or pod.pool in pools) and not pod.is_gated]:
-        return Selection(chosen, _of_deployment(service, who) if service and hosts else None)
+        return Selection(chosen, _of_deployment(service, who) if service and deployment_pools else None)
     if is_own_pool:
         problem = f"pool {' or '.join(pools)} of RayService {name} has no pod now"
         raise InvalidRequestError(f"{problem}; `aiprod k8s status` shows its pods", field="who")
-    known = ", ".join(dict.fromkeys(pod.pool for pod in everyone)) or "none"
+    known = ", ".join(dict.fromkeys(pod.pool for pod in all_pods)) or "none"
     raise InvalidRequestError(f"namespace {namespace} has no deployment, pool or pod {who}; its pools are {known}", field="who")
 
 

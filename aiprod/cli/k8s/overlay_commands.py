@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from aiprod.capacity.pools import Pools
 
 GPUS = "The GPUs to plan for, such as H100:8,L4:2. A price for an hour may follow: H100:8@3.20."
-ENV = "A variable for all pods, such as AWS_REGION=eu-central-1. Can be repeated."
+ENV_HELP = "A variable for all pods, such as AWS_REGION=eu-central-1. Can be repeated."
 
 
 def init(
@@ -47,7 +47,7 @@ def init(
         bool,
         typer.Option("--trial-stores", help="Run these three in the namespace, for trying out."),
     ] = False,
-    env: Annotated[list[str] | None, typer.Option(metavar="NAME=VALUE", help=ENV)] = None,
+    env: Annotated[list[str] | None, typer.Option(metavar="NAME=VALUE", help=ENV_HELP)] = None,
     storage_class: Annotated[
         str | None,
         typer.Option(help="The class of the cache volume, which must offer ReadWriteMany."),

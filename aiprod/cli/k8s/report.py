@@ -8,12 +8,13 @@ from aiprod.kubernetes.cluster.service import Cluster, Event, Pod, Service
 from aiprod.kubernetes.cluster.verdict import Verdict
 
 HEALTHY = "healthy"
-MAX_PROBLEMS = 6  # problems printed above the tables; JSON lists all
-POD_FIELDS = ("name", "pool", "cluster", "phase", "is_ready", "restarts", "node", "waits_for")
+MAX_PROBLEMS = 6  # the most problems that are printed above the tables; the JSON lists all
+POD_FIELDS = ("name", "pool", "cluster", "phase", "is_ready", "restarts", "node", "waits_for")  # the columns for each pod
 
 
 def health_of(service: Service, verdict: Verdict) -> str:
     """Summarize the service's health in one word: failed, starting, changing, degraded or healthy."""
+    # KubeRay's `active` Ray cluster serves the traffic, and a `pending` one is about to replace it.
     if verdict.outcome == "fails" or (service.active and service.active.is_lost):
         return "failed"
     if service.active is None:

@@ -12,8 +12,8 @@ from aiprod.kubernetes.cluster.service import Service, find_service, read_servic
 from aiprod.kubernetes.cluster.verdict import Verdict, judge
 
 POLL_SECONDS = 2.0  # the interval at which KubeRay itself reconciles
-# KubeRay reads the applications' states and then sends the new Serve config, so its first status of a new generation is about the old
-# config. Nothing in the status tells the two apart: an outcome counts only when this many polls in a row have seen it.
+# An outcome counts only when this many polls in a row have seen it. KubeRay reads the applications' states before it sends
+# the new Serve config, so its first status after a change still describes the old config, and nothing in the status says so.
 AGREEING_POLLS = 6
 LASTING_POLLS = 15  # polls that a problem must last to be printed; a normal start has transient ones, such as an unbound volume claim
 
@@ -27,22 +27,25 @@ class Rollout:
     def __init__(self, server: ApiServer, *, namespace: str, name: str, jobs: Collection[str] = ()) -> None:
         self._server, self._namespace, self._name = server, namespace, name
         self._jobs = {f"job/{job}" for job in jobs}
-        self._before = find_service(server, namespace=namespace, name=name)
+        self._before = find_service(server, namespace=namespace, name=name)  # the RayService before this change
         self._old_warnings = set(read_warnings(server, self._before) if self._before else ())
-        self._said: set[str] = set()
-        self._polls_with = Counter[str]()
+        self._said: set[str] = set()  # the lines that have been printed; none is printed twice
+        self._polls_with = Counter[str]()  # for each current problem, the number of consecutive polls that have seen it
 
     def wait(self, applied: Service, *, seconds: float) -> Service:
-        """Print what happens, and return the service when it serves. Raises KubernetesError if it will not, or has not in time."""
-        deadline, last, agreeing = monotonic() + seconds, None, 0
+        """Print the progress, and return the service once it serves the `applied` version.
+
+        Raises KubernetesError if the rollout fails, or takes longer than `seconds`.
+        """
+        deadline, last_outcome, agreeing = monotonic() + seconds, None, 0
         while True:
             service, verdict = self._poll(applied)
-            # Only an outcome that is being confirmed may outlast the deadline, by AGREEING_POLLS at most.
-            if monotonic() >= deadline and (verdict.outcome == "waits" or last not in (None, verdict.outcome)):
+            # Give up at the deadline. But an unchanged "serves" or "fails" gets up to AGREEING_POLLS more polls to be confirmed.
+            if monotonic() >= deadline and (verdict.outcome == "waits" or last_outcome not in (None, verdict.outcome)):
                 state = "; ".join([verdict.reason, *verdict.problems])
                 way_out = "KubeRay goes on: see `aiprod k8s status`, or apply again with a longer --timeout"
                 raise KubernetesError(f"gave up waiting for RayService {self._name} after {seconds:g} s: {state}; {way_out}")
-            agreeing, last = (agreeing + 1 if verdict.outcome == last else 1), verdict.outcome
+            agreeing, last_outcome = (agreeing + 1 if verdict.outcome == last_outcome else 1), verdict.outcome
             self._report(verdict)
             if verdict.outcome == "fails" and agreeing >= AGREEING_POLLS:
                 raise KubernetesError(f"RayService {self._name} will not serve this: {verdict.reason}")

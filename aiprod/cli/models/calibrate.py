@@ -23,15 +23,16 @@ from aiprod_components.files.user_files import check_output, write_file
 if TYPE_CHECKING:
     from aiprod_components.families.base import Family
 
-OUTPUT = "The JSON file. It keeps one table for each number of steps with guidance, and one without."
-# Family args that are ignored here: one process holds both transformers, and the tables' file may not exist yet.
+OUTPUT_HELP = "The JSON file. It keeps one table for each number of steps with guidance, and one without."
+# Family args that calibration ignores. `split` gives a model's two transformers separate processes, but here one holds both.
+# `magnitudes` names the file of MagCache tables, which may not exist yet.
 SERVER_ONLY_ARGS = ("split", "magnitudes")
 
 
 @with_settings
 def calibrate(
     prompts: Annotated[list[str], typer.Argument(help="One or more typical prompts. Each takes an exact sampling.", show_default=False)],
-    output: Annotated[Path, typer.Option("--output", "-o", help=OUTPUT, show_default=False)],
+    output: Annotated[Path, typer.Option("--output", "-o", help=OUTPUT_HELP, show_default=False)],
     weights: Annotated[str | None, typer.Option(help="A folder of weights for --model, or ORG/NAME on the hub.")] = None,
     arg: FamilyArg = None,
     threshold: Annotated[float, typer.Option(min=0, help="The estimated error up to which steps are skipped.")] = 0.06,
@@ -54,8 +55,9 @@ def calibrate(
         if not math.isfinite(value):
             raise InvalidRequestError(f"--{name} must be a finite number, got {value}; give one such as 0.1", field=name)
     refuse_dash(output)
-    check_output(output)  # it may be the file of `--arg magnitudes`: its other tables stay, and any other file is refused as it is read
-    earlier = read_tables(output) if output.is_file() else ()
+    # The output may be the file of `--arg magnitudes`: its other tables are kept. `read_tables` refuses any other existing file.
+    check_output(output)
+    existing_tables = read_tables(output) if output.is_file() else ()
     exact = replace(settings, acceleration=EXACT, draft=None, stream=None)
 
     @cache
@@ -78,9 +80,9 @@ def calibrate(
         plans = [each.plan for each in planned]
         measured = calibration.calibrate(plans, family, device=best_device(), watch=lambda number: start(names[number]))
     table = measured.model_copy(update={"threshold": threshold, "most_in_a_row": most_in_a_row, "retention": (retention, retention)})
-    others = [each for each in earlier if (each.steps, each.is_guided) != (table.steps, table.is_guided)]
+    others = [each for each in existing_tables if (each.steps, each.is_guided) != (table.steps, table.is_guided)]
     write_file(output, format_tables([*others, table]))
-    if len(others) < len(earlier):
+    if len(others) < len(existing_tables):
         err.say(f"{output}: its earlier table for {table.steps} steps is replaced; one table serves text-to-video and image-to-video")
     left_out = set_skips(call, choose_skips(call, family, table)).left_out
     err.say(f"{output}: the table for {table.steps} steps skips {left_out or 'no pass; raise its threshold'}")

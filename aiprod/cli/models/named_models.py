@@ -27,14 +27,15 @@ FamilyArg = Annotated[
     list[str] | None,
     typer.Option("--arg", metavar="NAME=VALUE", help="An arg of the family, such as loras=FOLDER or transformer=FILE. Can be repeated."),
 ]
-ARG_OF_MODELS = "An arg of every model, such as loras=FOLDER, or of one, as in street:loras=FOLDER. Can be repeated."
-ModelsArg = Annotated[list[str] | None, typer.Option("--arg", metavar="[MODEL:]NAME=VALUE", help=ARG_OF_MODELS)]
+MODELS_ARG_HELP = "An arg of every model, such as loras=FOLDER, or of one, as in street:loras=FOLDER. Can be repeated."
+ModelsArg = Annotated[list[str] | None, typer.Option("--arg", metavar="[MODEL:]NAME=VALUE", help=MODELS_ARG_HELP)]
 
 
 def pull(model: Annotated[str, typer.Argument(help=MODEL, show_default=False)], arg: FamilyArg = None, as_json: AsJson = False) -> None:
     """Fetch a model's newest commit into the cache of the Hugging Face Hub, and replace files that are cut off or wrong.
 
-    Only the parts and the variant that are served are fetched. Of a folder, the weights are hashed for all machines that mount it.
+    Only the parts and the variant that are served are fetched.
+    Given a folder, it stores the weights' hashes there, for all machines that mount the folder.
     """
     with pulling() as pulled:
         if not arg and (folder := _pull_part(model, pulled)):
@@ -57,13 +58,17 @@ def pull(model: Annotated[str, typer.Argument(help=MODEL, show_default=False)], 
 
 
 def _pull_part(model: str, pulled: Pull) -> Path | None:
-    """Verify the cached files of a hub name. If it is not a whole model, fetch them at its newest commit and return their folder."""
+    """Verify the cached files of a repository on the hub.
+
+    If the repository is only a part of a model, such as a LoRA, fetch those files at the newest commit and return their folder.
+    Otherwise return None.
+    """
     if (name := find_name(model)) is None:
         return None
-    here = name.files_here()
-    former = pulled.former[name].files_here() if name in pulled.former else []
+    cached_files = name.files_here()
+    former = pulled.former[name].files_here() if name in pulled.former else []  # cached at the previous commit
     is_model = not {INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG}.isdisjoint(name.sizes)
-    files = [file for file in dict.fromkeys(here if is_model else here + former) if file in name.sizes]
+    files = [file for file in dict.fromkeys(cached_files if is_model else cached_files + former) if file in name.sizes]
     folder = name.fetch(files)
     return None if is_model or not files else folder
 

@@ -1,6 +1,7 @@
 """Implement `aiprod drain`, which tells a cluster's dispatchers to finish their jobs and claim no new ones.
 
-The order normally goes through the HTTP API. On a node of the Ray cluster it can go through Ray instead, and needs no API key.
+The drain request ("order") normally goes through the HTTP API. On a node of the Ray cluster it can go through Ray instead,
+and then needs no API key.
 """
 
 import logging
@@ -24,11 +25,11 @@ if TYPE_CHECKING:
 
 ANSWER_SECONDS = 60.0  # time for all dispatchers to confirm the order
 API_SECONDS = 15.0  # the timeout of one HTTP request
-POLL_SECONDS = 1.0
+POLL_SECONDS = 1.0  # between two checks of the dispatchers' state
 RAY_NODE_VARIABLES = ("RAY_ADDRESS", "RAY_AUTH_MODE", "RAY_AUTH_TOKEN")  # environment variables that indicate a node of a Ray cluster
-THIS_MACHINE = ("auto", "localhost", "127.0.0.1", "::1")
+THIS_MACHINE = ("auto", "localhost", "127.0.0.1", "::1")  # the hosts, in a URL or a Ray address, that mean this machine
 
-# Returns how many jobs the cluster holds, or None until all dispatchers have confirmed the order.
+# Returns how many jobs the dispatchers are still working on, or None until all of them have confirmed the order.
 CountJobs = Callable[[], int | None]
 
 
@@ -56,6 +57,7 @@ def drain(
 
 @contextmanager
 def _order(server: str | None, *, is_draining: bool) -> Iterator[CountJobs]:
+    """Turn draining on or off, and yield a function that counts the remaining jobs."""
     with Client(server, timeout=API_SECONDS, retries=Retries(most=1)) as client:
         if server is None and _is_node() and not _can_drain_this_node(client):
             yield from _order_through_ray(is_draining)

@@ -42,7 +42,7 @@ def erase(
     from deployments.erasure import Erasure
 
     erasure = Erasure(storage, tenant, users or ())
-    found = erasure.survey()
+    found = erasure.survey()  # finds what would be erased, and changes nothing
     counts = _count(found, keys=None if users else len(storage.keys.list(tenant)))
     if as_json:
         print_json(counts)
@@ -54,16 +54,16 @@ def erase(
         warn(f"warning: {file} stays, since other requests use it too; its tenant can delete it")
     for backup in storage.database.backups.find() if storage.database.backups else ():
         err.say(f"an erasure also deletes {backup}, the database's copy from before its migration")
-    whom = f"tenant {show_name(tenant)}"
-    whom = f"end user {', '.join(map(show_name, users))} of {whom}" if users else f"all of {whom}"
+    target = f"tenant {show_name(tenant)}"
+    target = f"end user {', '.join(map(show_name, users))} of {target}" if users else f"all of {target}"
     if dry_run:
-        err.say(f"this would erase {whom}")
+        err.say(f"this would erase {target}")
         return
-    if not (yes or typer.confirm(f"Erase {whom}? This cannot be undone.", err=True)):
+    if not (yes or typer.confirm(f"Erase {target}? This cannot be undone.", err=True)):
         raise typer.Exit(FAILED)
     erasure.carry_out(found)
     _clear_database_files(storage)
-    err.say(f"erased {whom}")
+    err.say(f"erased {target}")
     _report_unknown(storage)
 
 

@@ -38,7 +38,8 @@ CORES = usable_cores()
 CPU_SLOTS = 2  # jobs of each family that run at once on a machine without GPUs
 APPLE = "Apple"  # the name prefix of Apple's GPUs, which have unified memory, no FP8 and no offloading
 
-# A script that lists the GPUs. It runs in a child process, or torch and CUDA would stay loaded here while the server runs.
+# A script that prints each GPU's name, memory in bytes, and whether it supports bfloat16.
+# It runs in a child process; otherwise torch and CUDA would stay loaded in this one while the server runs.
 FIND_GPUS = """
 import json, torch
 from aiprod_components.devices.detection import lacks_bfloat16
@@ -63,7 +64,7 @@ class GeneratedConfig:
     choice: Choice | None = None
 
     def with_api_args(self, args: Mapping[str, Any]) -> "GeneratedConfig":
-        """Return the config with these args of its API. Raises ConfigError if they are invalid."""
+        """Return a copy of the config with `args` set on its `api` application. Raises ConfigError if they are invalid."""
         return replace(self, config=with_api_args(self.config, args))
 
     def write(self, path: Path) -> None:

@@ -41,7 +41,7 @@ keys = group("keys", help="API keys and webhook secrets.")
 tenants = group("tenants", help="Weights and limits of tenants.")
 webhooks = group("webhooks", help="Webhooks that could not be delivered.")
 
-LISTS_TENANTS = "`aiprod tenants list` shows their names"
+LISTS_TENANTS = "`aiprod tenants list` shows their names"  # the hint in errors about a tenant's name
 
 Config = Annotated[Path, typer.Option(help="The serve config of the server.")]
 TenantName = Annotated[str, typer.Argument(metavar="TENANT", help="The tenant, who owns videos and keys.", show_default=False)]
@@ -62,10 +62,10 @@ def create_key(
     """Create an API key. It is printed once and not stored."""
     seconds = None if expires_in is None else read_expires_in(expires_in)
     storage = open_storage(config)
-    news = _admit_tenant(storage, tenant, is_returning=returning)
+    notice = _admit_tenant(storage, tenant, is_returning=returning)  # a notice for the user, or None
     secret, record = storage.keys.create(tenant, name, [one.value for one in scope or (Scope.READ, Scope.WRITE)], seconds)
-    if news is not None:
-        warn(news)
+    if notice is not None:
+        warn(notice)
     if as_json:
         print_json({"key": secret, **_key_facts(record)})
         return
@@ -149,15 +149,15 @@ def set_tenant(
     given = {name: value for name, value in options.items() if value is not None}
     if not given:  # it would create a tenant, and set nothing
         require_tenant(storage, tenant)
-    news = _admit_tenant(storage, tenant)
+    notice = _admit_tenant(storage, tenant)
     listed = {one.tenant: one for one in storage.tenants.list()}
     known = Tenant(tenant) if reset else listed.get(tenant, Tenant(tenant))
     changed = replace(known, **given)
     storage.tenants.put(changed)
     if as_json:
         print_json(asdict(changed))
-    if news is not None:
-        warn(f"warning: {news}")
+    if notice is not None:
+        warn(f"warning: {notice}")
 
 
 @tenants.command("list")

@@ -39,57 +39,60 @@ if TYPE_CHECKING:
     from deployments.config.view import ServeConfig
 
 START_SECONDS = 600  # a start fails after this long without progress
-READY_SECONDS = 1.0  # between two readiness polls; each makes Serve describe all deployments, which takes CPU time from the start
+# The time between two readiness polls. Each poll makes Serve describe all deployments, which takes CPU time from the start.
+READY_SECONDS = 1.0
 # A config may name the generated gRPC servicer. It is replaced by GRPC_FRONT, which wraps it with admission control.
 GENERATED_SERVICER = "deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server"
 GRPC_FRONT = "deployments.api.front.grpc.add_video_service"
+# The names of two environment variables.
 NICENESS = "RAY_worker_niceness"
 TOKEN = "RAY_AUTH_TOKEN"
 # The environment variables of the local Ray cluster.
 ENVIRONMENT = {
-    # Whoever can call Ray can run code, and other users of this machine reach its ports.
+    # Require a token: whoever can call Ray can run code, and other users of this machine can reach Ray's ports.
     "RAY_AUTH_MODE": "token",
-    # Prometheus does not know the token, and from Ray 2.61 on it would need it.
+    # Exempt the metrics endpoint: from Ray 2.61 on it would need the token, which Prometheus does not have.
     "RAY_AUTH_SKIP_METRICS": "1",
-    # In spite of its name: with 0 every address of the cluster is a loopback one, on Linux too.
+    # Despite its name, this applies on Linux too: with 0, the cluster uses only loopback addresses.
     "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
     "RAY_USAGE_STATS_ENABLED": "0",
     # Ray would prestart workers that no deployment here can use.
     "RAY_prestart_worker_first_driver": "0",
-    # Ray lowers its workers' priority, so every other process on the machine would get the CPU before the stages.
+    # Keep the normal priority. Ray's default is lower, so every other process would get the CPU before the stages.
     NICENESS: "0",
     # Adds our middlewares to the HTTP proxy: admission control, and backpressure for downloads.
     "RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH": "deployments.api.front.http.middlewares",
     # By default Serve reads gRPC messages of up to 2 GB before our code can refuse them.
     "RAY_SERVE_GRPC_MAX_MESSAGE_SIZE": "40000000",
-    # Serve gives its HTTP proxy three times 5 s to import itself, then gives up for good; a busy machine needs longer.
+    # By default Serve waits three times 5 s for its HTTP proxy to start, and then gives up for good. A busy machine needs longer.
     "RAY_SERVE_PROXY_READY_CHECK_TIMEOUT_S": "60",
     "RAY_SERVE_PROXY_HEALTH_CHECK_TIMEOUT_S": "60",
-    # By default every process wakes up ten times a second. Serve's throughput options stay off: running user code in the main thread
-    # makes no job cheaper, and a router in the caller's loop cannot be created in a thread, which recovery from a lost head needs.
-    "RAY_SERVE_CONTROL_LOOP_INTERVAL_S": "0.3",  # 1 saves a fiftieth of a core, and the start takes 3 s longer
+    # Lengthen the intervals below, to save CPU time: by default every process wakes up ten times a second.
+    # Serve's throughput options stay off. Running user code in the main thread makes no job cheaper. And a router that runs in
+    # the caller's event loop cannot be created in a thread, which is needed to recover from a lost head node.
+    "RAY_SERVE_CONTROL_LOOP_INTERVAL_S": "0.3",  # 1 s would save 2% of a core, but delay the start by 3 s
     "RAY_SERVE_METRICS_EXPORT_INTERVAL_MS": "10000",  # as often as Ray collects them
     "REPORTER_UPDATE_INTERVAL_MS": "15000",  # how often Ray's agent scans all processes of the machine
     # Above this many log files, Ray scans for new ones twice a second instead of ten times.
     "RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "0",
 }
-# Each of these switches needs ports on which replicas listen on all addresses. `deployments/head/listeners.py` closes those ports.
+# Turns off the Serve features that need replicas to listen on all addresses. `deployments/head/listeners.py` closes those ports.
 WITHOUT_WIDE_PORTS = {
     "RAY_SERVE_USE_GRPC_BY_DEFAULT": "0",
     "RAY_SERVE_PROXY_USE_GRPC": "0",
     "RAY_SERVE_ENABLE_DIRECT_INGRESS": "0",
     "RAY_SERVE_ENABLE_HA_PROXY": "0",
 }
-# Every process of Ray records these and sends them on, though only the dashboard gives access to them.
+# Turns off metrics and task events. Every Ray process records and sends them, but only the dashboard gives access to them.
 WITHOUT_DASHBOARD = {
     "RAY_enable_metrics_collection": "0",
     "RAY_task_events_report_interval_ms": "0",
 }
 SHORT_TEMP = "/tmp"  # holds a link to the temporary folder if that folder's path is too long
 LONGEST_TEMP = 35  # characters; a longer path leaves too few for the names of Ray's sockets
-HOSTS = "name an address of this machine, or 0.0.0.0 for all"
+HOSTS = "name an address of this machine, or 0.0.0.0 for all"  # the hint in errors about --host
 ANSWER_SECONDS = 10.0  # time for the child process to report why the graph is not ready
-# The signals that stop the graph, each with the seconds it then has to end; on the first one Serve drains its replicas.
+# The signals that stop the graph, in order, each with the seconds to wait after it. The first lets Serve drain its replicas.
 STOP_SIGNALS = ((signal.SIGINT, 60.0), (signal.SIGTERM, 15.0))
 
 

@@ -17,13 +17,13 @@ POLL_SECONDS = 5.0  # between two checks of its size
 def rotating(log: IO[bytes]) -> Iterator[None]:
     """While the block runs, move the log's content to NAME.1 whenever it is too large, replacing the previous NAME.1.
 
-    The server's processes have the file open, so it is copied and emptied. A line that is written between the two is lost.
+    The server's processes have the file open, so it is copied and then truncated, not renamed. A line written in between is lost.
     """
-    fcntl.fcntl(log, fcntl.F_SETFL, fcntl.fcntl(log, fcntl.F_GETFL) | os.O_APPEND)  # writers then go on from the new end
-    is_over = threading.Event()
+    fcntl.fcntl(log, fcntl.F_SETFL, fcntl.fcntl(log, fcntl.F_GETFL) | os.O_APPEND)  # so that writers continue at the new end
+    stopped = threading.Event()
 
     def watch() -> None:
-        while not is_over.wait(POLL_SECONDS):
+        while not stopped.wait(POLL_SECONDS):
             if os.fstat(log.fileno()).st_size > MAX_LOG_BYTES:
                 _rotate(log)
 
@@ -32,7 +32,7 @@ def rotating(log: IO[bytes]) -> Iterator[None]:
     try:
         yield
     finally:
-        is_over.set()
+        stopped.set()
         thread.join()
 
 
@@ -41,7 +41,7 @@ def _rotate(log: IO[bytes]) -> None:
     older = Path(f"{log.name}.1")
     with suppress(FileNotFoundError, PermissionError):
         older.unlink()
-    with suppress(OSError):  # on a full disk, free space matters more than the lines
+    with suppress(OSError):  # on a full disk, truncating matters more than keeping a copy
         descriptor = os.open(older, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with os.fdopen(descriptor, "wb") as copy, Path(log.name).open("rb") as source:
             shutil.copyfileobj(source, copy)

@@ -1,7 +1,7 @@
 """Check that a Serve config fits this machine's GPU memory and RAM: refuse the start, or warn while it runs.
 
-The check uses a rehearsal, a dry run of a video without weights. That takes up to half a minute for a large model, so the start waits for
-it only if the weights nearly fill a GPU.
+The check uses a rehearsal, a dry run of a video without weights. That takes up to half a minute for a large model, so the server's
+start waits for the rehearsal only if the weights nearly fill a GPU. A "group" is a list of stages whose weights share one GPU.
 """
 
 import threading
@@ -32,10 +32,10 @@ MIN_WORKING_BYTES = 4e9  # bytes beyond the weights that suffice for any model's
 
 
 def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | None:
-    """Return this machine's largest GPU, or None if the config uses none. Raises ServerError if certainly no video fits.
+    """Raise ServerError if it is certain that no video fits. Return this machine's largest GPU, or None if the config uses none.
 
-    That is certain if one stage exceeds the largest GPU, or if all processes on a machine's only GPU exceed it together. Offloaded weights
-    must fit into RAM. Autoscaled stages are not counted. Raises UnsupportedOptionError for a precision that no GPU supports.
+    No video fits if one stage exceeds the largest GPU, if all processes together exceed a machine's only GPU, or if the offloaded
+    weights exceed the RAM. Autoscaled stages are not counted. Raises UnsupportedOptionError for a precision that no GPU supports.
     """
     placed = find_placed_stages(config, families)
     gpus = generated_config.find_gpus() if placed else ()
@@ -46,6 +46,7 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
         if family.name in sampling:
             generated_config.check_bfloat16(family, gpus)
     gpu, groups = max(gpus, key=lambda gpu: gpu.memory_gb), certain_groups(placed, gpu_count=len(gpus))
+    # Also count the stages of multi-GPU replicas, where each rank's GPU holds several of them at once.
     resident = [group for group in rank_groups(placed) if all(each.is_certain for each in group)]
     fullest = max([*groups, *resident], key=lambda group: sum(each.weights for each in group), default=())
     if (size := sum(each.weights for each in fullest)) > gpu.memory_gb * 1e9:
@@ -55,6 +56,7 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
         )
     if (minimum := ram_of(placed, gpu).min_bytes) > host_memory.total_bytes():
         raise ServerError(_ram_shortage(f"at least {format_bytes(minimum)}", families))
+    # Rehearse the groups that leave little memory for activations. The findings are the reasons why no video fits, by family.
     if tight := [group for group in groups if _max_weights(group, families) + MIN_WORKING_BYTES > gpu.memory_gb * 1e9]:
         with start_rehearsal(REFUSALS, _question(config, tight, gpu), is_urgent=True) as findings:
             refusals = findings()
@@ -68,7 +70,7 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
 def memory_warnings(config: ServeConfig, families: Sequence[Family], gpu: GPUKind, warn: Callable[[str], None]) -> Iterator[None]:
     """Rehearse each family's default video while the block runs, and call `warn` from a thread for each GPU that is too small."""
     placed = find_placed_stages(config, families)
-    _, waiting, loading = ram_of(placed, gpu)
+    _, waiting, loading = ram_of(placed, gpu)  # bytes of RAM: for offloaded weights, and more while loading
     if waiting > host_memory.ram_for_weights():
         warn(f"warning: {_ram_shortage(f'up to {format_bytes(waiting)}', families)}")
     elif waiting + loading > host_memory.ram_for_weights():

@@ -38,11 +38,11 @@ After = Annotated[str | None, typer.Option(metavar="ID", help="Begin after this 
 
 @dataclass(frozen=True)
 class Change:
-    """Describes a bulk action, cancel or retry. `why_not` returns the reason why it cannot apply to a job, or None."""
+    """Describes a bulk action on jobs: cancel or retry."""
 
-    send: Callable[..., Record]
-    verb: str
-    why_not: Callable[[Record], str | None]
+    send: Callable[..., Record]  # the client's method that performs the action
+    verb: str  # its past participle for messages, such as "cancelled"
+    why_not: Callable[[Record], str | None]  # returns why the action cannot apply to a job, or None if it can
 
 
 @operator.command("status")
@@ -54,6 +54,7 @@ def show_status(server: ServerUrl = None, as_json: AsJson = False) -> None:
         print_json(status)
         return
     typer.echo(_describe_state(status))
+    # Print one table for the tenants and one for the failures, unless it is empty.
     for rows in filter(None, (status["tenants"], status["failures"])):
         typer.echo()
         print_rows(list(rows[0]), [[_cell(name, value) for name, value in row.items()] for row in rows])

@@ -1,7 +1,7 @@
 """Plan this machine's GPU layout for `aiprod serve MODEL`, and write it as a Serve config.
 
-A rehearsal, a dry run of a video without weights, gives each stage's time and memory. The start waits for it only if it can change the
-layout.
+A rehearsal, a dry run of a video without weights, gives each stage's time and memory. The server's start waits for the rehearsal
+only if its result can change the layout. Otherwise the layout is planned from the weights' sizes, and the rehearsal runs meanwhile.
 """
 
 import threading
@@ -37,10 +37,12 @@ def planned_config(
     say: Callable[[str], None],
     slo: str | None = None,
 ) -> Iterator[None]:
-    """Write a config to `path`, and `say` its layout and expected performance: at once, or from a thread while the block runs.
+    """Write a config to `path`, and print its layout and expected performance with `say`.
 
-    `request` has the fields of the typical request, and `slo` its latency goal. The file includes the `api_args`, so that a saved config
-    does not lose its authentication or moderation. Raises AiprodError and ServerError.
+    If the start does not wait for the rehearsal, a thread prints the performance later, while the block runs.
+    `models` has each family's args. `request` has the fields of the typical request, and `slo` its latency goal. With `pools`, each
+    stage gets its own deployment. The file includes the `api_args`, so that a saved config keeps its authentication and moderation.
+    Raises AiprodError and ServerError.
     """
     goal = None if slo is None else parse_slo(slo)
     families = [make_family_for_layout(args) for args in models]
@@ -48,7 +50,8 @@ def planned_config(
     if request:
         from aiprod.capacity.layouts.workload import plan_requests
 
-        plan_requests(typical_requests(models, request), families)  # a mistake in it is reported here, not by the child
+        plan_requests(typical_requests(models, request), families)  # validates the request before the rehearsal's process starts
+    # An architecture without an `outline` of its networks has no weights here: it calls another server.
     remote = [family.name for family in families if family.architecture.outline is None]
     is_remote = len(remote) == len(families)
     gpus = [] if is_remote else generated_config.find_gpus()
@@ -73,12 +76,12 @@ def planned_config(
             models[number] = {**models[number], **precision}
     smallest = min(used, key=lambda gpu: gpu.memory_gb)
     estimate = costs_of([estimate_work(args, smallest) for args in models], source=None)
-    is_wide = any(args.get("precision") == "float32" for args in models)  # the estimate counts two bytes for a weight
-    waits = pools or bool(request) or goal is not None or is_wide or needs_rehearsal(estimate, used)
+    uses_float32 = any(args.get("precision") == "float32" for args in models)  # the estimate counts two bytes for a weight
+    waits_for_rehearsal = pools or bool(request) or goal is not None or uses_float32 or needs_rehearsal(estimate, used)
     make = partial(generated_config.make_config, gpus=gpus, ram=ram_for_weights(), pools=pools, goal=goal)
     question = {"families": models, "gpus": [asdict(gpu) for gpu in used], "request": request, "with_ranks": goal is not None}
     ended = threading.Event()
-    with start_rehearsal(COSTS, question, is_urgent=waits) as findings:
+    with start_rehearsal(COSTS, question, is_urgent=waits_for_rehearsal) as findings:
 
         def rehearsed() -> Costs:
             found = findings()
@@ -99,9 +102,9 @@ def planned_config(
                 if is_served and later.choice is not None and later.choice.source:
                     say("\n".join(figures_of(later.choice)))
 
-        made = make(rehearsed() if waits else estimate)
+        made = make(rehearsed() if waits_for_rehearsal else estimate)
         made.with_api_args(api_args).write(path)
-        if waits and made.choice is not None:
+        if waits_for_rehearsal and made.choice is not None:
             say("\n".join(lines_of(made.choice)))
         else:
             say(made.summary)

@@ -17,10 +17,10 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.cli.serving.server_setup import child_environment
 from aiprod_components.errors import AiprodError
 
-# What the child can be asked for: the stages' costs, the reasons why no video fits, or those why the default video does not.
-COSTS = "costs"
-REFUSALS = "refusals"
-WARNINGS = "warnings"
+# The values of `subject`, which says what the child computes.
+COSTS = "costs"  # each stage's time and memory
+REFUSALS = "refusals"  # the reasons why no video at all fits on the GPU
+WARNINGS = "warnings"  # the reasons why the default video does not fit
 FAILURE = "failure"  # the key under which the findings say why the costs could not be computed
 
 
@@ -31,7 +31,10 @@ def start_rehearsal(
     *,
     is_urgent: bool,
 ) -> Iterator[Callable[[], dict[str, Any]]]:
-    """Start the child, and yield a function that waits for its findings. They are empty if the child fails."""
+    """Start the child, and yield a function that waits for its findings. They are empty if the child fails.
+
+    `question` has the inputs, such as the families' args and the GPUs. Unless `is_urgent`, the child runs at the lowest priority.
+    """
     with TemporaryFile("w+") as file:
         json.dump({"subject": subject, "is_urgent": is_urgent, **question}, file)
         file.seek(0)
@@ -44,8 +47,8 @@ def start_rehearsal(
         )
 
     def findings() -> dict[str, Any]:
-        said = child.communicate()[0]
-        return json.loads(said.splitlines()[-1]) if child.returncode == 0 and said else {}
+        output = child.communicate()[0]
+        return json.loads(output.splitlines()[-1]) if child.returncode == 0 and output else {}
 
     try:
         yield findings

@@ -53,12 +53,13 @@ def serve(
 ) -> None:
     """Run the server on this machine until Ctrl-C. Prints a line for each video that is made."""
     refuse_dash(save)
+    # The args of each model that the command names. If there are any, a config is generated for them.
     families = _families_to_serve(names or (), model=model, weights=weights, more=arg or (), config=config, save=save)
     if not families and (pools or request or slo is not None):
         option = "--pools" if pools else "--request" if request else "--slo"
         raise InvalidRequestError(f"{option} needs --model, such as --model ltx2", field="model")
     args = _api_args(keys=keys, origins=allow_origin, data=data, moderation=moderation)
-    create_key = _key_command(config, data)
+    key_command = _key_command(config, data)
     with ExitStack() as stack:
         if families:
             _check_data_is_free(data)
@@ -72,12 +73,12 @@ def serve(
         start = partial(running_server, config or CONFIG, port=port, grpc_port=grpc_port, host=host, start_timeout=start_timeout)
         starting = None if verbose else partial(startup_progress, console=err)
         server = stack.enter_context(start(log=log, dashboard=dashboard, api_args=args, warn=warn, starting=starting))
-        faces = server.url if server.grpc is None else f"{server.url}, gRPC at {server.grpc}"
+        addresses = server.url if server.grpc is None else f"{server.url}, gRPC at {server.grpc}"
         for line in filter(None, server.families):
             err.say(line)
         if keys or server.needs_keys:
-            err.say(f"every request needs an API key; create one with: {create_key}")
-        err.say(f"ready in {server.seconds_to_ready:.0f} s: {faces}")
+            err.say(f"every request needs an API key; create one with: {key_command}")
+        err.say(f"ready in {server.seconds_to_ready:.0f} s: {addresses}")
         try:
             with job_lines(None if verbose else server.events, console=err):
                 code = server.process.wait()

@@ -13,4 +13,5 @@ class ServerError(Exception):
 def child_environment() -> dict[str, str]:
     """Return the environment for a child Python process, in which it imports the same AIPROD as this one."""
     paths = filter(None, (str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH")))
+    # Leave out the default thread limit that `import aiprod` has put into this process's environment.
     return environment_without_limit() | {"PYTHONPATH": os.pathsep.join(paths)}

@@ -1,6 +1,7 @@
 """Implement `aiprod storage`, which repairs and cleans up the artifact store.
 
-`adopt` pairs the store with the database after one of them was lost. `prune` deletes unknown files, and `expire` old videos.
+A database and its store are paired: each records the other, and the server refuses to start with a mismatched pair.
+`adopt` pairs them anew after one was lost. `prune` deletes files that the database does not know, and `expire` deletes old videos.
 """
 
 import sys
@@ -41,7 +42,7 @@ def prune(
 ) -> None:
     """Delete the stored videos, files and results that the database does not know.
 
-    They remain from a lost database, or are newer than a restored one. Files with other names than AIPROD's stay.
+    Such files remain from a lost database, or are newer than a restored one. Files that AIPROD did not name are never deleted.
     """
     if not (dry_run or yes or sys.stdin.isatty()):
         raise InvalidRequestError("a deletion cannot be undone; add --yes, or --dry-run to count first", field="yes")

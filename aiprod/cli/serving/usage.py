@@ -14,7 +14,7 @@ from aiprod_client import Client, JobFilter, Retries
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.names import show_name
 
-NOTHING = "no such job has ended in this period"
+NO_USAGE_MESSAGE = "no such job has ended in this period"
 
 GroupBy = Annotated[
     list[str] | None,
@@ -41,23 +41,23 @@ def usage(
     if as_csv and as_json:
         raise InvalidRequestError("--csv excludes --json; leave one out", field="csv")
     with Client(server, retries=Retries(most=1)) as client:
-        where = client.resolve_names(JobFilter(tenant, key, user, model, since=since, until=until))
+        job_filter = client.resolve_names(JobFilter(tenant, key, user, model, since=since, until=until))
         if as_csv:
-            text = client.usage_csv(where, group_by=group_by or ())
+            text = client.usage_csv(job_filter, group_by=group_by or ())
             typer.echo(_for_a_terminal(text) if sys.stdout.isatty() else text.encode(), nl=False)
             if len(text.splitlines()) == 1:
-                err.say(NOTHING)
-            for warning in client.usage(where, group_by=("model",))["warnings"]:  # CSV has no place for them
+                err.say(NO_USAGE_MESSAGE)
+            for warning in client.usage(job_filter, group_by=("model",))["warnings"]:  # CSV has no place for them
                 warn(warning)
             return
-        report = client.usage(where, group_by=group_by or ())
+        report = client.usage(job_filter, group_by=group_by or ())
     if as_json:
         print_json(report)
     elif report["data"]:
         rows = [[_cell(name, row[name]) for name in report["columns"]] for row in report["data"]]
         print_rows(report["columns"], rows, spare=("replica_seconds", "cancelled"))
     else:
-        err.say(NOTHING)
+        err.say(NO_USAGE_MESSAGE)
     for warning in report["warnings"]:
         warn(warning)
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from aiprod.capacity.pools import Pools
     from aiprod.capacity.serve_config import Served
 
-EXAMPLES = Path(__file__).parents[3] / "aiprod/capacity/miniature"  # in a checkout a link to examples/capacity/miniature
+EXAMPLES = Path(__file__).parents[3] / "aiprod/capacity/miniature"  # in a checkout, a symlink to examples/capacity/miniature
 # The defaults of --times, --pools and --slo.
 TIMES = EXAMPLES / "times.yaml"
 POOLS = EXAMPLES / "pools.yaml"
@@ -57,9 +57,11 @@ def plan(
     output: Output = None,
     as_json: AsJson = False,
 ) -> None:
-    """Lay models out on GPUs, and show throughput, price and latency. For pools that name their stages, find the fewest replicas.
+    """Place models on GPUs, and show throughput, price and latency.
 
-    Exit code 1: nothing keeps the latency of --slo.
+    If the file of --pools already assigns stages to pools, find the fewest replicas that meet the latency goal instead.
+
+    Exit code 1: no layout meets the latency goal of --slo.
     """
     if context.invoked_subcommand is not None:
         return
@@ -72,10 +74,10 @@ def plan(
         check_unedited(output)
     if gpus is not None:
         _refuse("and --gpus both name the cards; leave one out", pools=pools != POOLS)
-    where = read_model(pools, Pools) if gpus is None else Pools(pools=parse_gpus(gpus))
-    if any(pool.stages for pool in where.pools):
+    hardware = read_model(pools, Pools) if gpus is None else Pools(pools=parse_gpus(gpus))
+    if any(pool.stages for pool in hardware.pools):
         _refuse("needs cards, such as --gpus H100:8", model=model, arg=arg, request=request, server=server)
-        _simulate(traffic, SLO if slo is None else slo, where, times=times, config=config, output=output, as_json=as_json)
+        _simulate(traffic, SLO if slo is None else slo, hardware, times=times, config=config, output=output, as_json=as_json)
         return
     goal = None if slo is None else parse_slo(slo)
     _refuse("needs --model; a config has the args of its own models", arg=arg and not model)
@@ -88,7 +90,7 @@ def plan(
         named = args_of_models(model or (), arg or ())
         costs = find_costs(
             named or list(served.config.served_args.values()),
-            where.pools,
+            hardware.pools,
             families=[checked(args).make() for args in named] or list(served.families.values()),
             request=typical_request(request),
             traffic=traffic,
@@ -99,7 +101,7 @@ def plan(
     for note in () if named else served.absent.values():
         warn(note)
     with err.status("simulating"):
-        choice = plan_cluster(costs, where.pools, goal=goal, traffic=traffic, knows_nodes=gpus is None)
+        choice = plan_cluster(costs, hardware.pools, goal=goal, traffic=traffic, knows_nodes=gpus is None)
     if output is not None:
         _write_layout(choice, served, output, keeps_stages=not named)
     _show_layout(choice, output=output, as_json=as_json)

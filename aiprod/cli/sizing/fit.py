@@ -42,7 +42,10 @@ def fit(
     pools: AsPools = False,
     as_json: AsJson = False,
 ) -> None:
-    """Show what each stage of a video needs of a GPU. Exit code 1: one does not fit on the GPU, and no layout was planned."""
+    """Show the GPU memory and time that each stage of a video needs.
+
+    Exit code 1: a stage does not fit on the GPU, and no layout was planned.
+    """
     from aiprod_components.pipelines import WITH_MEDIA
 
     name, pipeline = split_model(model, weights)
@@ -52,7 +55,7 @@ def fit(
         check_unedited(save, field="save")
         if "weights" not in args and args["name"] != "miniature":
             raise InvalidRequestError("--save needs the folder of weights that will be served; name it with --weights", field="weights")
-    kind = find_gpu(card, also=OLDER_GPUS)
+    gpu_kind = find_gpu(card, also=OLDER_GPUS)
     if pipeline in WITH_MEDIA:
         way_out = f"leave /{pipeline} out"
         raise InvalidRequestError(f"pipeline {pipeline} needs {WITH_MEDIA[pipeline]}, and a rehearsal has none; {way_out}", field="model")
@@ -66,22 +69,23 @@ def fit(
         from aiprod.cli.serving.generated_config import find_gpus, precision_for
         from aiprod.cli.videos.inprocess import plan_request
 
-        here = [] if save is None else find_gpus()
+        local_gpus = [] if save is None else find_gpus()
         family = _family(args, pipeline)
-        if precision := precision_for(here or [kind], family, args):
+        if precision := precision_for(local_gpus or [gpu_kind], family, args):
             args |= precision
             family = _family(args, pipeline)
+        # Supply a grey placeholder for each image that the model requires, or that --picture asks for.
         given: dict[str, Any] = {name: grey_image(family) for name in (*family.required_fields, *["image"] * picture)}
         if "reference_images" in given:
             given["reference_images"] = [given["reference_images"]]
         given |= {"size": size, "num_frames": num_frames, "num_inference_steps": steps, "acceleration": acceleration}
         named = f"{family.name}/{pipeline}" if pipeline else family.name
         planned = plan_request(PROMPT, VideoSettings(model=named, seed=0, **given), family=family)
-        rehearsal = Rehearsal(family, planned.plan, kind)
-        fits = fit_stages(rehearsal, family, kind)
-        together = fit_together(rehearsal, family, kind)
+        rehearsal = Rehearsal(family, planned.plan, gpu_kind)
+        fits = fit_stages(rehearsal, family, gpu_kind)
+        together = fit_together(rehearsal, family, gpu_kind)
         lacking = [each.stage for each in fits if not each.fits]
-        lone = None if lacking or kind.speeds is None else time_lone_video(rehearsal, family, kind)
+        lone = None if lacking or gpu_kind.speeds is None else time_lone_video(rehearsal, family, gpu_kind)
     if any((size, num_frames, steps, acceleration)) or "acceleration" in args:  # else the user has asked for nothing
         for warning in planned.warnings:
             warn(warning)
@@ -89,8 +93,8 @@ def fit(
         "family": family.title,
         "pipeline": planned.request.pipeline,
         "video": planned.request.video.describe() if planned.request.has_images else "sound alone",
-        "card": {"name": kind.name, "memory_gb": kind.memory_gb, "report": kind.report},
-        "stages": describe(fits, kind),
+        "card": {"name": gpu_kind.name, "memory_gb": gpu_kind.memory_gb, "report": gpu_kind.report},
+        "stages": describe(fits, gpu_kind),
         "shared_process": describe_together(together),
         "lone_video": None if lone is None else describe_lone_video(lone),
     }
@@ -100,7 +104,7 @@ def fit(
     try:
         if save is not None or count > 1 or pools:
             typical = Rehearsed(planned.request, rehearsal)
-            made = _make_config(args, family, typical, [kind] * count, pools=pools, here=here)
+            made = _make_config(args, family, typical, [gpu_kind] * count, pools=pools, here=local_gpus)
             assert made.choice is not None
             report["layout"] = describe_choice(made.choice)
             lines = lines_of(made.choice)
@@ -113,7 +117,7 @@ def fit(
         else:
             _print(report, lines)
     if lacking and "layout" not in report:  # a layout has chosen options with which all stages fit
-        raise AiprodError(f"{kind.name} is too small for {', '.join(lacking)}")
+        raise AiprodError(f"{gpu_kind.name} is too small for {', '.join(lacking)}")
 
 
 def _family(args: dict[str, Any], pipeline: str) -> "Family":

@@ -41,8 +41,9 @@ def find_costs(
 ) -> Costs:
     """Return the time and memory of the models' stages, from a rehearsal: a dry run without weights.
 
-    The models are built from their args, unless `families` has them already. Measured times, from a `server` or a `times` file, are
-    attributed to the first pool's GPU. Raises AiprodError.
+    `models` has each family's args; pass `families` if they are built already. At most one of `request`, `traffic` and `server`
+    describes the requests. Measured times, from a `server` or a `times` file, replace the computed ones, and are assumed to come
+    from the first pool's GPU. `with_ranks` also considers replicas that span several GPUs. Raises AiprodError.
     """
     _refuse_both(request=request, traffic=traffic, server=server)
     _refuse_both(server=server, times=times)
@@ -51,9 +52,10 @@ def find_costs(
     for family in families:
         check_bfloat16(family, [pool.gpu_kind for pool in with_gpus(pools)])
     names = [family.name for family in families]
+    # By default, each model gets one typical request, all with a traffic weight of 1.
     requests: list[workload.Typical] = [({"model": name, **(request or {})}, 1) for name in names]
     measured = {}
-    source = computed_from(pool.gpu_kind for pool in with_gpus(pools))
+    source = computed_from(pool.gpu_kind for pool in with_gpus(pools))  # tells the user where the figures come from
     if traffic is not None:
         requests = workload.requests_of_traffic(read_model(traffic, Traffic))
     if server is not None:
@@ -63,20 +65,20 @@ def find_costs(
         requests = workload.requests_of_jobs(jobs)
         measured = workload.seconds_of_jobs(jobs)
         source = f"the receipts of {len(jobs)} videos, taken to be from {gpu.name}"
-    known = None if times is None else read_model(times, Times)
-    if known is not None:
-        measured = workload.seconds_of_times(known, requests, families)
-        source = f"{known.source}, taken to be from {gpu.name}" if measured else source
+    file_times = None if times is None else read_model(times, Times)
+    if file_times is not None:
+        measured = workload.seconds_of_times(file_times, requests, families)
+        source = f"{file_times.source}, taken to be from {gpu.name}" if measured else source
     works = rehearse_work(models, families, pools, requests, with_ranks=with_ranks)
     works = [workload.with_measured(each, measured, gpu) for each in works]
-    if known is None or not measured:
+    if file_times is None or not measured:
         return costs_of(works, source=source, is_measured=bool(measured))
-    works = [workload.with_times(each, known, gpu) for each in works]
-    return costs_of(works, source=source, is_measured=True).model_copy(update={"overhead": known.overhead})
+    works = [workload.with_times(each, file_times, gpu) for each in works]
+    return costs_of(works, source=source, is_measured=True).model_copy(update={"overhead": file_times.overhead})
 
 
 def plan_cluster(costs: Costs, pools: Sequence[Pool], *, goal: Slo | None, traffic: Path | None, knows_nodes: bool) -> Choice:
-    """Plan a deployment for each stage, and simulate it. Unless it `knows_nodes`, a machine is taken to have eight GPUs.
+    """Plan a deployment for each stage, and simulate the layout. If `knows_nodes` is false, a machine is assumed to have eight GPUs.
 
     Raises AiprodError.
     """

@@ -12,8 +12,8 @@ from aiprod_components.errors import InvalidRequestError
 MAX_JOBS = 1000  # the most jobs whose measured stage times are read from a server
 REQUEST = "A field of the typical request that the layout is sized for, such as size=1280x704. Can be repeated."
 TypicalField = Annotated[list[str] | None, typer.Option("--request", metavar="FIELD=VALUE", help=REQUEST)]
-LATENCY = "A latency to keep, such as p95=60s. Several GPUs then work on one video where that helps."
-LatencyGoal = Annotated[str | None, typer.Option("--slo", help=LATENCY)]
+LATENCY_HELP = "A latency to keep, such as p95=60s. Several GPUs then work on one video where that helps."
+LatencyGoal = Annotated[str | None, typer.Option("--slo", help=LATENCY_HELP)]
 AsPools = Annotated[
     bool,
     typer.Option("--pools", help="Give each stage a deployment, also where shared processes would win."),
@@ -21,11 +21,12 @@ AsPools = Annotated[
 
 
 def typical_request(fields: Sequence[str] | None) -> dict[str, Any]:
-    """Return the body that `--request` describes. Raises InvalidRequestError."""
+    """Return the request body that the FIELD=VALUE pairs of `--request` describe. Raises InvalidRequestError, also for a repeated field."""
     return once(map(_split, fields or ()), option="--request")
 
 
 def _split(text: str) -> tuple[str, Any]:
+    """Split FIELD=VALUE. The value is parsed as JSON if possible, and otherwise stays a string."""
     name, equals, value = text.partition("=")
     if not equals:
         example = "such as num_inference_steps=4"

@@ -11,32 +11,32 @@ from PIL import Image
 
 from aiprod_components.errors import UnavailableError
 
-KEY = "AIPROD_CAPTION_KEY"  # the environment variable with the server's API key
-SECONDS = 300.0  # the timeout for one clip
+KEY_VARIABLE = "AIPROD_CAPTION_KEY"  # the environment variable with the server's API key
+TIMEOUT_SECONDS = 300.0  # the timeout for one clip
 
 
 class ServerCaptioner:
-    """Captions clips with a `model` of the server at `url`, which ends in /v1."""
+    """Captions clips by calling `model` on the server at `url`. The URL ends in /v1."""
 
     at_once = 4  # concurrent requests
 
     def __init__(self, url: str, *, model: str) -> None:
-        key = os.environ.get(KEY)
+        key = os.environ.get(KEY_VARIABLE)
         self._url, self._model = f"{url.rstrip('/')}/chat/completions", model
-        self._client = httpx2.Client(timeout=SECONDS, headers={"Authorization": f"Bearer {key}"} if key else {})
+        self._client = httpx2.Client(timeout=TIMEOUT_SECONDS, headers={"Authorization": f"Bearer {key}"} if key else {})
 
     def describe(self, images: Sequence[Image.Image], instruction: str) -> str:
         """Return the caption for a clip's frames. Raises UnavailableError with the server's message if the request fails."""
-        shown = [{"type": "image_url", "image_url": {"url": _as_url(image)}} for image in images]
-        content: list[Any] = [*shown, {"type": "text", "text": instruction}]
+        image_parts = [{"type": "image_url", "image_url": {"url": _as_url(image)}} for image in images]
+        content: list[Any] = [*image_parts, {"type": "text", "text": instruction}]
         try:
             response = self._client.post(self._url, json={"model": self._model, "messages": [{"role": "user", "content": content}]})
             response.raise_for_status()
             choice = response.json()["choices"][0]
-            said = choice["message"]["content"]
-            if choice.get("finish_reason") in ("length", "content_filter"):  # what came may be reasoning, or half a sentence
+            caption = choice["message"]["content"]
+            if choice.get("finish_reason") in ("length", "content_filter"):  # the text may be unfinished reasoning, or half a sentence
                 raise UnavailableError(f"the answer was cut off ({choice['finish_reason']}); allow the model more tokens, or name another")
-            return said if isinstance(said, str) else ""  # null after a refusal, or when thinking took all tokens
+            return caption if isinstance(caption, str) else ""  # null after a refusal, or when thinking took all tokens
         except httpx2.HTTPStatusError as error:
             raise UnavailableError(f"{self._url} answered {error.response.status_code}: {error.response.text[:200]}") from error
         except (httpx2.HTTPError, ValueError, LookupError, TypeError) as error:

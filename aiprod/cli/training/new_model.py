@@ -23,9 +23,10 @@ if TYPE_CHECKING:
 def train_new_model(
     source: Path, overrides: dict[str, Any], *, parts: Sequence[str], anew: bool, folder: Path | None, workers: int, only_plan: bool
 ) -> dict[str, Any]:
-    """Plan and train the parts (networks) that are not finished yet, and return the run's record for --json.
+    """Plan and train the unfinished parts of a model, and return the run's record for --json. A part is one network, such as the VAE.
 
-    `overrides` are the recipe fields that the user has set. With `anew`, the named `parts` start from scratch.
+    `source` has the clips, or is the folder of an earlier run. `overrides` are the recipe fields that the user has set.
+    With `anew`, the named `parts` start from scratch. With `only_plan`, the plan is printed and nothing is trained.
     """
     with err.status("loading"):
         from aiprod.training.estimate.plan import fit_recipe
@@ -33,13 +34,15 @@ def train_new_model(
         from aiprod.training.pretrain.run import training_of
     if only_plan and "hours" in overrides and _is_empty(source):
         return {"folder": None, "results": [], **_plan_without_clips(source, overrides, parts=parts, workers=workers)}
-    fit = partial(fit_recipe, workers=workers)
+    fit = partial(fit_recipe, workers=workers)  # adapts the recipe to the GPU and the time budget
 
     def plan_and_train(watcher: "Watcher") -> dict[str, Any]:
         nonlocal anew
         run = plan_model(source, overrides, parts=parts, folder=folder, watcher=watcher, fit=fit, anew=anew, workers=workers)
         anew = False  # if `supervised` retries after a damaged file, resume instead of starting again
+        # A plan whose recipe names a GPU (`card`) is for another machine, so this machine's limits are not checked.
         plan = _show(run, workers=workers, is_here=not only_plan or run.recipe.card is None)
+        # `run.rounds` is keyed by the parts that still need training.
         if only_plan:
             return {"folder": str(run.folder), "results": [], "missing_parts": list(run.rounds), **plan}
         train_on(workers, training_of(run), watcher)

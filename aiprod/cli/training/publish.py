@@ -10,8 +10,8 @@ from aiprod.cli.exits import AsJson, err, print_result, warn
 from aiprod_components.errors import ConfigError, InvalidRequestError, UnavailableError
 from aiprod_components.hub.timeouts import limit_requests
 
-REPOSITORY = re.compile(r"[\w.-]+/[\w.-]+", re.ASCII)
-REFUSED = (401, 403)  # the HTTP statuses for a missing or insufficient token
+REPOSITORY = re.compile(r"[\w.-]+/[\w.-]+", re.ASCII)  # USER/NAME
+UNAUTHORIZED_STATUSES = (401, 403)  # the HTTP statuses for a missing or insufficient token
 
 
 def publish(
@@ -43,7 +43,7 @@ def publish(
     try:
         done = upload(api, to, files, public=public, replace=replace)
     except HfHubHTTPError as error:
-        if error.response.status_code in REFUSED:
+        if error.response.status_code in UNAUTHORIZED_STATUSES:
             raise ConfigError(f"{hub} lets nobody write to {to} without a token for it; run `hf auth login`, or set HF_TOKEN") from error
         raise
     except HTTPError as error:

@@ -28,7 +28,7 @@ def split(
     workers: Workers = None,
     as_json: AsJson = False,
 ) -> None:
-    """Divide films at their cuts into clips, each with its audio. A command that was stopped goes on when it is repeated."""
+    """Split long videos at their scene cuts into clips, each with its audio. Repeat an interrupted command to resume it."""
     refuse_dash(output)
     with err.status("loading"):
         from aiprod.training.data.archive import Split, list_films, split_films
@@ -37,23 +37,24 @@ def split(
         from aiprod.training.engine.disk import full_disk_errors
         from aiprod.training.finetune.estimate import duration
     films = list_films(film, output)
-    below = film if film.is_dir() else film.parent
+    root = film if film.is_dir() else film.parent  # messages give paths relative to this folder
     results = list[Split]()
-    on_ray = None if workers is None else data_workers(workers, runs_model=False)
+    ray_workers = None if workers is None else data_workers(workers, runs_model=False)
     with interruptible(), full_disk_errors(output), err.status("dividing") as status:
 
         def watch(seconds: float) -> None:
             status.update(f"dividing: {len(results)} of {len(films)} films, {duration(seconds)} read")
 
-        with closing(split_films(films, output, below=below, longest=longest, side=side, watch=watch, workers=on_ray)) as coming:
-            for result in coming:
+        with closing(split_films(films, output, below=root, longest=longest, side=side, watch=watch, workers=ray_workers)) as split_results:
+            for result in split_results:
                 if result.error is not None and not film.is_dir():
                     raise result.error
                 results.append(result)
                 status.update(f"dividing: {len(results)} of {len(films)} films")
+                # `was_done` means that an earlier run split this video, and has printed its remarks.
                 remarks = [] if result.outcome is None or result.was_done else _remarks_on(result.outcome, shortest=SHORTEST)
                 for remark in [result.error.message] if result.error is not None else remarks:
-                    warn(readable(f"{result.film.relative_to(below)}: {remark}") if film.is_dir() else remark)
+                    warn(readable(f"{result.film.relative_to(root)}: {remark}") if film.is_dir() else remark)
     clips = [clip for result in sorted(results, key=lambda result: result.film) for clip in result.clips]
     errors = {readable(result.film): readable(result.error.message) for result in results if result.error is not None}
     if not clips:

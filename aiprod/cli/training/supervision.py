@@ -14,13 +14,14 @@ T = TypeVar("T")
 
 
 def supervised(plan_and_train: Callable[["Watcher"], T]) -> T:
+    """Call `plan_and_train` with a watcher that shows progress and reports hangs. Call it again after a damaged clip or cache entry."""
     import torch
 
     from aiprod.training.supervision import HangReporter, outlast_damage
     from aiprod_components.devices.detection import expand_segments
 
     if torch.cuda.is_available():
-        expand_segments()
+        expand_segments()  # turns on CUDA's expandable segments, against fragmentation
     watcher = HangReporter(OnTerminal())
     with killed_if_stuck():
         return outlast_damage(partial(plan_and_train, watcher), watcher)

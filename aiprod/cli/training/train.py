@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 SHOWN_CAPTIONS = 5  # sample captions printed with the plan
 REAL_MODEL = "wan2.2-5b"  # suggested instead of the miniature: the newest Wan that one consumer GPU can train at full size
-RECIPES = (".yaml", ".yml")  # the file extensions of recipes and curricula
+RECIPES = (".yaml", ".yml")  # the file extensions of recipes, and of curricula (runs with several phases)
 
 Source = Annotated[
     Path | None,

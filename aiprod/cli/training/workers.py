@@ -19,7 +19,7 @@ Workers = Annotated[
 
 
 def train_on(workers: int, training: "Training", watcher: "Watcher") -> None:
-    """Lock a run's folder, and train its unfinished parts: in this process for one worker, else on Ray."""
+    """Lock a run's folder, and train its unfinished networks: in this process if `workers` is 1, otherwise on Ray."""
     from aiprod.training.finetune.run import claim_run
 
     with claim_run(training.folder):
@@ -33,7 +33,7 @@ def train_on(workers: int, training: "Training", watcher: "Watcher") -> None:
 
 
 def data_workers(workers: int, *, runs_model: bool) -> "MapShards":
-    """Return a function that maps work over shards of the clips with Ray Data."""
+    """Return a function that maps work over shards of the clips with Ray Data. `runs_model` says whether that work runs a network."""
     _prepare_ray()
     from aiprod.training.on_ray.data_workers import DataWorkers
 

@@ -19,9 +19,9 @@ PROBE_SECONDS = 5.0  # the timeout for checking whether a server is running
 
 
 def choose_server(option: str | None) -> str | None:
-    """Return the URL of the server to ask, or None if none is named and none runs on this machine.
+    """Return the URL of the server to use, or None if no server is named and none runs on this machine.
 
-    It need not be ready: a server queues jobs while it replaces a replica.
+    `option` is the value of --server. The server need not be ready, because it queues jobs even while it replaces a replica.
     Raises AiprodClientError if a named server cannot be reached.
     """
     named = option or os.environ.get("AIPROD_SERVER")
@@ -48,7 +48,10 @@ def _probe(server: str) -> httpx2.Response:
 
 
 def _may_be_aiprod(response: httpx2.Response) -> bool:
-    """Tell AIPROD from another program on the default port. A 5xx counts: Serve's proxy sends it while the API is down."""
+    """Return whether the response to /readyz may come from AIPROD, rather than from another program on the default port.
+
+    A 5xx status counts as AIPROD, because Serve's proxy sends it while the API is down.
+    """
     with suppress(ValueError, TypeError):
         if "applications" in response.json():
             return True

@@ -30,10 +30,10 @@ from aiprod_client.settings import VideoSettings
 # QUICK gives up after one retry. PATIENT retries for long enough that the server can restart.
 QUICK, PATIENT = Retries(most=1), Retries(most=round(RETURN_SECONDS / Retries.longest_delay))
 SHOWN_MESSAGES = 5  # the most errors or warnings printed; results.csv has all
-# Limits on the uploaded media of one batch: half of what a tenant may store by default.
+# The most media files, and their total bytes, that one batch may upload: half of what a tenant may store by default.
 MAX_MEDIA = 5000
 MAX_MEDIA_BYTES = 1_000_000_000
-UPLOAD_SECONDS = 30 * 86_400  # uploads expire after this, or an abandoned run would use up the tenant's storage limit for good
+UPLOAD_SECONDS = 30 * 86_400  # uploads expire after 30 days, so that an abandoned batch does not fill the tenant's quota for good
 
 batches = group("batches", help="List and cancel the batches of a server.")
 
@@ -59,8 +59,8 @@ def batch(
 ) -> None:
     """Make a video for each row of a file, while the server has nothing else to do. Options fill in what a row leaves out.
 
-    Ctrl-C stops the waiting alone. The same command goes on where it was, and makes what is missing or has changed. Exit code 1: a row has
-    no video.
+    Ctrl-C stops only the waiting, not the batch. Repeat the command to resume: it makes the videos that are missing or whose
+    rows have changed. Exit code 1: a row has no video.
     """
     from aiprod.cli.videos.batch_rows import read_rows  # loads the pipelines, which other commands do without
 
@@ -75,10 +75,10 @@ def batch(
         encoding=encoding,
         say=warn,
     )
-    if refused := [row for row in rows if row.error]:  # now, and not only after the other rows' hours
+    if refused := [row for row in rows if row.error]:  # warn now, not hours later when the batch ends
         warn(f"{len(refused)} of {len(rows)} rows are not sent; the first: {refused[0].error}")
     with Client(server, retries=QUICK) as client:
-        client.list_batches(limit=1)  # only a server that has answered is given time to return
+        client.list_batches(limit=1)  # fails quickly if there is no server; the long retries below are only for a restart
     folder = BatchFolder(output, inputs={*command_inputs(), *(path for row in rows for path in row.files)})
     rows = folder.recognize(rows)
     valid = [row for row in rows if row.error is None]

@@ -23,12 +23,13 @@ from deployments.service.parsing.uploads import MEDIA_NAMES, URL
 
 # The names of the prompt column, in order of preference.
 PROMPT_COLUMNS = ("prompt", "prompts", "positive_prompt", "prompt_en", "caption", "text")
-# Failing those, a single column named like video_prompt, Scene prompt or promptText. "My prompts" does not match: it is a title.
+# If a table has none of those, its prompts may be in a single column named like video_prompt, Scene prompt or promptText.
+# The pattern excludes names of negative, unconditional and enhanced prompts, and "My prompts", which is a table's title.
 LIKE_PROMPT = re.compile(
     r"(?!n[ _-]|enhance|.*(neg|uncond))(?:[\w.-]*(prompt|caption)s?|[\w.-]+ (prompt|caption))(?:[ _-]?(text|en))?",
     re.IGNORECASE,
 )
-# For each request field, the other column names that unambiguously mean it.
+# For each request field, the other column names that unambiguously mean it, separated by spaces.
 COLUMN_NAMES = {
     "custom_id": "id",
     "negative_prompt": "negative neg_prompt n_prompt negative_prompts",
@@ -46,14 +47,15 @@ COLUMN_NAMES = {
 # The field that each alternative column name means.
 SYNONYMS = {
     **{name: field for field, names in COLUMN_NAMES.items() for name in names.split()},
+    # Also the field names of other video APIs.
     **{name: rule.ours for name, rule in other_clients.FIELDS.items() if isinstance(rule, Synonym)},
 }
-# The request fields that a column may set.
+# The request fields that a column may set: the common ones, those of each pipeline, and those accepted from other video APIs.
 FIELDS = {
     *("custom_id", "size", "aspect_ratio", *MEDIA_NAMES),
-    *(VideoFields.model_fields.keys() - {"metadata"}),  # data sets have a column of that name, with anything in it
+    *(VideoFields.model_fields.keys() - {"metadata"}),  # excluded: data sets use that column name for anything
     *(RENAMED.get(name, name) for each in PIPELINES.values() for name in each.model_fields if name not in INTERNAL),
-    # A table's `style` or `quality` is its own, not the field of another server.
+    # Fields such as `style` and `quality` are excluded: in a table, such a column is the user's own.
     *(name for name, rule in other_clients.FIELDS.items() if not isinstance(rule, Neutral | Ignored)),
 }
 # The fields whose cells stay strings.
@@ -63,10 +65,11 @@ TEXTS = {
 }
 # What pandas, R, databases and spreadsheets write into an empty cell.
 NULLS = {"null", "NULL", "None", "nan", "NaN", "NA", "<NA>", "N/A", "n/a", "#N/A", "\\N"}
+# A number as people type it: with a decimal point or comma, and perhaps spaces between thousands.
 NUMBER = re.compile(r"-?(\d+|\d{1,3}( \d{3})+)([.,]\d+)?")
-# A seed of 1,000 may be 1 or 1000. No field that takes fractions reaches a thousand, so 23,976 has one reading there.
+# An ambiguous number: a seed of 1,000 may be 1 or 1000. No float field reaches a thousand, so there 23,976 means 23.976.
 THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
-THOUSANDS_POINT = re.compile(r"[1-9]\d{0,2}\.000")  # which would pass for a whole number
+THOUSANDS_POINT = re.compile(r"[1-9]\d{0,2}\.000")  # such as 1.000, which would pass for the integer 1
 # The fields that take floats.
 FRACTIONS = {
     *(each.name for each in fields(VideoSettings) if float in get_args(each.type)),
@@ -80,10 +83,10 @@ FRACTIONS = {
 RATIO_AS_TIME = re.compile(r"(?:PT)?0?(\d+)[:H]0?(\d+)[:M]00S?")  # what spreadsheets make of 16:9
 IMAGE_ENDING = r"\.(?:png|jpe?g|jfif|webp|avif|hei[cf]|bmp|tiff?)"
 MEDIUM_ENDING = rf"(?:{IMAGE_ENDING}|\.(?:mp4|mov|webm|mkv|wav|mp3))"
-# At the end of a cell, or of an element of its list.
+# An image's file name at the end of a cell or of a list element, or an image's data URL.
 IMAGE_FILE = re.compile(rf"""(?<=\S){IMAGE_ENDING}(?:\s*$|['",;|?])|data:image/""", re.IGNORECASE)
-OF_IMAGES = re.compile(r"image|img|photo|picture|frame")
-LIKE_A_TYPO = 0.75  # one wrong letter in four
+OF_IMAGES = re.compile(r"image|img|photo|picture|frame")  # matches the name of a column that may hold images
+LIKE_A_TYPO = 0.75  # the similarity from which a name counts as a misspelt field: one wrong letter in four
 
 
 @cache

@@ -18,15 +18,16 @@ REPLACED = ".replaced"  # the subfolder for backups of replaced files that have 
 class WrittenFiles:
     """Tracks the files that `aiprod batch` has written into a folder, and replaces only those.
 
-    `listed` are the names in the folder's journal. Releases before 0.5.0 noted no checksums of these, so nobody can tell whether they
-    were edited, and a copy is kept in REPLACED.
+    `inputs` are the batch's own input files, which are never replaced. `listed` are the file names that the folder's results
+    journal records. Releases before 0.5.0 stored no checksums, so a listed file without one may have been edited: it is
+    replaced, but a copy is kept in the subfolder REPLACED.
     """
 
     def __init__(self, folder: Path, *, listed: Collection[str], inputs: Iterable[Path]) -> None:
         self._folder = folder
         self._listed = listed
-        self._inputs = {_identity(path) for path in inputs} - {None}
-        self._checksums = defaultdict[str, set[str]](set)
+        self._inputs = {_identity(path) for path in inputs} - {None}  # device and inode numbers
+        self._checksums = defaultdict[str, set[str]](set)  # every checksum that was written, by file name
         for line in read_journal(folder / CHECKSUMS):
             self._checksums[line["file"]].add(line["sha256"])
 
@@ -39,21 +40,22 @@ class WrittenFiles:
             raise InvalidRequestError(message, field="output")
 
     def write(self, name: str, content: bytes) -> str:
-        """Write a file, and return its name. If a user's file has taken the name since `check`, choose another."""
+        """Write a file, and return its name. If a user's file has taken the name since `check`, use a numbered name instead."""
         path, checksum = self._folder / name, hashlib.sha256(content).hexdigest()
-        is_there = _checksum_of(path) == checksum
-        if not is_there and self._obstacle(name):
+        is_already_written = _checksum_of(path) == checksum
+        if not is_already_written and self._obstacle(name):
             name = user_files.write_new(path, content).name
-        elif not is_there:
+        elif not is_already_written:
             if path.exists() and name not in self._checksums:
                 (self._folder / REPLACED).mkdir(exist_ok=True)
                 user_files.write_new(self._folder / REPLACED / name, path.read_bytes())
-            self._note(name, checksum)  # first, so that a kill leaves no file that we do not know
+            self._note(name, checksum)  # before writing, so that a kill cannot leave an unrecorded file
             user_files.write_file(path, content)
         self._note(name, checksum)
         return name
 
     def _obstacle(self, name: str) -> str | None:
+        """Return why this file must not be replaced, or None if it may be."""
         path = self._folder / name
         if _identity(path) in self._inputs:
             return "is an input of this batch"

@@ -24,29 +24,29 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import write_file
 
 TABLE = "results.csv"
-NOT_IN_NAMES = re.compile(r'[\x00-\x1f<>:"/\\|?*\ud800-\udfff]|^[.\s-]')  # characters that are unsafe in a file name
+UNSAFE_IN_NAMES = re.compile(r'[\x00-\x1f<>:"/\\|?*\ud800-\udfff]|^[.\s-]')  # characters that are unsafe in a file name
 LONGEST_NAME = 50  # characters of a row's id that its file name keeps
 FORMULA = re.compile(r"\s*[=+\-@＝＋－＠]|[\t\r\n]")  # the start of a cell that a spreadsheet would evaluate
 
 
 @dataclass(frozen=True)
 class Pending:
-    """Records a submitted batch: the id of its input file, which is also its idempotency key, and each request's hash by id."""
+    """Records a batch that has been sent to the server, and whose results are not all downloaded yet."""
 
-    file_id: str
-    hours: int
-    digests: dict[str, str]
+    file_id: str  # the id of the uploaded input file; also the batch's idempotency key
+    hours: int  # the time limit of the batch
+    digests: dict[str, str]  # each request's hash, by row id
     media_ids: Sequence[str] = ()  # the uploaded files that its requests refer to
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """Records the result of one request: its video or its error. `digest` is the request's hash."""
+    """Records the result of one request: its video or its error."""
 
-    id: str
-    digest: str
-    file: str = ""
-    video: str = ""
+    id: str  # the row's id
+    digest: str  # the request's hash
+    file: str = ""  # the video's file name in the folder
+    video: str = ""  # the video's id on the server
     seed: int | None = None
     error: str = ""
     warnings: Sequence[str] = ()
@@ -60,13 +60,14 @@ class BatchFolder:
             raise InvalidRequestError(f"{path} is a file; name a folder for the videos", field="output")
         path.mkdir(parents=True, exist_ok=True)
         self.path, self._journal, self._pending = path, path / ".results.jsonl", path / ".pending.json"
-        noted = [Outcome(**line) for line in read_journal(self._journal)]
-        self._outcomes = {outcome.id: outcome for outcome in noted}
-        listed = {outcome.file for outcome in noted} | ({TABLE} if noted or self._pending.exists() else set[str]())
+        recorded = [Outcome(**line) for line in read_journal(self._journal)]
+        self._outcomes = {outcome.id: outcome for outcome in recorded}
+        # The files that earlier runs have written: the videos in the journal, and the table.
+        listed = {outcome.file for outcome in recorded} | ({TABLE} if recorded or self._pending.exists() else set[str]())
         self.files = WrittenFiles(path, listed=listed, inputs=inputs)
 
     def check(self, rows: Iterable[Row]) -> None:
-        """Raise InvalidRequestError if the table, or the video of a row that would be sent, has a file in its way."""
+        """Raise InvalidRequestError if writing the table, or a video that is still missing, would overwrite a user's file."""
         sent = pending.digests if (pending := self.read_pending()) else {}
         missing = (row for row in rows if not self.has_video(row.id, row.digest) and sent.get(row.id) != row.digest)
         self.files.check([*(name_of(row.id, _likely_ending(row)) for row in missing), TABLE])
@@ -152,7 +153,7 @@ def _with_known_ids(rows: Sequence[Row], known: Mapping[str, str]) -> list[Row]:
 
 def name_of(id: str, ending: str) -> str:
     """Return the name of a request's file, which is in the folder whatever its id is, and that of no other id."""
-    name = NOT_IN_NAMES.sub("_", id)[:LONGEST_NAME]
+    name = UNSAFE_IN_NAMES.sub("_", id)[:LONGEST_NAME]
     return name + ("" if name == id else f"-{hashlib.sha256(ascii(id).encode()).hexdigest()[:8]}") + ending
 
 

@@ -9,16 +9,16 @@ from typing import Any
 
 from aiprod_client.settings import data_url
 
-INLINE_DIGEST_LENGTH = 16  # hex digits of the request hashes in folders of earlier releases
+INLINE_DIGEST_LENGTH = 16  # the hex digits of `Row.inline_digest`, the request hash that earlier releases stored
 
 
 @dataclass(frozen=True)
 class Medium:
-    """Stands for a media file in a request body, instead of its URL. Files with the same content compare equal."""
+    """Is a placeholder for a media file in a request body, until the file is uploaded. Files with the same content compare equal."""
 
-    digest: str
-    size: int
-    source: Path | bytes = field(compare=False, repr=False)
+    digest: str  # the hash of the content
+    size: int  # in bytes
+    source: Path | bytes = field(compare=False, repr=False)  # the file, or its content
 
 
 @dataclass(frozen=True)
@@ -30,7 +30,7 @@ class Row:
     body: dict[str, Any]
     digest: str = ""  # the request's hash, by which the output folder recognizes it
     error: str | None = None
-    has_own_id: bool = False
+    has_own_id: bool = False  # whether the input file gave the id; otherwise it was generated
     blanks: Mapping[str, Any] = field(default_factory=dict[str, Any])  # the fields whose cells are null or empty
 
     @property
@@ -39,15 +39,15 @@ class Row:
 
     @property
     def files(self) -> list[Path]:
-        """The files that it reads, also those with equal content."""
+        """The paths of all media files that the row names, including files with equal content."""
         return [medium.source for medium in _media_in(self.body) if isinstance(medium.source, Path)]
 
     def body_with(self, file_ids: Mapping[Medium, str]) -> dict[str, Any]:
-        """Return the body to send, which names the uploaded files."""
+        """Return the body to send, with each placeholder replaced by the id of its uploaded file."""
         return _replace_media(self.body, lambda _, medium: {"file_id": file_ids[medium]})
 
     def inline_digest(self) -> str:
-        """Hash the body with its blanks and data URLs, as the folders of earlier releases know it."""
+        """Return the hash that earlier releases stored for this row: of the body with its blank fields, and media as data URLs."""
         body = _replace_media(self.body, lambda key, medium: {key: data_url(medium.source, key)})
         return _hash({**self.blanks, **body})[:INLINE_DIGEST_LENGTH]
 

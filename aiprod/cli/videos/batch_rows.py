@@ -38,7 +38,7 @@ from deployments.service.parsing.uploads import LISTS, URL, URL_KEYS
 
 Fields = dict[str, Any]
 
-LENGTHS = {"seconds", "num_frames"}
+LENGTHS = {"seconds", "num_frames"}  # the fields that set a video's length
 # Pairs of fields that set the same thing. A row that sets one side does not inherit the other from the command's options.
 ALTERNATIVES = (
     ({"seconds"}, {"num_frames"}),
@@ -50,8 +50,8 @@ ALTERNATIVES = (
     ({"lora"}, {"loras"}),
     ({"sigmas"}, SCHEDULE),
 )
-LONGEST_WORDS = 40  # characters of the prompt in a generated row id
-LONGEST_ID = 512  # characters of a row id
+LONGEST_WORDS = 40  # the most characters of the prompt that a generated row id includes
+LONGEST_ID = 512  # the most characters of a row id
 SHOWN_COLUMNS = 20  # the most column names that a message lists
 
 
@@ -66,9 +66,10 @@ def read_rows(
     encoding: str | None = None,
     say: Say = lambda note: None,
 ) -> list[Row]:
-    """Read a file's rows without the `ignored` columns; `settings` fill in what they leave out.
+    """Read a file's rows as requests, without the `ignored` columns. `settings` supply the fields that a row leaves out.
 
-    With `plain_prompts`, no settings are looked for in prompts. Raises InvalidRequestError for a file that cannot be a batch.
+    Inline settings in a prompt, such as `--w 832`, become fields, unless `plain_prompts` is set. `say` prints notes for the user.
+    Raises InvalidRequestError for a file that cannot be a batch.
     """
     records = read_prompt_file(path, say, column=prompt_column, encoding=encoding, ignored=ignored)
     if not 1 <= len(records) <= MAX_LINES:
@@ -77,6 +78,7 @@ def read_rows(
         raise InvalidRequestError(message, field="file")
     left_out = {column.casefold() for column in ignored}
     columns = dict.fromkeys(column for record in records for column in record.fields if column.casefold() not in left_out)
+    # `roles` maps a column's name to the request field that the column sets.
     roles = _chosen_columns(path, columns, {"prompt": prompt_column, "input_reference": image_column})
     if prompt_column is None and not all(record.error for record in records):
         roles = _prompt_columns(path, columns, say) | roles

@@ -23,7 +23,7 @@ Dino = Annotated[
     typer.Option(metavar="MODEL", help=f"For real footage: a DINOv2 on the hub, a folder, or `default` for {DEFAULT_PARTS['dinov2']}."),
 ]
 
-# The printed label of each distance.
+# The printed label of each distance, by its field in the result of `compare_videos`.
 NAMES = {
     "dinov2_frechet": "Fréchet distance of DINOv2's features",
     "dinov2_paired": "cosine distance of DINOv2's features in pairs",
@@ -37,9 +37,10 @@ NAMES = {
 
 
 def evaluate(one: Folder, other: Folder, dinov2: Dino = None, fvd: I3D = None, lpips: AlexNet = None, as_json: AsJson = False) -> None:
-    """Say how far the videos of two folders are apart, in pairs by the order of their names; 0 is equal.
+    """Measure the distance between the videos of two folders; 0 means equal. Videos are paired in the order of their names.
 
-    The miniature's networks know its procedural world alone: for anything else add --dinov2. Papers report FVD and LPIPS too.
+    The default metrics use the networks of the miniature, the demo model, which know only its coloured shapes.
+    For other footage, add --dinov2. --fvd and --lpips add the metrics that papers report.
     """
     for option, file in (("--fvd", fvd), ("--lpips", lpips)):
         if file is not None and not file.is_file():
@@ -50,7 +51,7 @@ def evaluate(one: Folder, other: Folder, dinov2: Dino = None, fvd: I3D = None, l
     folder = None if dinov2 is None else fetch_folder(or_default(dinov2, part="dinov2"))
     with counted("comparing", len(pairs)) as watch:
         found = compare_videos(pairs, i3d=fvd, alexnet=lpips, dinov2=folder, watch=watch)
-    if not found.shows_world:
+    if not found.shows_world:  # the videos do not look like the miniature's training data
         way_out = "" if dinov2 else "; add --dinov2 default"
         warn(f"the miniature's networks know only coloured shapes, so their distances say little of these videos{way_out}")
     if as_json:

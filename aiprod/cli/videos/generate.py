@@ -72,29 +72,30 @@ def generate(
 ) -> None:
     """Make a video. Prints the name of its file. Ctrl-C cancels it.
 
-    A server that --server or AIPROD_SERVER names must answer. Without either, a server on this machine is used if one runs, else this
-    process.
+    If --server or AIPROD_SERVER names a server, that server must answer. Otherwise a server on this machine is used if one is
+    running, and if not, the video is made in this process.
     """
     check_media_output(output, as_json=as_json)
     if output is not None:
         settings = as_named(settings, output)
     settings = for_an_image(settings)
-    here = "--local" if local else "--weights" if weights else "--arg" if arg else None
+    # The option that forces the video to be made in this process, if any.
+    local_option = "--local" if local else "--weights" if weights else "--arg" if arg else None
     if settings.model and named_models.is_path(settings.model):
-        here = "a folder as --model"
-    if server and here:
-        raise InvalidRequestError(f"--server excludes {here}; leave one out", field="server")
-    if here and not local and os.environ.get("AIPROD_SERVER"):
-        exits.warn(f"{here} is for this process, so the server that AIPROD_SERVER names is not asked")
-    chosen = None if here else choose_server(server)
+        local_option = "a folder as --model"
+    if server and local_option:
+        raise InvalidRequestError(f"--server excludes {local_option}; leave one out", field="server")
+    if local_option and not local and os.environ.get("AIPROD_SERVER"):
+        exits.warn(f"{local_option} is for this process, so the server that AIPROD_SERVER names is not asked")
+    server_url = None if local_option else choose_server(server)
     if user:
-        settings = _for_user(settings, user, server=chosen)
-    err.say(f"asking {chosen}" if chosen else "running in this process")
+        settings = _for_user(settings, user, server=server_url)
+    err.say(f"asking {server_url}" if server_url else "running in this process")
     warn = warner()
-    if chosen:
-        video = _ask(chosen, prompt, settings, warn=warn)
+    if server_url:
+        video = _ask(server_url, prompt, settings, warn=warn)
     else:
-        with killed_if_stuck(), nullcontext() if here else confirming_downloads():
+        with killed_if_stuck(), nullcontext() if local_option else confirming_downloads():
             video = _run_here(prompt, settings, weights=weights, more=arg or (), warn=warn)
     if output is None:
         output, size = write_named_by(prompt, video.data, video.media_type), len(video.data)
@@ -109,7 +110,7 @@ def generate(
         err.say(f"this is a draft; {again if video.id is None else f'finish it with: aiprod jobs finish {video.id}'}")
     if not is_stdout(output):
         facts = {name: value for name, value in asdict(video).items() if name != "data"}
-        print_result(output, {"output": str(output), "server": chosen, **facts}, as_json=as_json)
+        print_result(output, {"output": str(output), "server": server_url, **facts}, as_json=as_json)
 
 
 @with_settings
@@ -143,10 +144,10 @@ def models(
     """List model families: the server's if one answers, or this process's. Then the published models, and where each LoRA acts."""
     if server and local:
         raise InvalidRequestError("--server excludes --local; leave one out", field="server")
-    chosen = None if local else choose_server(server)
-    err.say(f"asking {chosen}" if chosen else "in this process")
-    if chosen:
-        with Client(chosen) as client:
+    server_url = None if local else choose_server(server)
+    err.say(f"asking {server_url}" if server_url else "in this process")
+    if server_url:
+        with Client(server_url) as client:
             found = client.models()
     else:
         from aiprod.cli.videos import inprocess
@@ -154,7 +155,7 @@ def models(
         found = inprocess.models()
     catalogue = named_models.list_catalogue()
     if as_json:
-        print_json({"server": chosen, "data": found, "catalogue": catalogue})
+        print_json({"server": server_url, "data": found, "catalogue": catalogue})
     else:
         out = Terminal()
         out.print(models_table(found))

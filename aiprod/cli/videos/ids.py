@@ -10,13 +10,14 @@ from aiprod_client.operator_api import JobFilter
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.names import LAST, beginning_of, find_id
 
-HINT = "or its beginning, or `last` for the newest"  # ends the help text of each id argument
+# Continues the help text of each id argument, as in "The video's id, or its beginning, ...".
+HINT = "or its beginning, or `last` for the newest"
 PAGE = 100  # ids fetched per request
 ALL_JOBS = JobFilter()
 
 
 def whole_id(typed: str, ids: Iterable[str], *, kind: str) -> str:
-    """Return the id that `typed` means among `ids`, which come newest first.
+    """Expand `typed` to a whole id among `ids`, which are ordered newest first. `kind` is the ids' prefix, such as "video".
 
     Text that matches no id is returned unchanged, so that the caller reports it as unknown.
     """
@@ -27,10 +28,10 @@ def whole_id(typed: str, ids: Iterable[str], *, kind: str) -> str:
 
 
 def whole_video_id(client: Client, typed: str, *, of_any_tenant: bool = False) -> str:
-    """Resolve the id of one of the API key's own videos. With `of_any_tenant`, an operator's key also finds those of others."""
+    """Expand the id of one of the caller's own videos. With `of_any_tenant`, an operator's API key also finds other tenants' videos."""
     found = whole_id(typed, _own_video_ids(client, typed), kind="video")
     if of_any_tenant and _as_whole(found, kind="video") is None:
-        with suppress(AiprodClientError):  # the key is no operator's
+        with suppress(AiprodClientError):  # the API key lacks the operator scope
             return find_id(typed, _all_video_ids(client, typed, ALL_JOBS), kind="video") or typed
     return found
 
@@ -49,6 +50,7 @@ def whole_batch_id(client: Client, typed: str) -> str:
 
 
 def whole_act_id(client: Client, typed: str) -> str:
+    """Expand the id of an act, an entry in the log of operators' actions."""
     return whole_id(typed, _act_ids(client), kind="act")
 
 

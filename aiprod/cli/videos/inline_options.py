@@ -14,7 +14,7 @@ from aiprod_components.errors import InvalidRequestError, shown
 
 Setting = tuple[str, Any]  # a field and its value
 
-# The short options of musubi-tuner and sd-scripts.
+# The request field for each short option of the training tools musubi-tuner and sd-scripts.
 LETTERS = {
     "w": "width",
     "h": "height",
@@ -27,7 +27,7 @@ LETTERS = {
     "n": "negative_prompt",
     "i": "input_reference",
 }
-ALSO_MIDJOURNEYS = {"s", "w"}  # ambiguous letters: in Midjourney they mean `stylize` and `weird`
+AMBIGUOUS_LETTERS = {"s", "w"}  # ambiguous letters: in Midjourney they mean `stylize` and `weird`
 NUMBER = re.compile(r"\d+(\.\d+)?")
 ANY_TEXT = re.compile(r".*", re.DOTALL)
 # The fields that an inline option may set, each with the pattern of its value.
@@ -38,27 +38,28 @@ VALUES = {
     "size": re.compile(r"\d+x\d+"),
     "input_reference": re.compile(rf"https?://\S+|.+{IMAGE_ENDING}", re.IGNORECASE),
 }
-# An option, and its value if that is in quotes. Dashes within these quotes begin no option.
+# Matches `--name`, and its value if that is in quotes. Dashes inside the quotes do not start another option.
 OPTION = re.compile(r"""(?<![^\s,;])--(?P<name>[A-Za-z][\w-]*+)(?<!-)(?:[\s=]+(?P<quoted>"[^"]*"|'[^']*')(?!\S)|(?![^\s=]))""")
-# What follows a dash in a sentence: words up to a closing dash, as in "the sea --calm and blue-- at dawn", or two words.
-ASIDE = re.compile(r"[^-\d]{0,200}[^\W\d]--(?!\w)")
-TWO_WORDS = re.compile(r"\s+[^\W\d_]+,?\s+[^\W\d_]")
+# Two patterns for the text after a `--word` that is punctuation in a sentence, and not an option.
+ASIDE = re.compile(r"[^-\d]{0,200}[^\W\d]--(?!\w)")  # words up to closing dashes, as in "the sea --calm and blue-- at dawn"
+TWO_WORDS = re.compile(r"\s+[^\W\d_]+,?\s+[^\W\d_]")  # two more words, where an option would have one value
 TAKE_WORDS = {"n", "i", "no", "neg", "style", *FIELDS}  # options whose values may be several words
-LORA = re.compile(r"<lora:([^:<>]+)(?::(-?\d*\.?\d+))?>", re.IGNORECASE)
-IMAGE_MARK = "@@"
-NOT_TAKEN = re.compile(
+LORA = re.compile(r"<lora:([^:<>]+)(?::(-?\d*\.?\d+))?>", re.IGNORECASE)  # <lora:NAME> or <lora:NAME:SCALE>
+IMAGE_MARK = "@@"  # separates a prompt from its first frame: "a cat@@cat.png"
+# Text that looks like a setting, and is still in the prompt after the accepted settings were removed. Such a prompt is refused.
+UNSUPPORTED_SETTING = re.compile(
     "|".join(
         (
-            r"<(lora|lyco|hypernet):[^<>]*>?",
-            r"(?<=[^\s@])\s?@@\s?[^\s@]+",
-            # One dash, as Pika and InvokeAI have it, or as a word processor leaves two; or two without a space in front.
+            r"<(lora|lyco|hypernet):[^<>]*>?",  # an unparsed LoRA or hypernetwork tag
+            r"(?<=[^\s@])\s?@@\s?[^\s@]+",  # IMAGE_MARK without an image after it
+            # An option with one dash (Pika, InvokeAI), with a word processor's long dash, or with two dashes but no space before them.
             r"((?<!\S)[-–]|--|—)([a-z]|ar|gs|fs|fps|seed|steps|motion) ?\d[\d:.]*+(?=\s+[-–—]+[a-z]|\s*$)",
             r"\bnegative[ _]prompt\s*[:=]",
             r"\b(seed|cfg|cfg[ _]scale)\s*[:=]\s*\d+|\bsteps(=\d+|: \d+,)",
             r"(?<=[\w.])::-?\d[\d.]*",  # Midjourney's weights
             r'\{\s*"(reference_path|mask_strategy)"',  # Open-Sora's settings
             r"^https?://\S+",
-            rf"[|;,\t][^|;,\t]*{MEDIUM_ENDING}\s*$",  # a table without names of columns
+            rf"[|;,\t][^|;,\t]*{MEDIUM_ENDING}\s*$",  # a table's row whose last cell is a media file
         )
     ),
     re.IGNORECASE,
@@ -75,7 +76,7 @@ class _Option:
 
 
 def split_prompt(written: str) -> tuple[str, list[Setting]]:
-    """Return a prompt without its settings, and these. Raises InvalidRequestError."""
+    """Return the prompt without its inline settings, and the list of those settings. Raises InvalidRequestError."""
     if _is_structured(written):
         return written, []
     text, options = _split_options(written)
@@ -92,7 +93,7 @@ def split_prompt(written: str) -> tuple[str, list[Setting]]:
     if loras := [{"name": name.strip(), "scale": float(scale or 1)} for name, scale in LORA.findall(text)]:
         text = " ".join(LORA.sub(" ", text).split()).strip(", ")
         settings.append(("loras", loras))
-    if found := NOT_TAKEN.search(text):
+    if found := UNSUPPORTED_SETTING.search(text):
         raise _refusal(found[0].strip())
     if settings and not text:
         raise InvalidRequestError("has settings, but no prompt; write them on their prompt's line")
@@ -129,7 +130,7 @@ def _read_options(options: list[_Option]) -> Iterator[Setting]:
     letters = {option.name for option in options} & LETTERS.keys()
     for option in options:
         field = LETTERS.get(option.name) or field_of(option.name)
-        is_ambiguous = option.name in letters and letters <= ALSO_MIDJOURNEYS
+        is_ambiguous = option.name in letters and letters <= AMBIGUOUS_LETTERS
         if is_ambiguous or field not in VALUES or not VALUES[field].fullmatch(option.value):
             raise _refusal(str(option))
         yield read_cell(field, option.value)

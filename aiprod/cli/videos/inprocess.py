@@ -28,9 +28,10 @@ def plan_for_model(prompt: str, settings: VideoSettings, *, make: Callable[[str]
 
 
 def family_named(name: str, *, hint: str = "") -> Family:
-    """Build a family for planning only, without reading its weights."""
+    """Build a family for planning only, without reading its weights. `hint` is a name that may reveal the model's version."""
     if names_weights(name):
         return make_with(family_args(name, None))
+    # The built-in model and the published ones of the CATALOGUE know their own weights. Any other family gets random ones.
     return family_without_weights(name, hint=hint) or make_family(name, weights=None if name in (DEFAULT_FAMILY, *CATALOGUE) else RANDOM)
 
 

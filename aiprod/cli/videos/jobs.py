@@ -37,14 +37,14 @@ from aiprod_components.files import user_files
 
 
 class Order(StrEnum):
-    """The order of a list, by its name in the API."""
+    """The sort order of `aiprod jobs list`. The values are the API's."""
 
     NEWEST = "desc"
     OLDEST = "asc"
 
 
 class Variant(StrEnum):
-    """The files of a video."""
+    """The files that can be downloaded for a video."""
 
     VIDEO = "video"
     THUMBNAIL = "thumbnail"
@@ -53,7 +53,7 @@ class Variant(StrEnum):
 
 
 class Target(StrEnum):
-    """What a signed link opens."""
+    """The resources of a video for which a signed URL can be created."""
 
     VIDEO = "video"
     THUMBNAIL = "thumbnail"

@@ -20,9 +20,9 @@ from aiprod_client.errors import AiprodClientError
 from aiprod_client.settings import FILE_LISTS, FILES, Keyframe, VideoSettings
 from aiprod_components.errors import InvalidRequestError, Subcode, with_hint
 
-SETTINGS = {setting.name: setting.type for setting in fields(VideoSettings)}
-HELP = dict(re.findall(r"^ +(\w+): (.+)$", VideoSettings.__doc__ or "", re.MULTILINE))
-# The settings whose option has another name.
+SETTINGS = {setting.name: setting.type for setting in fields(VideoSettings)}  # each setting's type, by name
+HELP = dict(re.findall(r"^ +(\w+): (.+)$", VideoSettings.__doc__ or "", re.MULTILINE))  # each setting's help text, by name
+# The option's name for each setting whose option is named differently.
 RENAMED = {
     "num_frames": "frames",
     "num_inference_steps": "steps",
@@ -34,10 +34,10 @@ RENAMED = {
     "loras": "lora",
     "more": "set",
 }
-FLAGS = {name: f"--{RENAMED.get(name, name).replace('_', '-')}" for name in SETTINGS}
-# The option that replaces each API field's name in messages. Fields that are plain words, such as `size`, are not replaced.
+FLAGS = {name: f"--{RENAMED.get(name, name).replace('_', '-')}" for name in SETTINGS}  # each setting's option, such as --frames
+# The option that replaces each API field's name in messages. Fields that are ordinary words, such as `size`, are not replaced.
 NAMES = {name: flag for name, flag in FLAGS.items() if "_" in name or name in ("keyframes", "tracks")} | {"input_reference": "--image"}
-# The settings that --set may give too.
+# The settings that have an option of their own, but can also be given as --set FIELD=VALUE.
 ALSO_BY_SET = {"seconds", "guidance_scale_2", "guidance_interval", "guidance_reuse_after", "boundary_ratio", "flow_shift"}
 # The repeatable options, each with its metavar and its help.
 REPEATED = {
@@ -49,7 +49,7 @@ REPEATED = {
     "loras": ("NAME[=SCALE]", "A LoRA of the family and its scale."),
     "more": ("FIELD=VALUE", "Any other field of the API; the value is JSON or text."),
 }
-# The settings under each heading of the help. All others go under INPUTS.
+# The settings under each heading of the help, separated by spaces. All others go under the heading INPUTS.
 SECTIONS = {
     "Model": "model pipeline loras more",
     "Video": "size num_frames seconds fps output_format stream",
@@ -60,16 +60,19 @@ INPUTS = "Inputs and controls"
 
 
 def _option(name: str) -> Any:
+    """Return the annotated type that makes a setting a typer option."""
     section = next((title for title, names in SECTIONS.items() if name in names.split()), INPUTS)
     option = functools.partial(typer.Option, FLAGS[name], rich_help_panel=section)
     if name in REPEATED:
-        written, text = REPEATED[name]
-        return Annotated[list[str] | None, option(metavar=written, help=f"{text} Can be repeated.")]
+        metavar, text = REPEATED[name]
+        return Annotated[list[str] | None, option(metavar=metavar, help=f"{text} Can be repeated.")]
+    # In the help, a setting's name in backticks becomes the name of its option.
     text = re.sub(r"`(.*?)`", lambda quoted: FLAGS.get(quoted[1], quoted[1]), HELP.get(name, ""))
     return Annotated[Path | None if name in FILES else SETTINGS[name], option(help=text)]
 
 
-OPTIONS = {name: _option(name) for name in SETTINGS if name != "reference_video"}  # which is its option, given once
+# `reference_video` has no option of its own: it is set when the option of `reference_videos` is given exactly once.
+OPTIONS = {name: _option(name) for name in SETTINGS if name != "reference_video"}
 
 
 def with_option_names(message: str) -> str:

@@ -29,10 +29,10 @@ GIF = ".gif"
 STDOUT = "-"
 # The output format to request for each file extension. A GIF is converted from an mp4.
 FORMATS = {GIF: "mp4", ".jpg": "jpeg"} | {f".{name}": name for name in ("mp4", "png", "jpeg", "webp", "m4a", "wav")}
-IMAGES = ("png", "jpeg", "webp")
-MAX_WORDS, LONGEST_NAME = 8, 60  # words and characters in a file name that is made from the prompt
+IMAGES = ("png", "jpeg", "webp")  # the output formats that are still images
+MAX_WORDS, LONGEST_NAME = 8, 60  # the most words and characters of a file name that is derived from the prompt
 GIF_MAX_RATE = 50  # frames per second; browsers stretch frames shorter than 20 ms to 100 ms
-# Command parameters that name an output or are plain text. Any other may name an input file, which must not be overwritten.
+# Command parameters that name an output or are plain text. Any other parameter may name an input file, which must not be overwritten.
 NOT_INPUTS = {"output", "out", "save", "prompt", "prompts", "negative_prompt", "video", "user", "metadata"}
 AROUND_A_FILE = re.compile(r"[=,:]")  # separators around a file name in an argument, as in 16=middle.png and H100:8,report.json:2
 
@@ -42,7 +42,7 @@ def is_stdout(path: Path | None) -> bool:
 
 
 def check_media_output(path: Path | None, *, as_json: bool = False) -> None:
-    """Raise InvalidRequestError if no video can be written there. It may be stdout, or None for a new file of the current folder."""
+    """Raise InvalidRequestError if no video can be written to `path`. `-` means stdout, and None a new file in the current folder."""
     if path is None:
         if not os.access(os.curdir, os.W_OK):
             raise InvalidRequestError("the current folder is read-only; name a file in another one with -o", field="output")
@@ -55,7 +55,7 @@ def check_media_output(path: Path | None, *, as_json: bool = False) -> None:
 
 
 def refuse_dash(path: Path | None) -> None:
-    """Raise InvalidRequestError for `-` as the name of what cannot go to stdout."""
+    """Raise InvalidRequestError if the path is `-`. Commands that cannot write to stdout call this."""
     if str(path) == STDOUT:
         raise InvalidRequestError("this command cannot write to stdout (-); name a path", field="output")
 
@@ -67,7 +67,7 @@ def check_output(path: Path) -> None:
 
 
 def command_inputs() -> Iterator[Path]:
-    """Yield whatever the arguments of the running command may name as an input, so that no new option needs to be listed."""
+    """Yield every path that the running command's arguments might name as an input. New options are covered without being listed."""
     for name, value in ARGUMENTS.get({}).items():
         if name not in NOT_INPUTS:
             for each in value if isinstance(value, list | tuple) else [value]:

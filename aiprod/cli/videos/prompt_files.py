@@ -1,4 +1,7 @@
-"""Read the rows of a batch from a workbook, a table, JSON or a list of prompts."""
+"""Read the rows of a batch from a workbook, a table, JSON or a list of prompts.
+
+A "list" is a text file with one prompt on each line. The patterns below tell a list from a table, whatever the file's name.
+"""
 
 import re
 from collections.abc import Callable, Collection, Sequence
@@ -14,29 +17,36 @@ from aiprod_components.files.tables.grids import HEAD, REMARK, SEPARATORS, Sheet
 from aiprod_components.files.tables.records import Names, Record, Table
 from aiprod_components.files.text_files import read_user_text
 
-Say = Callable[[str], object]
+Say = Callable[[str], object]  # prints a note for the user
 
-ANY_PROMPT_COLUMN = (*PROMPT_COLUMNS, LIKE_PROMPT)
-NAME_THE_COLUMN = "name the column of the prompts with --prompt-column NAME"  # a hint in errors, as is the next
+ANY_PROMPT_COLUMN = (*PROMPT_COLUMNS, LIKE_PROMPT)  # the accepted names of the prompt column, and a pattern for similar names
+# Two hints for error messages.
+NAME_THE_COLUMN = "name the column of the prompts with --prompt-column NAME"
 KEEP_THE_LINES = "if each line is a prompt, write `prompt` on a line above them"
-TABLES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson")
-JSON_BEGINS = re.compile(r'\s*[\[{][\s{]*"')
+TABLES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson")  # the extensions of files that are never read as a list
+JSON_BEGINS = re.compile(r'\s*[\[{][\s{]*"')  # the start of a JSON array or object
 JSON_PROMPT = re.compile(r'(^|[{,])\s*"(\w*prompts?|caption)"\s*:', re.IGNORECASE)  # a line of JSON with a prompt
 ALIGNMENT = re.compile(r" {3,}")  # spaces that separate aligned columns
 COLUMN_NAME = re.compile(r"(\S{1,40}( \S{1,40}){0,3})?")  # a cell that is short enough to be a column's name
-ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # names that mark a header, since no comma-separated prompt contains them
-TITLE_LINES = 5  # further down, a header must mention prompts or captions; there "hand,seed,soil" is a prompt
-OF_PROMPTS = re.compile(r"prompt|caption", re.IGNORECASE)
+ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # column names that mark a line as a header; they are unlikely in a prompt
+# A header may follow up to this many title lines. Further down, a line counts as a header only if it matches MENTIONS_PROMPT,
+# so that a prompt such as "hand,seed,soil" is not taken for one.
+TITLE_LINES = 5
+MENTIONS_PROMPT = re.compile(r"prompt|caption", re.IGNORECASE)
 # Document formats that are refused, because each of their lines would be taken for a prompt.
 DOCUMENTS = (".rtf", ".yaml", ".yml", ".toml", ".xml", ".html", ".htm", ".pdf")
+# Recognizes those formats by the start of their content.
 DOCUMENT_BEGINS = re.compile(r"(?i)\s*({\\rtf|%PDF|<\?xml|<!doctype|<html|---\n|\w+:\n\s*- |- prompt:)")
-COMMENT = re.compile(r"\s*#(?!\d)")  # "#1 fan" is a prompt
+COMMENT = re.compile(r"\s*#(?!\d)")  # a comment line; but "#1 fan" is a prompt
 
 
 def read_prompt_file(
     path: Path, say: Say, *, column: str | None = None, encoding: str | None = None, ignored: Collection[str] = ()
 ) -> list[Record]:
-    """Read a file by its name, or by how it begins. `column` has the prompts. Raises InvalidRequestError."""
+    """Read a file in the format that its extension or its first lines indicate.
+
+    `column` is the name of the prompt column, if the user gave one. Raises InvalidRequestError.
+    """
     ending = path.suffix.lower()
     may_be_list = ending not in (*WORKBOOKS, *TABLES) and not column
     if may_be_list and (records := _read_list(path, say, encoding)) is not None:
@@ -45,12 +55,12 @@ def read_prompt_file(
     _check_unread_keys(table, path, ignored)
     if table.note:
         say(f"{path} {table.note}{f'; {KEEP_THE_LINES}' if may_be_list and table.titles else ''}")
-    # One line in OpenAI's shape looks like an object of rows.
+    # A single line of OpenAI's batch format, {"body": {...}}, is parsed as one row with the key "body". Restore its nesting.
     return [replace(record, fields={"body": record.fields}, key="") if record.key == "body" else record for record in table.records]
 
 
 def _check_unread_keys(table: Table, path: Path, ignored: Collection[str]) -> None:
-    """Raise InvalidRequestError for a setting beside the rows of a JSON object, since no video would get it."""
+    """Raise InvalidRequestError if a JSON file has a request field outside its rows, since no video would get that setting."""
     left_out = {name.casefold() for name in ignored}
     for key in table.unread_keys:
         if field_of(key) in FIELDS and field_of(key) != "custom_id" and key.casefold() not in left_out:
@@ -105,7 +115,7 @@ def _is_table(lines: Sequence[str], path: Path) -> bool:
         if JSON_PROMPT.search(line):
             way_out = f"remove the lines that are not JSON; {KEEP_THE_LINES}"
             raise InvalidRequestError(f"{path} has JSON below {shown(lines[0])}; {way_out}", field="file")
-        may_be_header = above <= TITLE_LINES or OF_PROMPTS.search(line)
+        may_be_header = above <= TITLE_LINES or MENTIONS_PROMPT.search(line)
         if (may_be_header and _names_columns(line)) or line.strip().lower() == "prompt":
             return True
     return len(lines) > 1 and all("\t" in line.strip() for line in lines[1:])

@@ -1,6 +1,7 @@
-"""Print the filled cells of a workbook as JSON. This program takes the file and a memory limit in bytes.
+"""Print the non-empty cells of a workbook as JSON. This program's arguments are the file and a memory limit in bytes.
 
-calamine allocates the whole rectangle around a sheet's cells, and aborts where it cannot. So it runs in a process of its own.
+The reader, calamine, allocates memory for the whole rectangle that encloses a sheet's cells, and aborts the process if that fails.
+So it runs in a process of its own, which `workbooks.py` starts.
 """
 
 import json
@@ -16,17 +17,19 @@ from python_calamine import CalamineError, CalamineSheet, CalamineWorkbook, Shee
 # Exit codes. With UNREADABLE, the output says what is wrong with the file.
 UNREADABLE = 3  # the file is not a readable workbook
 TOO_LARGE = 4  # it exceeds the memory limit
-# openpyxl and pandas save a formula without its value. Excel gives one whose value is empty the type "str".
+# Matches the XML of a cell with a formula but no computed value, as openpyxl and pandas save it.
+# Cells of type "str" are excluded: Excel saves that type for a formula whose computed value is empty.
 FORMULA_WITHOUT_VALUE = re.compile(rb'<c (?![^>]*t="str")[^>]*><f\b[^>]*>[^<]*</f>(<v ?/>|<v></v>|</c>)')
-CHUNK_BYTES = 1 << 20
+CHUNK_BYTES = 1 << 20  # how much of a sheet's XML is read at a time
 
 
 def main(path: str, memory_bytes: str) -> int:
+    """Print the visible sheets, and whether any formula lacks its value. Return the exit code."""
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    with suppress(ValueError, OSError):  # a lower limit is set already, or macOS takes none
+    with suppress(ValueError, OSError):  # a lower limit is already set, or macOS refuses the limit
         resource.setrlimit(resource.RLIMIT_AS, (int(memory_bytes), int(memory_bytes)))
     try:
-        # By content, not by name: some programs save .xlsx as .xls.
+        # Detect the format from the content, not the name: some programs save .xlsx as .xls.
         with Path(path).open("rb") as file, CalamineWorkbook.from_filelike(file) as book:
             tables = (each for each in book.sheets_metadata if each.typ == SheetTypeEnum.WorkSheet)
             visible = (each.name for each in tables if each.visible == SheetVisibleEnum.Visible)

@@ -17,20 +17,20 @@ MEMORY_PER_BYTE = 200
 
 
 def read_workbook(path: Path, say: Callable[[str], object]) -> dict[str, Sheet]:
-    """Return the visible sheets by name. Raises InvalidRequestError."""
+    """Return the visible sheets by name. `say` prints a warning for the user. Raises InvalidRequestError."""
     memory = BASE_MEMORY + MEMORY_PER_BYTE * (path.stat().st_size if path.is_file() else 0)
     command = [sys.executable, "-P", workbook_process.__file__, str(path), str(memory)]
-    ended = subprocess.run(command, capture_output=True, check=False)
-    if ended.returncode == workbook_process.UNREADABLE:
-        message = f"{path} cannot be read as a workbook ({json.loads(ended.stdout)}); save it again as .xlsx, or as CSV"
+    child = subprocess.run(command, capture_output=True, check=False)
+    if child.returncode == workbook_process.UNREADABLE:
+        message = f"{path} cannot be read as a workbook ({json.loads(child.stdout)}); save it again as .xlsx, or as CSV"
         raise InvalidRequestError(message, field="file")
-    if ended.returncode == workbook_process.TOO_LARGE or ended.returncode < 0:  # calamine aborts when memory runs out
+    if child.returncode == workbook_process.TOO_LARGE or child.returncode < 0:  # calamine aborts when memory runs out
         problem = f"is damaged, or has a cell so far from the others that it needs over {memory // 10**6} MB"
         raise InvalidRequestError(f"{path} {problem}; copy the rows into a new workbook, or save them as CSV", field="file")
-    if ended.returncode:
-        last_line = ended.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+    if child.returncode:
+        last_line = child.stderr.decode(errors="replace").strip().rpartition("\n")[2]
         raise DecoderError(f"AIPROD's reader of workbooks failed on {path} ({last_line}); report it, and save the file as CSV")
-    sheets, lacks_values = json.loads(ended.stdout)
+    sheets, lacks_values = json.loads(child.stdout)
     if lacks_values:
         say(f"{path} has formulas without values, which are read as empty cells; to calculate them, save it in Excel or LibreOffice")
     return {name: [(number, dict(cells)) for number, cells in rows] for name, rows in sheets.items()}

@@ -24,10 +24,11 @@ try:
 except ImportError as error:
     raise ImportError(f"aiprod k8s needs the package kubernetes ({error}); install it with: {install_command('k8s')}") from error
 
-REQUEST_SECONDS = 30.0
-WATCH_SECONDS = 300
+REQUEST_SECONDS = 30.0  # the timeout of one request
+WATCH_SECONDS = 300  # how long one watch request stays open
 # Retry only when the API server says that it is busy (429).
 RETRIES = Retry(total=3, connect=0, read=0, other=0, status_forcelist=[429], allowed_methods=None, raise_on_status=False, retry_after_max=5)
+# The content types of Kubernetes' kinds of PATCH request.
 APPLY, JSON_PATCH = "application/apply-patch+yaml", "application/json-patch+json"
 MERGE_PATCH = "application/merge-patch+json"
 WAYS_OUT = {  # the hint for each HTTP status
@@ -54,7 +55,8 @@ class UnavailableError(KubernetesError):
 class ApiServer:
     """A client for the API server of one kubeconfig context.
 
-    Callers give URL paths, because the package's dynamic client discovers kinds without a timeout, and caches them in a file.
+    Callers pass URL paths. The `kubernetes` package's dynamic client would build them, but it discovers resource kinds without
+    a timeout, and caches them in a file.
     """
 
     def __init__(self, context: str | None, *, warn: Callable[[str], None]) -> None:

@@ -10,7 +10,7 @@ from aiprod.kubernetes.cluster.manifests import Manifest
 from aiprod.kubernetes.cluster.preconditions import unmet_preconditions
 from aiprod.kubernetes.cluster.variables import DIGESTS_MANAGER, add_digests, keep_digests, note_first_digests
 
-OPERATORS = {"ray.io": "KubeRay", "monitoring.coreos.com": "Prometheus' operator"}  # by the API group that each one installs
+OPERATORS = {"ray.io": "KubeRay", "monitoring.coreos.com": "Prometheus' operator"}  # the operator that provides each API group
 KUBERAY = "kuberay-operator"  # KubeRay's name as a field manager
 
 
@@ -19,15 +19,16 @@ class Change:
 
     def __init__(self, server: ApiServer, manifests: Sequence[Manifest], *, force: bool) -> None:
         self._server, self._manifests, self._force = server, manifests, force
-        self._resources = _resources(server, {manifest.api_version for manifest in manifests})
-        created = {manifest.name for manifest in manifests if manifest.kind == "Namespace"}
+        self._resources = _resources(server, {manifest.api_version for manifest in manifests})  # how the cluster describes each kind
+        created = {manifest.name for manifest in manifests if manifest.kind == "Namespace"}  # namespaces that this change creates
         problems = [*self._missing_kinds(), *self._missing_secrets(), *unmet_preconditions(server, manifests)]
-        problems = problems or list(self._refusals(created))
+        problems = problems or list(self._refusals(created))  # the dry run, only if the checks have passed
         if problems:
             raise KubernetesError(f"nothing was applied: {'. '.join(problems)}")
 
     def apply(self) -> Iterator[Manifest]:
         """Apply one manifest after the other, and yield each when it is done."""
+        # Before any Secret changes, record hashes of the values that the running pods have; see `variables.py`.
         for service in (each for each in self._manifests if each.kind == "RayService"):
             note_first_digests(self._server, namespace=service.namespace, name=service.name)
         for number, manifest in enumerate(self._manifests):
@@ -42,12 +43,14 @@ class Change:
             yield manifest
 
     def _missing_kinds(self) -> Iterator[str]:
+        """Yield a problem for each kind of object that the cluster does not know."""
         for version, kind in dict.fromkeys((manifest.api_version, manifest.kind) for manifest in self._manifests):
             if (version, kind) not in self._resources:
                 operator = OPERATORS.get(version.partition("/")[0], "its CustomResourceDefinition")
                 yield f"the cluster has no kind {kind} in {version}; install {operator} first, or leave these objects out"
 
     def _missing_secrets(self) -> Iterator[str]:
+        """Yield a problem for each Secret, or key of one, that pods need and that is neither in the cluster nor in the manifests."""
         needed: dict[tuple[str, str], set[str | None]] = {}
         for manifest in self._manifests:
             for name, key in manifest.needed_secrets():
@@ -61,8 +64,8 @@ class Change:
                 raise
             given = [each.body for each in self._manifests if (each.kind, each.namespace, each.name) == ("Secret", namespace, name)]
             secrets = [*given, found] if found else given
-            there = {key for secret in secrets for part in ("data", "stringData") for key in secret.get(part) or ()}
-            missing = sorted(key for key in keys if key and key not in there)
+            present_keys = {key for secret in secrets for part in ("data", "stringData") for key in secret.get(part) or ()}
+            missing = sorted(key for key in keys if key and key not in present_keys)
             if missing or not secrets:
                 problem = f"lacks {', '.join(missing)}" if missing else "does not exist"
                 yield f"Secret {name} {problem}; pods in namespace {namespace} would wait: `aiprod k8s secret OVERLAY` creates it"

@@ -3,14 +3,15 @@
 import re
 
 COLOUR = re.compile(r"\x1b\[[\d;]*m")  # ANSI colour codes
-# The last line of a traceback, or an error of `aiprod`. Ray's own wrappers only name the call that has failed.
-RAISED = re.compile(r"^(?:aiprod: |(?!ray\.exceptions\.RayTaskError)(?:\w+\.)*(?=\w*(?:Error|Exception): ))(.+)", re.MULTILINE)
-LONGEST = 500  # max characters of a cause
+# Captures "SomeError: text" from the last line of a traceback, or the text after "aiprod: ".
+# Ray's RayTaskError is skipped, because it only names the call that has failed.
+ERROR_LINE = re.compile(r"^(?:aiprod: |(?!ray\.exceptions\.RayTaskError)(?:\w+\.)*(?=\w*(?:Error|Exception): ))(.+)", re.MULTILINE)
+MAX_CHARACTERS = 500  # max characters of a cause
 
 
 def cause_in(message: str) -> str:
-    """Return the last error that a message names, or else all of it."""
+    """Return the last error line in a message, or the whole message if it has none, shortened to one line."""
     plain = COLOUR.sub("", message)
-    *_, cause = plain, *RAISED.findall(plain)
+    *_, cause = plain, *ERROR_LINE.findall(plain)  # the last match; without a match, the whole text
     line = " ".join(cause.split())
-    return line if len(line) <= LONGEST else f"{line[:LONGEST]}…"
+    return line if len(line) <= MAX_CHARACTERS else f"{line[:MAX_CHARACTERS]}…"

@@ -11,11 +11,11 @@ from aiprod.kubernetes.overlay.pods import WEIGHTS_LABEL
 
 @dataclass(frozen=True)
 class Companions:
-    """The state of the objects that a RayService depends on. They are named as in Events, such as `deployment/redis`.
+    """The state of a RayService's companions: the objects that it depends on. Each is named KIND/NAME, such as `deployment/redis`.
 
-    problems     what is wrong with each object
-    downloads    the Jobs that fetch weights now
-    failed_jobs  the cause of each download Job that has failed, the newest last
+    problems     what is wrong with each object that has a problem
+    downloads    the Jobs that are downloading weights now
+    failed_jobs  the cause of failure of each failed download Job, the newest last
     """
 
     problems: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -25,6 +25,7 @@ class Companions:
     @property
     def is_downloading(self) -> bool:
         """Whether a download is running. A Job whose pod cannot start does not count, since it never fails by itself."""
+        # The problem of a pod that cannot start begins with WAITS.
         return any(not self.problems.get(job, "").startswith(WAITS) for job in self.downloads)
 
 
@@ -33,7 +34,10 @@ def jobs_path(namespace: str) -> str:
 
 
 def read_companions(server: ApiServer, *, namespace: str, download: str | None = None) -> Companions:
-    """Read those of the objects that the user may list. If the service names its `download` Job, others are of earlier overlays."""
+    """Read the companions' state, skipping the kinds of objects that the user may not list.
+
+    `download` names the service's current download Job. If it is given, other download Jobs are leftovers, and are ignored.
+    """
     core = f"/api/v1/namespaces/{quote(namespace)}"
     pods = sorted(server.items(f"{core}/pods"), key=_created)
     claims = server.visible_items(f"{core}/persistentvolumeclaims") or []
@@ -46,11 +50,11 @@ def read_companions(server: ApiServer, *, namespace: str, download: str | None =
         subject = f"job/{_name(job)}"
         if download not in (None, subject):
             continue
-        ends = {each["type"]: each for each in job.get("status", {}).get("conditions", ()) if each["status"] == "True"}
+        true_conditions = {each["type"]: each for each in job.get("status", {}).get("conditions", ()) if each["status"] == "True"}
         problem = _problem_of_pods(job, pods)
-        if "Failed" in ends:
-            failed_jobs[subject] = problem or ends["Failed"].get("message", "")
-        elif "Complete" not in ends:
+        if "Failed" in true_conditions:
+            failed_jobs[subject] = problem or true_conditions["Failed"].get("message", "")
+        elif "Complete" not in true_conditions:
             downloads.append(subject)
             problems |= {subject: problem} if problem else {}
     return Companions(problems, downloads, failed_jobs)

@@ -16,12 +16,12 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import YamlLoader
 from aiprod_components.files.text_files import read_text
 
-KUSTOMIZE_SECONDS = 120  # timeout; long, since an overlay may download its base
+KUSTOMIZE_SECONDS = 120  # the timeout of `kubectl kustomize`; long, since an overlay may download its base
 
 
 @dataclass(frozen=True)
 class Manifest:
-    """An object to apply. `namespace` counts only for kinds that have one."""
+    """A Kubernetes object to apply. `body` is the whole object. `namespace` is ignored for cluster-wide kinds."""
 
     api_version: str
     kind: str
@@ -34,7 +34,8 @@ class Manifest:
         return f"{self.kind.lower()}.{self.api_version.rpartition('/')[0]}".rstrip(".") + f"/{self.name}"
 
     def needed_secrets(self) -> Iterator[tuple[str, str | None]]:
-        """Yield name and key of each Secret without which a pod cannot start; the key is None where any will do."""
+        """Yield (name, key) for each Secret that a pod needs in order to start. The key is None if the whole Secret is referenced."""
+        # `_maps` yields every nested mapping, with the key under which it stands.
         for location in _maps(self.body):
             match location:
                 case (_, {"optional": True}) | ("envFrom", {"secretRef": {"optional": True}}):
@@ -47,12 +48,12 @@ class Manifest:
                     pass
 
     def runtime_classes(self) -> set[str]:
-        """Return the RuntimeClasses that its pods name."""
+        """Return the RuntimeClasses that this object's pods name."""
         return {str(each["runtimeClassName"]) for _, each in _maps(self.body) if each.get("runtimeClassName")}
 
 
 def references(node: Any, kind: str, location: str = "") -> Iterator[tuple[str, Object]]:
-    """Yield each reference by which variables come from a ConfigMap or a Secret, with its JSON pointer."""
+    """Yield each environment variable reference to a `kind` (ConfigMap or Secret) inside `node`, with its JSON pointer."""
     prefix = kind[0].lower() + kind[1:]
     if isinstance(node, dict) and location.endswith((f"/{prefix}Ref", f"/{prefix}KeyRef")) and "name" in node:
         yield location, node
@@ -62,7 +63,7 @@ def references(node: Any, kind: str, location: str = "") -> Iterator[tuple[str, 
 
 
 def read_manifests(source: str, *, namespace: str) -> list[Manifest]:
-    """Return the manifests of a source: namespaces first, and last the RayServices, which start pods that need the rest."""
+    """Return the manifests of a source, sorted: namespaces first, and RayServices last, because their pods need the rest."""
     if source != "-" and not Path(source).exists():
         where = "`aiprod k8s init` writes an overlay, and a clone has some under k8s/overlays"
         raise InvalidRequestError(f"{source} is neither a folder nor a file here; {where}", field="source")

@@ -6,11 +6,11 @@ from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
 from aiprod.kubernetes.cluster.service import HEAD, Pod, Service
 
 DRAIN_SECONDS = 120  # timeout for `aiprod drain` to start and to notify the dispatchers
-COMMAND_SECONDS = 60
+COMMAND_SECONDS = 60  # timeout for the short commands of `run_in_pod`
 
 
 def run_in_head(server: ApiServer, service: Service, cluster: str, command: Sequence[str], *, seconds: float) -> Iterator[str]:
-    """Yield the output of a command in the head of one of the service's clusters. Raises KubernetesError."""
+    """Run a command in the head pod of one of the service's Ray clusters, and yield its output. Raises KubernetesError."""
     heads = [pod for pod in service.pods if (pod.cluster, pod.pool, pod.phase) == (cluster, HEAD, "Running")]
     if not heads:
         raise KubernetesError(f"RayService {service.name} has no running head of cluster {cluster}; `aiprod k8s status` shows its pods")

@@ -1,6 +1,7 @@
 """Copy each pool's `min` and `max` from a RayService to its running RayCluster.
 
-KubeRay ignores these and the tolerations when it compares the two, so changing only them would have no effect.
+A pool is a KubeRay worker group. KubeRay ignores a group's limits and tolerations when it compares the RayService with the
+RayCluster, so a change of only those would otherwise have no effect.
 """
 
 from collections.abc import Iterator
@@ -10,15 +11,15 @@ from aiprod.kubernetes.cluster.service import Cluster, Service, ray_path
 
 
 def resize_pools(server: ApiServer, service: Service) -> Iterator[str]:
-    """Resize the pools of the pending cluster, or else the active one, and yield a message for each pool that differed."""
+    """Resize the pools of the pending (new) cluster, or of the active one if none is pending. Yield a message for each difference."""
     wanted = {pool.name: pool for pool in service.pools}
     for cluster in filter(None, [service.pending or service.active]):
         for index, pool in enumerate(cluster.pools):
-            goal, subject = wanted.get(pool.name, pool), f"raycluster.ray.io/{cluster.name} pool {pool.name}"
-            if (goal.minimum, goal.maximum) != (pool.minimum, pool.maximum):
-                _resize(server, cluster, namespace=service.namespace, index=index, minimum=goal.minimum, maximum=goal.maximum)
-                yield f"{subject}: min {pool.minimum} -> {goal.minimum}, max {pool.maximum} -> {goal.maximum}"
-            if goal.tolerations != pool.tolerations:
+            wanted_pool, subject = wanted.get(pool.name, pool), f"raycluster.ray.io/{cluster.name} pool {pool.name}"
+            if (wanted_pool.minimum, wanted_pool.maximum) != (pool.minimum, pool.maximum):
+                _resize(server, cluster, namespace=service.namespace, index=index, minimum=wanted_pool.minimum, maximum=wanted_pool.maximum)
+                yield f"{subject}: min {pool.minimum} -> {wanted_pool.minimum}, max {pool.maximum} -> {wanted_pool.maximum}"
+            if wanted_pool.tolerations != pool.tolerations:
                 yield f"{subject} keeps its tolerations: changed ones reach only a new cluster, which any other change of the pods starts"
 
 

@@ -10,10 +10,11 @@ from aiprod.kubernetes.cluster.api_server import ApiServer, Object
 from aiprod.kubernetes.cluster.manifests import Manifest
 from aiprod.kubernetes.overlay.pods import CACHE_CLAIM, GPU
 
-STORAGE = "/apis/storage.k8s.io/v1"
+STORAGE = "/apis/storage.k8s.io/v1"  # the API path of storage objects
+# The annotations that mark a cluster's default storage class.
 IS_DEFAULT = ("storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class")
-OPERATOR = "app.kubernetes.io/component=kuberay-operator"
-OPERATORS_POLICY = "networkpolicy.networking.k8s.io/operator-to-head"
+OPERATOR = "app.kubernetes.io/component=kuberay-operator"  # the label selector for the pod of KubeRay's operator
+OPERATORS_POLICY = "networkpolicy.networking.k8s.io/operator-to-head"  # our NetworkPolicy that lets the operator reach Ray's head
 
 
 def unmet_preconditions(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
@@ -24,7 +25,10 @@ def unmet_preconditions(server: ApiServer, manifests: Sequence[Manifest]) -> Ite
 
 
 def ownership_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
-    """Warn of new shared volumes that Kubernetes will not chown to the pods' user. Some drivers make them writable by other means."""
+    """Warn of new shared volumes that Kubernetes will not chown to the pods' user.
+
+    This is only a warning, because some drivers make such a volume writable by other means.
+    """
     for claim in _new_claims(server, manifests):
         spec = claim.body.get("spec", {})
         if "ReadWriteMany" not in spec.get("accessModes", ()):
@@ -38,7 +42,10 @@ def ownership_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iter
 
 
 def quota_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
-    """Warn of a GPU quota that is used up. It rejects a new cluster's pods, so they never get to wait for the old cluster's GPUs."""
+    """Warn of a GPU quota that is used up.
+
+    An upgrade hands the old cluster's GPUs to the new cluster's waiting pods. A full quota keeps those pods from being created.
+    """
     for namespace in {each.namespace for each in manifests if each.kind == "RayService"}:
         for quota in server.visible_items(f"/api/v1/namespaces/{quote(namespace)}/resourcequotas") or ():
             status = quota.get("status", {})

@@ -1,7 +1,7 @@
 """Ask a Ray cluster's head where Serve's replicas run, how many requests are open, and whether Ray still has its state.
 
-KubeRay's status has none of that. Only the cluster's own pods can reach its ports, so small scripts are executed in the head pod. They
-need nothing but Python, and so work in the image of any release.
+KubeRay's status has none of that. Only the cluster's own pods can reach Ray's ports, so small scripts are executed in the head pod.
+The scripts need only Python's standard library, so they work in the image of any release.
 """
 
 import json
@@ -16,7 +16,8 @@ from aiprod.kubernetes.cluster.pod_commands import run_in_head
 from aiprod.kubernetes.cluster.service import Cluster, Service
 from deployments.config.defaults import DISPATCHER, INGRESS
 
-ANSWER_SECONDS = 60  # timeout of a script
+ANSWER_SECONDS = 60  # the timeout of one script
+# The part that both scripts share: an HTTP opener that bypasses proxies, and sends Ray's auth token.
 OPENER = """\
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 opener.addheaders = [("Authorization", "Bearer " + os.environ.get("RAY_AUTH_TOKEN", ""))]"""
@@ -26,10 +27,11 @@ import os, sys, urllib.request
 for url in sys.argv[1:]:
     print(opener.open(url, timeout=20).read().decode())
 """
+# URLs of Ray's dashboard: Serve's applications, and the record of one worker, whose id is appended.
 APPLICATIONS = "http://127.0.0.1:8265/api/serve/applications/"
 WORKER = "http://127.0.0.1:8265/api/v0/workers?filter_keys=worker_id&filter_predicates=%3D&filter_values="
-# A script that prints the `HeadState`. Ray writes a worker's record to Redis at its start, and reads it from there. So if the record of
-# Serve's controller is missing, Redis has lost the state.
+# A script that prints a value of `HeadState`. Ray writes each worker's record to Redis when the worker starts, and the dashboard
+# reads it from there. So if the record of Serve's controller is missing, Redis has lost Ray's state.
 ASK_STATE = f"""
 import json, os, urllib.request
 {OPENER}
@@ -45,13 +47,14 @@ except OSError:
     pass
 print(state)
 """
-METRICS_PORT = 8080
-OPEN_CALLS = re.compile(r"^ray_serve_num_ongoing_(?:http|grpc)_requests\{.*\} (\S+)$", re.MULTILINE)
+METRICS_PORT = 8080  # where each pod exports Ray's metrics
+# Captures, from those metrics, the number of requests that a Serve proxy is handling.
+OPEN_REQUESTS_METRIC = re.compile(r"^ray_serve_num_ongoing_(?:http|grpc)_requests\{.*\} (\S+)$", re.MULTILINE)
 
 
 @dataclass(frozen=True)
 class Replica:
-    """A Serve replica. `address` is that of its pod, once it has one. `state` is Serve's, such as STARTING, RUNNING or STOPPING."""
+    """A Serve replica. `address` is its pod's IP address, or None before it is placed. `state` is Serve's, such as RUNNING."""
 
     application: str
     deployment: str
@@ -60,15 +63,19 @@ class Replica:
 
     @property
     def place(self) -> tuple[str, str]:
+        """The application and deployment that this replica belongs to."""
         return self.application, self.deployment
 
     @property
     def is_of_api(self) -> bool:
+        """Whether this is a replica of the ingress or the dispatcher, rather than of a stage."""
         return self.deployment in (INGRESS, DISPATCHER)
 
 
 class HeadState(Enum):
-    WHOLE = "whole"
+    """Says whether a cluster's head still has Ray's state."""
+
+    WHOLE = "whole"  # its applications run, and Redis has their records
     FORGOTTEN = "forgotten"  # its applications run, but Redis has lost their records
     DOWN = "down"  # Serve does not answer, or has no application
 
@@ -76,8 +83,8 @@ class HeadState(Enum):
 def read_head_state(server: ApiServer, service: Service, cluster: Cluster) -> HeadState:
     """Ask the head for its state. Raises KubernetesError if it cannot be asked, which says nothing about its state."""
     try:
-        said = "".join(run_in_head(server, service, cluster.name, ["python", "-Ic", ASK_STATE], seconds=ANSWER_SECONDS))
-        return HeadState(said.strip())
+        printed = "".join(run_in_head(server, service, cluster.name, ["python", "-Ic", ASK_STATE], seconds=ANSWER_SECONDS))
+        return HeadState(printed.strip())
     except (KubernetesError, ValueError) as error:
         cause = str(error).replace(ASK_STATE, "…")
         raise KubernetesError(f"the head of cluster {cluster.name} cannot be asked for its state: {cause}") from error
@@ -101,15 +108,15 @@ def count_open_calls(server: ApiServer, service: Service, cluster: Cluster) -> i
     """Count the calls that the proxies were answering when they last exported their metrics, such as streams and downloads."""
     hosts = [f"[{pod.address}]" if ":" in pod.address else pod.address for pod in service.pods_in(cluster) if pod.is_ready and pod.address]
     metrics = _fetch(server, service, cluster, [f"http://{host}:{METRICS_PORT}/metrics" for host in hosts])
-    return round(sum(map(float, OPEN_CALLS.findall(metrics))))
+    return round(sum(map(float, OPEN_REQUESTS_METRIC.findall(metrics))))
 
 
 def _fetch(server: ApiServer, service: Service, cluster: Cluster, urls: Sequence[str]) -> str:
-    said: list[str] = []
+    printed: list[str] = []
     try:
         for output in run_in_head(server, service, cluster.name, ["python", "-Ic", FETCH, *urls], seconds=ANSWER_SECONDS):
-            said.append(output)  # noqa: PERF402 - needed after a failure too
+            printed.append(output)  # noqa: PERF402 - needed after a failure too
     except KubernetesError as error:
-        cause = cause_in("".join(said)) or str(error).replace(FETCH, "…")
+        cause = cause_in("".join(printed)) or str(error).replace(FETCH, "…")
         raise KubernetesError(f"the head of cluster {cluster.name} cannot read {', '.join(urls)}: {cause}") from error
-    return "".join(said)
+    return "".join(printed)

@@ -13,7 +13,7 @@ from aiprod.kubernetes.supervisor.clusters import give_up_pending
 
 
 def delete_failed_downloads(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
-    """Delete the manifests' downloads that have failed, so that applying creates them anew."""
+    """Delete those of the manifests' download Jobs that have failed, so that applying recreates them. Yield a message for each."""
     for job in (each for each in manifests if each.kind == "Job"):
         companions = read_companions(server, namespace=job.namespace)
         if f"job/{job.name}" in companions.failed_jobs:
@@ -22,6 +22,10 @@ def delete_failed_downloads(server: ApiServer, manifests: Sequence[Manifest]) ->
 
 
 def give_up_failed_start(server: ApiServer, before: Service | None) -> Iterator[str]:
-    """Give up a pending cluster that had failed `before` applying. KubeRay starts another, unless the active one runs what was applied."""
+    """Abandon the new (pending) cluster if it had already failed to start, and yield a message if so.
+
+    `before` is the RayService as it was before this apply. KubeRay then starts another cluster, unless the active one already
+    runs the applied spec.
+    """
     if before and before.pending and before.pending.has_failed and give_up_pending(server, before, before.pending):
         yield f"raycluster.ray.io/{before.pending.name} has failed to start, and is given up"

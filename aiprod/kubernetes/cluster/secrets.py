@@ -9,9 +9,9 @@ from aiprod.kubernetes.cluster.api_server import APPLY, MERGE_PATCH, ApiServer
 from aiprod.kubernetes.cluster.manifests import Manifest
 from aiprod_components.errors import InvalidRequestError
 
-NAME = "aiprod"
+NAME = "aiprod"  # the Secret's name
 PEPPER = "AIPROD_PEPPER"  # the secret with which API keys are hashed
-# Stores that the overlay runs itself, so their passwords can be generated.
+# The Deployments that `--trial-stores` adds. The overlay runs these stores itself, so their passwords can be generated.
 TRIAL_STORES = ("deployment.apps/postgresql", "deployment.apps/redis", "deployment.apps/s3")
 
 
@@ -20,7 +20,7 @@ def write_secret(
     manifests: Sequence[Manifest],
     given: Mapping[str, str],
 ) -> dict[str, str]:
-    """Create or complete the Secret, and say of each key whether it is kept, generated or set.
+    """Create or complete the Secret with the `given` values. Return for each key whether it was "kept", "generated" or "set".
 
     Raises InvalidRequestError before anything is changed.
     """
@@ -34,6 +34,7 @@ def write_secret(
         raise InvalidRequestError(f"{problem}; to replace it anyway, use kubectl", field=PEPPER)
 
     missing = _needed_keys(manifests) - existing.keys() - given.keys()
+    # Only the pepper and the trial stores' passwords can be generated. Any other missing value must come from the operator.
     stores = [manifest for manifest in manifests if str(manifest) in TRIAL_STORES]
     if unknown := " ".join(sorted(missing - _needed_keys(stores) - {PEPPER})):
         way_out = f"export them, and run `aiprod k8s secret OVERLAY {unknown}`"
@@ -48,7 +49,7 @@ def write_secret(
         empty = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": NAME}}
         server.create(f"{root}/secrets", empty | {"data": data})
     elif data:
-        # With the version, so that a pepper which somebody has just written is not replaced.
+        # Send the version that was read, so that the patch fails instead of replacing a pepper that somebody has just written.
         metadata = {"resourceVersion": found["metadata"]["resourceVersion"]}
         server.patch(path, {"metadata": metadata, "data": data}, content_type=MERGE_PATCH)
     outcomes = {"kept": existing, "generated": missing, "set": given}

@@ -1,4 +1,8 @@
-"""Read a RayService with its RayClusters, pods and Events from Kubernetes, and parse them into one `Service` snapshot."""
+"""Read a RayService with its RayClusters, pods and Events from Kubernetes, and parse them into one `Service` snapshot.
+
+The *active* cluster serves the traffic, and a *pending* one is starting to replace it. A *pool* is a KubeRay worker group.
+The supervisor (`aiprod.kubernetes.supervisor`) stores its state in the annotations that are named below.
+"""
 
 import json
 import re
@@ -16,41 +20,47 @@ from aiprod.kubernetes.cluster.causes import cause_in
 from aiprod.kubernetes.overlay.pods import API_LABEL, DOWNLOAD, GPU
 from deployments.head.unplaced import matches
 
-HEAD = "head"
-NO_MAXIMUM = 2**31 - 1  # KubeRay's default
+HEAD = "head"  # the `pool` of a head pod
+NO_MAXIMUM = 2**31 - 1  # KubeRay's default for `maxReplicas`
 FAILING = ("DEPLOY_FAILED", "UNHEALTHY")  # Serve's statuses that mean failure
-DIGEST = "ray.io/hash-without-replicas-and-workers-to-delete"  # KubeRay's hash of the spec that a cluster was made from
-DRAINED = "aiprod-drained"  # annotates a cluster that the supervisor has drained
-RECOVERING = "undone"  # the value of DRAINED while that cluster's stages load again
-HOPELESS = "aiprod-hopeless"  # annotates a cluster that got no weights or made no progress; holds the service's `attempt` at that time
-CAUSE = "aiprod-waited-for"  # annotates that cluster with what it was waiting for, since it loses its pods afterwards
-LOST = "aiprod-lost"  # annotates a cluster that has lost Ray's state
-DEADLINE = "aiprod-progress-deadline-seconds"  # the operator's annotation on the RayService: how long an upgrade may stall
-DEADLINE_SECONDS = 600  # its default, as for a Kubernetes Deployment
-OWN_PODS = "app.kubernetes.io/part-of=aiprod,ray.io/cluster"
-TAKES_CALLS = "ray.io/serve"  # KubeRay puts this label on every worker, and the Service selects pods by it
-GATE = {"name": "aiprod-handover"}  # a scheduling gate, which keeps a cluster's new pods from taking GPUs
-STARTING = ("ContainerCreating", "PodInitializing")
-SCHEDULER_SUFFIX = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # the irrelevant end of a scheduler's message
-WAITS = "waits:"  # prefix of the problem of a pod that cannot start
-LATE = timedelta(minutes=1)  # a pod that still exists this long after its grace period is overdue
-SIZES = ("replicas", "minReplicas", "maxReplicas", "tolerations")  # changing these fields makes KubeRay start no new cluster
-UNITS = {GPU: 1, "memory": 1, "cpu": 1000}  # the resources that are counted, with the factor on Kubernetes' unit
+DIGEST = "ray.io/hash-without-replicas-and-workers-to-delete"  # KubeRay's annotation with the hash of a cluster's spec
 
-Resources = Counter[str]
+# Annotations that the supervisor puts on a RayCluster.
+DRAINED = "aiprod-drained"  # the cluster was told to claim no more jobs
+RECOVERING = "undone"  # the value of DRAINED after the drain was undone, while the cluster's stages load again
+HOPELESS = "aiprod-hopeless"  # given up, for lack of weights or of progress; the value is `Service.attempt` at that time
+CAUSE = "aiprod-waited-for"  # what a cluster was waiting for when it was given up; its pods, which show that, are deleted later
+LOST = "aiprod-lost"  # the cluster has lost Ray's state
+
+DEADLINE = "aiprod-progress-deadline-seconds"  # the user's annotation on the RayService: how long an upgrade may stall
+DEADLINE_SECONDS = 600  # the default of DEADLINE, as for a Kubernetes Deployment
+OWN_PODS = "app.kubernetes.io/part-of=aiprod,ray.io/cluster"  # the label selector for the pods of AIPROD's Ray clusters
+TAKES_CALLS = "ray.io/serve"  # the label by which the Kubernetes Service selects pods; KubeRay puts it on every worker
+GATE = {"name": "aiprod-handover"}  # a scheduling gate, which keeps a cluster's new pods from taking GPUs
+STARTING = ("ContainerCreating", "PodInitializing")  # the reasons for which a container waits during a normal start
+SCHEDULER_SUFFIX = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # the irrelevant end of a scheduler's message
+WAITS = "waits:"  # the prefix of `Pod.problem` for a pod that cannot start
+LATE = timedelta(minutes=1)  # a pod that still exists this long after its grace period is overdue
+SIZES = ("replicas", "minReplicas", "maxReplicas", "tolerations")  # a worker group's fields whose change starts no new cluster
+UNITS = {GPU: 1, "memory": 1, "cpu": 1000}  # the counted resources, with factors that give whole numbers: GPUs, bytes, millicores
+
+Resources = Counter[str]  # the amount of each resource of UNITS
 
 
 @dataclass(frozen=True)
 class Pod:
     """A pod of a Ray cluster. For any other pod, `pool` and `cluster` are empty.
 
+    waits_for    why a container is waiting, or why the pod cannot be scheduled
     container    the name of Ray's container, which KubeRay takes to be the first
-    ended        why each container that has ended with an error did so
+    ended        the reason for each container that has ended with an error
     has_started  whether Ray's container has passed its startup probe
-    is_overdue   whether it outlives its grace period, as on a lost node
-    takes_calls  whether the Service may send it requests
+    has_api      whether the pod belongs to the pool of the ingress and the dispatcher
+    is_gated     whether a scheduling gate holds the pod back
+    is_overdue   whether the pod outlives its grace period, as on a lost node
+    takes_calls  whether the Kubernetes Service may send requests to the pod
     placement    a key that is equal for pods that select the same nodes
-    requests     the memory and CPUs that it reserves on its node
+    requests     the memory and CPUs that the pod reserves on its node
     """
 
     name: str
@@ -87,14 +97,14 @@ class Pod:
 
     @property
     def lacks(self) -> Resources:
-        """What a pod with GPUs asks for, of the resources for which the scheduler lets it wait."""
+        """The resources that an unscheduled GPU pod requests, and that the scheduler reports as insufficient."""
         if self.node or self.is_ending or not self.gpus:
             return Resources()
         return Resources({name: max(self.resources[name], 1) for name in UNITS if f"Insufficient {name}" in (self.waits_for or "")})
 
     @property
     def problem(self) -> str | None:
-        """What keeps it from running, beyond a normal start or end."""
+        """What keeps the pod from running, or None if it is running, starting or ending normally."""
         if self.is_ending or self.is_gated:
             return None
         if self.ended:

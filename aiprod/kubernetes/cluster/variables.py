@@ -1,8 +1,11 @@
-"""Make a change of the pods' environment variables start a new Ray cluster, and keep it away from the running ones.
+"""Make a change of the pods' environment variables start a new Ray cluster, without affecting the running clusters.
 
-A pod reads its ConfigMaps and Secrets only once, and KubeRay starts a new cluster only when a pod template changes. So the head's
-template is annotated with a digest of their values. The values that the service was first seen with get no annotation. Equal values
-thus always give the same template, even for a service from a release without digests.
+A pod reads its ConfigMaps and Secrets only at its start, and KubeRay starts a new cluster only when a pod template changes.
+So the head's template is annotated with a digest (hash) of the variables' values.
+
+There is one exception. The digests of the values that a service had when we first saw it, its "first digests", are recorded
+on the RayService, and those values get no annotation in the template. So unchanged values never change the template,
+even for a service that a release without digests has created.
 """
 
 import hashlib
@@ -16,7 +19,7 @@ from aiprod.kubernetes.cluster.service import Cluster, Service, annotations_of, 
 
 CONFIG_MAP = "ConfigMap"
 ANNOTATIONS = {CONFIG_MAP: "aiprod-variables", "Secret": "aiprod-secrets"}  # the annotation that holds each kind's digest
-FIRST = "-first"  # suffix of the RayService's own annotations, which record the first digests
+FIRST = "-first"  # appended to those names, it gives the RayService's annotations with the first digests
 DIGESTS_MANAGER = "aiprod-variables"  # our field manager's name in server-side apply
 
 
@@ -24,14 +27,19 @@ def note_first_digests(server: ApiServer, *, namespace: str, name: str, kinds: I
     """Record the digests of the current values as the first ones, unless the RayService has them. Call this before changing values."""
     path = ray_path(namespace, "rayservices", name)
     if stored := server.find(path):
-        noted = annotations_of(stored)
-        lacked = [kind for kind in kinds if ANNOTATIONS[kind] + FIRST not in noted]
-        if digests := {ANNOTATIONS[kind] + FIRST: digest for kind in lacked if (digest := _digest(server, stored, namespace, kind))}:
+        annotations = annotations_of(stored)
+        unrecorded_kinds = [kind for kind in kinds if ANNOTATIONS[kind] + FIRST not in annotations]
+        if digests := {
+            ANNOTATIONS[kind] + FIRST: digest for kind in unrecorded_kinds if (digest := _digest(server, stored, namespace, kind))
+        }:
             server.patch(path, {"metadata": {"annotations": digests}}, content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
 
 
 def add_digests(server: ApiServer, service: Manifest) -> None:
-    """Annotate the head of a RayService that is about to be applied. If the user may not read the values, their digest stays as it is."""
+    """Add the digests to the head's template in a RayService manifest that is about to be applied.
+
+    If the user may not read the values, the digest that is in the cluster is kept.
+    """
     stored = server.find(ray_path(service.namespace, "rayservices", service.name))
     head = head_of(service.body)
     if stored is None or not head:
@@ -42,7 +50,10 @@ def add_digests(server: ApiServer, service: Manifest) -> None:
 
 
 def keep_digests(server: ApiServer, service: Manifest) -> None:
-    """Give the applied digests a second owner, so that applying the same manifests with kubectl leaves them. Remove the others."""
+    """Take ownership of the applied digests as a second field manager, so that a later `kubectl apply` does not remove them.
+
+    Also remove the digests that this manifest does not have.
+    """
     applied = annotations_of(head_of(service.body))
     digests = {annotation: applied.get(annotation) for annotation in ANNOTATIONS.values()}
     path = ray_path(service.namespace, "rayservices", service.name)
@@ -54,7 +65,7 @@ def keep_digests(server: ApiServer, service: Manifest) -> None:
 
 
 class Variables:
-    """The ConfigMaps of a running service. `due` is the digest that its head should have."""
+    """Compares a running service's ConfigMaps with its head's annotation. `due` is the digest that the head should have."""
 
     def __init__(self, server: ApiServer, service: Service) -> None:
         self._server, self._service = server, service

@@ -9,12 +9,14 @@ from aiprod.kubernetes.cluster.companions import Companions
 from aiprod.kubernetes.cluster.service import DEADLINE, FAILING, HEAD, Cluster, Event, Service
 from deployments.config.defaults import DISPATCHER, INGRESS
 
-REFUSED = "UpdateDeployments fail: 400"  # in KubeRay's Event when Serve rejects the config; other statuses mean the head is starting
-# Warnings to ignore: every start and stop causes them, or the pod's own status says more.
+# Appears in KubeRay's Event when Serve rejects the config. An HTTP status other than 400 only means that the head is starting.
+REFUSED = "UpdateDeployments fail: 400"
+# The reasons of warning Events to ignore: every start and stop causes them, or the pod's own status says more.
 ROUTINE = (
     *("Unhealthy", "FailedScheduling", "BackOff", "FailedPreStopHook"),
     *("FailedToUpdateServeApplications", "FailedToGetServeApplicationStatus", "FailedToUpdateHeadPodServeLabel"),
 )
+# Parts of messages for the user.
 DRAINED = "; it claims no more jobs, so videos wait for stages that have not loaded"
 LOST = "has lost Ray's state, as after the loss of Redis' data or of its head's node, and its API is down"
 REPLACE_BY_HAND = "the supervisor replaces it at most three times a day; beyond that, delete the RayService and apply again"
@@ -23,7 +25,10 @@ NO_COMPANIONS = Companions()
 
 @dataclass(frozen=True)
 class Verdict:
-    """The state of a service. While it waits, `reason` names the phase. There can be `problems` even while it serves."""
+    """The state of a service. `reason` explains the outcome; for "waits" it names the phase of the start.
+
+    `problems` are additional warnings, which can exist even while the service serves.
+    """
 
     outcome: Literal["serves", "waits", "fails"]
     reason: str
@@ -31,12 +36,15 @@ class Verdict:
 
 
 def judge(service: Service, warnings: Sequence[Event], *, stale: Service | None, companions: Companions = NO_COMPANIONS) -> Verdict:
-    """Decide whether a service serves its current spec. `stale` is the service before the change, whose status it may still show."""
+    """Decide whether a service serves its current spec.
+
+    `stale` is the service as it was before a change, or None. KubeRay may still show that old status, which must not count.
+    """
     cluster = service.pending or service.active
     if refusal := _refusal(service, warnings, stale=stale):
         return Verdict("fails", refusal)
-    is_observed = service.observed_generation >= service.generation
-    # Serve calls an application running also while it has lost all replicas of a stage.
+    is_observed = service.observed_generation >= service.generation  # whether KubeRay has seen the current spec
+    # A cluster that was drained for a GPU handover does not serve, although Serve still reports its applications as running.
     is_paused = bool(service.active and (service.active.is_drained or service.active.is_recovering))
     is_running = cluster and cluster.is_running and not is_paused
     is_done = is_observed and is_running and not service.pending and service.ready.status == "True"
@@ -56,7 +64,7 @@ def judge(service: Service, warnings: Sequence[Event], *, stale: Service | None,
         return Verdict("fails", f"in cluster {cluster.name}, {'; '.join(_failures(cluster))}; {way_out}", problems)
     for job, cause in companions.failed_jobs.items():
         return Verdict("fails", f"{job} cannot fetch the weights: {cause}; {way_out}", problems)
-    if cluster.is_hopeless:
+    if cluster.is_hopeless:  # the supervisor has given it up
         causes = cluster.waited_for or name_obstacles(service, cluster)
         problem = f"cluster {cluster.name} has got no weights, or has made no progress for {service.deadline} s ({causes})"
         return Verdict("fails", f"{problem}; if it is only slow, raise the RayService's annotation {DEADLINE}; else {way_out}", problems)

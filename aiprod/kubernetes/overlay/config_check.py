@@ -21,21 +21,21 @@ from deployments.config.serve_config import load_config, read_config
 from deployments.config.view import Deployment, ServeConfig
 from deployments.head.unplaced import matches, values_in
 
-OWN_DISK_GB = 20  # the limit of /tmp in worker.yaml
+OWN_DISK_GB = 20  # the size limit of a worker pod's /tmp, as set in worker.yaml
 
 Warn = Callable[[str], None]
 
 
 @dataclass(frozen=True)
 class Group:
-    """A KubeRay worker group: at most `pods` pods, each with these `resources` as Ray counts them."""
+    """A KubeRay worker group."""
 
     name: str
-    labels: Mapping[str, str]
-    pods: float
-    resources: Mapping[str, float]
-    has_database: bool
-    container: Object
+    labels: Mapping[str, str]  # its Ray labels, which a deployment's selector is matched against
+    pods: float  # the most pods that it may have
+    resources: Mapping[str, float]  # of each pod, as Ray counts them: CPU and GPU
+    has_database: bool  # whether its pods are API pods, which get the database's credentials
+    container: Object  # the spec of Ray's container
 
     def is_selected(self, selector: Mapping[str, str]) -> bool:
         """Return whether a label selector may match this group. Ray's own labels are ignored: it sets them when a node starts."""
@@ -47,15 +47,16 @@ class Group:
 class Demand:
     """The resources that a deployment needs to start, and the worker groups that its selector matches."""
 
-    at: str  # names the deployment in messages
+    at: str  # the deployment's name in messages
     per_node: float  # max replicas on one node
-    needs: Mapping[str, float]
-    replicas: int
+    needs: Mapping[str, float]  # the resources of one replica
+    replicas: int  # how many replicas it starts with
     selector: Mapping[str, str]
     groups: Sequence[Group]
 
     def capacity_in(self, group: Group) -> float:
-        """Return how many replicas a group would hold if it had no others."""
+        """Return how many of this deployment's replicas a group could hold if it ran nothing else."""
+        # Each resource limits the replicas per pod. EDGE is a tolerance for rounding errors.
         counts = [self.per_node]
         for name, amount in self.needs.items():
             if name not in group.resources:

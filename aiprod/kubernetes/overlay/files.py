@@ -35,24 +35,27 @@ from aiprod_components.start_cache import FREE_FRACTION
 from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY_BUILDER, INGRESS, with_defaults
 
 API_POOL = Pool(name="cpu", min=2, max=4, cpus=4, memory="16Gi", api=True)  # the default pool for ingress and dispatcher
-SPARE_API_PODS = 2
-USUAL_CONNECTIONS = 100  # PostgreSQL's `max_connections`
-DRAIN_SECONDS = 300  # also for light stages, since they wait for the GPU that they share
+SPARE_API_PODS = 2  # how many pods the API pool may add beyond the planned number
+USUAL_CONNECTIONS = 100  # PostgreSQL's default `max_connections`
+# The shortest graceful shutdown timeout of any stage. Quick stages need it too, since they wait for the GPU that they share.
+DRAIN_SECONDS = 300
 MODELS_CLAIM = "aiprod-models"  # the volume claim in components/models
 STORES_CLAIMS = ("postgresql", "redis", "s3")  # the volume claims in components/stores
-ENVIRONMENT = "environment.yaml"
-EGRESS = "egress.yaml"
+ENVIRONMENT = "environment.yaml"  # the overlay's file with the pods' environment variables
+EGRESS = "egress.yaml"  # the overlay's file with the NetworkPolicies for reaching the stores
 SPARE_GB = 20  # extra space in the weights cache for later additions: LoRAs, or a moderator's classifier
+# Added to the gRPC proxy's servicers: it stops gRPC in a pod that the Kubernetes Service has stopped routing to.
 LEAVING = "deployments.api.leaving.stop_grpc_when_unlisted"
+# The options of Serve's proxies.
 PROXIES = {
     "proxy_location": "EveryNode",
-    # Longer than a cloud load balancer's idle timeout, or it would occasionally return 502.
+    # The keep-alive must outlast a cloud load balancer's idle timeout, or the load balancer occasionally returns 502.
     "http_options": {"host": "0.0.0.0", "port": 8000, "keep_alive_timeout_s": 620},
 }
 
 
 def check_paths(families: Sequence[Args]) -> None:
-    """Raise InvalidRequestError for a file of this machine that pods would not find."""
+    """Raise InvalidRequestError if a family's args name a local path that pods would not have. Pods mount only MODELS."""
     for args in families:
         for arg, path in paths(args).items():
             if not PurePosixPath(path).is_relative_to(MODELS):
@@ -63,7 +66,7 @@ def check_paths(families: Sequence[Args]) -> None:
 
 
 def memory_warnings(layout: Layout, given: Pools) -> Iterator[str]:
-    """Name the pools whose pods need more RAM than the operator has given them."""
+    """Warn of each pool whose planned pods need more RAM per GPU than the user's pools (`given`) have."""
     sizes = {pool.name: pool.gibibytes_a_gpu for pool in given.pools}
     for pool in layout.pools:
         size = sizes.get(pool.name) or sizes.get(pool.part_of or "")
@@ -73,7 +76,7 @@ def memory_warnings(layout: Layout, given: Pools) -> Iterator[str]:
 
 
 def api_warnings(layout: Layout, given: Pools) -> Iterator[str]:
-    """Say what keeps the API from serving the planned throughput."""
+    """Warn of limits that keep the API from serving the planned throughput."""
     control = plan_control_plane(layout)
     pool = next(pool for pool in (*_cpu_pools(layout, given), *layout.pools) if pool.api)
     if control.pods > max(pool.max, API_POOL.min):

@@ -4,19 +4,21 @@ from typing import Any
 
 from aiprod.capacity.gpus import BARE_SIZE, SIZE, find_gpu
 
+# The keys of node labels that describe a GPU.
 DISCOVERY = "nvidia.com/gpu.product"  # set by NVIDIA's GPU feature discovery
 MEMORY = "nvidia.com/gpu.memory"  # also set by it, in MiB
 GKE = "cloud.google.com/gke-accelerator"
 KARPENTER = "karpenter.k8s.aws/instance-gpu-name"
-EKS = "eks.amazonaws.com/instance-gpu-name"  # in Auto Mode
-REPORTED = 0.9  # a GPU reports at least this fraction of its nominal memory; error correction takes some
+EKS = "eks.amazonaws.com/instance-gpu-name"  # EKS in Auto Mode
+MIN_REPORTED_FRACTION = 0.9  # a GPU reports at least this fraction of its nominal memory; error correction takes some
 
+# For each GPU model, the values that each label may have on a node with that GPU.
 LABELS: dict[str, dict[str, list[str]]] = {
     "L4": {DISCOVERY: ["NVIDIA-L4"], GKE: ["nvidia-l4"], KARPENTER: ["l4"], EKS: ["l4"]},
     "RTX 4090": {DISCOVERY: ["NVIDIA-GeForce-RTX-4090"]},
     "RTX 5090": {DISCOVERY: ["NVIDIA-GeForce-RTX-5090"]},
     "L40S": {DISCOVERY: ["NVIDIA-L40S"], KARPENTER: ["l40s"], EKS: ["l40s"]},
-    # AWS has one name for both sizes of the A100.
+    # No AWS labels for the A100: there both memory sizes have the same name.
     "A100": {
         DISCOVERY: ["NVIDIA-A100-SXM4-80GB", "NVIDIA-A100-80GB-PCIe"],
         GKE: ["nvidia-a100-80gb"],
@@ -46,14 +48,17 @@ LABELS: dict[str, dict[str, list[str]]] = {
 
 
 def node_affinity(accelerator: str) -> dict[str, Any]:
-    """Require any provider's label for a known GPU, and enough memory for any other."""
+    """Return a pod's node affinity for a GPU model such as H100, or for a memory size such as 80GB.
+
+    A node with a model of LABELS matches by any provider's label. In all other cases, a node matches if its GPU has enough memory.
+    """
     gpu = find_gpu(accelerator)
     is_size = SIZE.fullmatch(accelerator) or BARE_SIZE.fullmatch(accelerator)
     if gpu.name in LABELS and not is_size:
         labels = LABELS[gpu.name]
         choices = [{"key": key, "operator": "In", "values": labels[key]} for key in labels]
     else:
-        minimum = int(gpu.nominal_gb * 1e9 * REPORTED / 2**20)
-        choices = [{"key": MEMORY, "operator": "Gt", "values": [str(minimum)]}]
+        min_mebibytes = int(gpu.nominal_gb * 1e9 * MIN_REPORTED_FRACTION / 2**20)
+        choices = [{"key": MEMORY, "operator": "Gt", "values": [str(min_mebibytes)]}]
     terms = {"nodeSelectorTerms": [{"matchExpressions": [choice]} for choice in choices]}
     return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}

@@ -12,15 +12,17 @@ from aiprod_components import start_cache
 from deployments.config.view import ServeConfig
 from deployments.storage import admin
 
+# The labels of AIPROD's pods, of those that run the API, and of those that download weights.
 PART_OF = {"app.kubernetes.io/part-of": "aiprod"}
 API_LABEL = {"aiprod-api": "yes"}
 WEIGHTS_LABEL = {"app.kubernetes.io/component": "weights"}
-GPU = "nvidia.com/gpu"
-MODELS = "/models"
-CACHE_CLAIM = "aiprod-cache"
+GPU = "nvidia.com/gpu"  # Kubernetes' resource name
+MODELS = "/models"  # where pods mount the volume with the user's own weights
+CACHE_CLAIM = "aiprod-cache"  # the volume claim for downloaded weights
 DOWNLOAD = "aiprod-download"  # annotates the RayService with the name of the Job that fetches its weights
-SUPERVISOR = "aiprod-supervisor"
-API_KEYS = ("PGPASSWORD", "AIPROD_PEPPER")
+SUPERVISOR = "aiprod-supervisor"  # the name of the supervisor's Deployment
+API_KEYS = ("PGPASSWORD", "AIPROD_PEPPER")  # the keys of the Secret that API pods require
+# The keys of the Secret that pods get as variables only if they are there.
 OPTIONAL_KEYS = (
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
@@ -29,16 +31,16 @@ OPTIONAL_KEYS = (
     "AIPROD_WATERMARK_KEY",
     "HF_TOKEN",
 )
-# Where NVIDIA's runtime is the default, a pod that asks for no GPU would see all of its node's.
+# Hides all GPUs. Where NVIDIA's runtime is the default, a pod that asks for no GPU would otherwise see all GPUs of its node.
 NO_GPUS = {"name": "NVIDIA_VISIBLE_DEVICES", "value": "void"}
-FETCH_RESOURCES = {"cpu": "1", "memory": "8Gi"}
+FETCH_RESOURCES = {"cpu": "1", "memory": "8Gi"}  # of each container that downloads weights
 
 Object = dict[str, Any]
 
 
 @dataclass(frozen=True)
 class Pods:
-    """The pods of an overlay. `template` is the content of worker.yaml."""
+    """Builds the pod specs of an overlay. `template` is the content of worker.yaml."""
 
     template: Object
     pools: Pools
@@ -57,18 +59,18 @@ class Pods:
                 "metrics-export-port": "8080",
                 "dashboard-agent-listen-port": "52365",
             },
-            "scaleStrategy": {},  # as Go writes it, like the status in base/rayservice.yaml
+            "scaleStrategy": {},  # KubeRay's Go code writes this empty field, as it does the status in base/rayservice.yaml
             "template": self._worker(pool),
         }
 
     def head_patch(self, head: Object) -> Object:
-        """Return the lists of the head's pod with the volumes of weights."""
+        """Return a patch for the head pod: its containers and volumes, with the weights' volumes mounted."""
         spec = deepcopy({key: head["spec"][key] for key in ("containers", "volumes")})
         self._mount_weights(spec)
         return {"spec": spec}
 
     def fetcher(self) -> Object | None:
-        """Return a pod with a container for each family that has weights on the hub, or None."""
+        """Return the pod that downloads weights, with a container for each family on the hub. Return None if there is no such family."""
         commands = [pull_command(args) for args in self.config.served_args.values() if hub_names(args)]
         if not commands:
             return None
@@ -80,8 +82,8 @@ class Pods:
         self._mount_weights(spec)
         container = spec["containers"][0] | {"resources": _resources(FETCH_RESOURCES)}
         container["terminationMessagePolicy"] = "FallbackToLogsOnError"  # `status` reads the cause there
-        for of_ray in ("ports", "lifecycle", "startupProbe", "livenessProbe", "readinessProbe"):
-            container.pop(of_ray, None)
+        for ray_only_field in ("ports", "lifecycle", "startupProbe", "livenessProbe", "readinessProbe"):
+            container.pop(ray_only_field, None)
         spec["containers"] = [
             container
             | {

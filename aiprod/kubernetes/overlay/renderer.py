@@ -1,9 +1,9 @@
-"""Write the files of an overlay that follow from serve_config.yaml, pools.yaml and worker.yaml.
+"""Generate the files of an overlay that are derived from serve_config.yaml, pools.yaml and worker.yaml.
 
     rayservice.yaml  the worker groups and the Serve config, as a patch of the base
     disruption.yaml  the disruption budgets
-    weights.yaml     the cache's claim, and the Job that fills it
-    shipped/         this release's base and components, for an overlay outside a clone
+    weights.yaml     the volume claim for downloaded weights, and the Job that downloads them
+    shipped/         a copy of this release's base and components, for an overlay outside a clone of the repository
 
 kustomize can only replace the lists of a custom resource as a whole, so without this each pool
 would need its own copy of the worker's pod.
@@ -31,20 +31,22 @@ from aiprod_components.files.written_values import read_model
 from deployments.config.serve_config import load_config
 
 SHIPPED = Path(__file__).parent / "shipped"  # in a checkout, it holds symlinks to the folders of k8s/
+# The names of an overlay's files.
 CONFIG = "serve_config.yaml"
 POOLS = "pools.yaml"
 KUSTOMIZATION = "kustomization.yaml"
 SERVICE = "rayservice.yaml"
 BUDGETS = "disruption.yaml"
 WEIGHTS = "weights.yaml"
+# The first line of each generated file, and a pattern that also matches the first line of earlier releases.
 WRITTEN = "# Written by `aiprod k8s render`. Change serve_config.yaml or pools.yaml, or add a patch.\n"
 ANY_WRITTEN = re.compile(r"^# Written by `(aiprod k8s render|python -m k8s\.render)`", re.MULTILINE)
-CHECKSUM = "# Checksum: "
-POOL_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
-# Strings that need quotes. Kubernetes parses more as numbers, dates or booleans than PyYAML does: 12e4567, 0X1f, 0o17, 1_0e3, 2027-1-2,
-# y.
-# So this matches anything that consists only of their characters.
+CHECKSUM = "# Checksum: "  # begins the second line; the checksum reveals edits by hand
+POOL_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")  # a DNS label
+# Matches the strings that must be quoted in YAML. Kubernetes parses more strings as numbers, dates or booleans than PyYAML does,
+# such as 12e4567, 0X1f, 0o17, 1_0e3, 2027-1-2 and y. To be safe, this matches any string that consists only of such characters.
 NEEDS_QUOTES = re.compile(r"[-+.\d][-+.,:_ \da-fotxz]*|[-+]?\.(inf|nan)|[yn]", re.IGNORECASE)
+# The head's annotation with a hash of the Serve config, without the IN_PLACE options. A changed hash starts a new cluster.
 CONFIG_DIGEST = "aiprod-config"
 # Options of a deployment that Serve changes without replacing its replicas.
 IN_PLACE = (

@@ -1,4 +1,7 @@
-"""Hold and validate the cluster-specific options of `aiprod k8s init`: the image, the stores and the volume."""
+"""Hold and validate the options of `aiprod k8s init` that describe the user's cluster (the "site"): image, stores and volume.
+
+The stores are PostgreSQL, Redis and the bucket. With `--trial-stores`, the overlay runs them itself.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -9,12 +12,13 @@ from aiprod.kubernetes.overlay.pods import API_KEYS, OPTIONAL_KEYS
 from aiprod_components.errors import InvalidRequestError
 from deployments.version import RELEASE
 
-LOCAL_IMAGE = f"aiprod:{RELEASE}-gpu"
+LOCAL_IMAGE = f"aiprod:{RELEASE}-gpu"  # the default of --image
+# Matches [REGISTRY/]NAME[:TAG][@DIGEST]. The groups are named after the fields of kustomize's `images`.
 IMAGE = (
     r"(?P<newName>([\w.-]+(:\d+)?/)?[a-z0-9][a-z0-9._/-]*)"
     r"(:(?P<newTag>\w[\w.-]*))?(@(?P<digest>sha256:[0-9a-f]{64}))?"
 )
-OBJECT_NAME = r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?"
+OBJECT_NAME = r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?"  # a valid name of a Kubernetes object
 # For each option, the pattern that it must match, and an example for the error message.
 FORMS = {
     "image": (IMAGE, f"registry.example.com/{LOCAL_IMAGE}"),
@@ -29,12 +33,12 @@ FORMS = {
     "stores_class": (OBJECT_NAME, "gp3"),
     "runtime_class": (OBJECT_NAME, "nvidia"),
 }
-STORES = ("database", "redis", "bucket")
-PASSWORD = re.compile(r"://[^/@:]*:.*@|password=")
-SECRETS = (*API_KEYS, *OPTIONAL_KEYS, "REDIS_PASSWORD")
+STORES = ("database", "redis", "bucket")  # the options that name a store
+PASSWORD = re.compile(r"://[^/@:]*:.*@|password=")  # finds a password in a URL
+SECRETS = (*API_KEYS, *OPTIONAL_KEYS, "REDIS_PASSWORD")  # variables that belong in the Secret, and that --env refuses
 DEFAULT_PORTS = {"postgres": 5432, "https": 443, "http": 80}  # by the prefix of a URL's scheme
 LAST_PORT = 65535
-# The API's args for stores that the overlay runs itself. Only pods reach that bucket, so downloads go through the API.
+# The API's args for the trial stores. Only pods can reach that bucket, so `links` is off and downloads go through the API.
 TRIAL_ARGS = {
     "database": "postgresql+psycopg://",
     "artifacts": "s3://aiprod/artifacts",
@@ -44,7 +48,7 @@ TRIAL_ARGS = {
 
 @dataclass(frozen=True)
 class Site:
-    """The options of `aiprod k8s init` by their names. Raises InvalidRequestError."""
+    """Holds the options of `aiprod k8s init`, one field for each. Creating it raises InvalidRequestError for an invalid one."""
 
     image: str | None = None
     namespace: str = "aiprod"

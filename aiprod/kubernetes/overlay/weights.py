@@ -10,22 +10,22 @@ from aiprod_components.families.base import RANDOM
 from aiprod_components.hub.catalogue import CATALOGUE, download_of, or_default, short_name
 from aiprod_components.hub.repositories import NAME, find_name
 
-Args = Mapping[str, Any]
+Args = Mapping[str, Any]  # a model family's args in the Serve config
 
 
 def hub_names(args: Args) -> dict[str, str]:
-    """Return the args that name something on the hub."""
+    """Return the args whose values name weights on the hub."""
     return {arg: source for arg, source in _sources(args).items() if _is_on_hub(source)}
 
 
 def paths(args: Args) -> dict[str, str]:
-    """Return the args that name a file or a folder."""
-    tables = {"magnitudes": args["magnitudes"]} if args.get("magnitudes") else {}  # never on the hub
+    """Return the args whose values name a local file or folder."""
+    tables = {"magnitudes": args["magnitudes"]} if args.get("magnitudes") else {}  # the file of MagCache tables is never on the hub
     return {arg: source for arg, source in _sources(args).items() if not _is_on_hub(source)} | tables
 
 
 def catalogue_name(source: str) -> str | None:
-    """Return the short name of a model of the catalogue, however it is written."""
+    """Return the short name of a model that `aiprod models` lists, given that name or its name on the hub. Otherwise return None."""
     name = source.partition("@")[0]
     return name if name in CATALOGUE else short_name(name)
 
@@ -49,6 +49,7 @@ def pull_command(args: Args) -> list[str]:
 
 
 def _sources(args: Args) -> dict[str, str]:
+    """Return each arg that names weights, with `default` and a listed model's own weights filled in."""
     given = [arg for arg in ON_THE_HUB if args.get(arg) not in (None, RANDOM)]
     sources = {arg: or_default(args[arg], part=arg) for arg in given}
     if args["name"] in CATALOGUE and not args.get("weights") and not args.get("url"):
@@ -57,5 +58,5 @@ def _sources(args: Args) -> dict[str, str]:
 
 
 def _is_on_hub(source: str) -> bool:
-    """Go by the form alone: the folders of this machine say nothing about those of a pod."""
+    """Decide by the name's form alone, because the folders of this machine say nothing about those of a pod."""
     return catalogue_name(source) is not None or NAME.fullmatch(source) is not None

@@ -23,19 +23,19 @@ from aiprod.kubernetes.cluster.service import (
 )
 from deployments.api.leaving import ENDING, UNLISTED
 
-HELD_JOBS = re.compile(r"claims no more jobs, and holds (\d+)")  # as `aiprod drain` prints it
-# A terminating pod keeps its replicas until their replacements have loaded, and here none will. This command's short deadline makes.
-# Serve finish their current calls, and stop them.
+HELD_JOBS = re.compile(r"claims no more jobs, and holds (\d+)")  # captures the number of unfinished jobs from `aiprod drain`
+# A shell command that frees a terminating pod quickly. Serve would keep the pod's replicas until their replacements have loaded,
+# but during a GPU handover none will. The 1 s deadline makes Serve finish the replicas' current calls, and then stop them.
 HURRY = (
     'ray drain-node --address "$RAY_ADDRESS" --reason DRAIN_NODE_REASON_PREEMPTION --reason-message handover --deadline-remaining-seconds 1'
 )
-# Kills Serve's proxy in a pod.
+# A shell command that kills Serve's proxy in a pod.
 END_PROXY = 'cd /proc; for each in [0-9]*; do if grep -qs "^ray::ProxyActor" $each/cmdline; then kill -KILL $each; fi; done'
 PROXY_SECONDS = 60  # grace period for requests through a pod; Serve stops an idle proxy 30 s after its replicas
 
 
 def give_up_pending(server: ApiServer, service: Service, cluster: Cluster) -> bool:
-    """Make KubeRay forget a pending cluster. Return False if it was no longer the pending one.
+    """Make KubeRay abandon its pending cluster, the new one of an upgrade. Return False if `cluster` was no longer the pending one.
 
     KubeRay then compares the spec with the active cluster, and starts another only if they differ. There is no other way to abort an
     upgrade.
@@ -47,16 +47,16 @@ def give_up_pending(server: ApiServer, service: Service, cluster: Cluster) -> bo
     try:
         server.patch(f"{ray_path(service.namespace, 'rayservices', service.name)}/status", patch, content_type=JSON_PATCH)
     except KubernetesError as error:
-        if error.status == 422:
+        if error.status == 422:  # the patch's "test" has failed
             return False
         raise
     return True
 
 
 def close_gates(server: ApiServer, service: Service, cluster: Cluster, pools: Sequence[Pool]) -> None:
-    """Keep further pods of these pools from taking GPUs.
+    """Put a scheduling gate on the future pods of these pools, so that they take no GPUs.
 
-    Lowering a pool's maximum would not do: Ray's autoscaler would end pods of its own choice.
+    Lowering a pool's maximum would not work, because Ray's autoscaler would then choose which pods to end.
     """
     _set_gates(server, service, cluster, {pool.name for pool in pools if pool.gpus}, is_closed=True)
 
@@ -66,7 +66,7 @@ def open_gates(server: ApiServer, service: Service, cluster: Cluster) -> None:
 
 
 def end_pod(server: ApiServer, service: Service, pod: Pod, *, has_jobs: bool) -> None:
-    """Delete a pod. It gets its whole grace period only if it has the API, or may have steps and latents of its cluster's jobs."""
+    """Delete a pod. It gets its whole grace period only if it runs the API, or may hold steps and latents of unfinished jobs."""
     if pod.has_started and (has_jobs or pod.has_api):
         server.delete(pod_path(service, pod))
     else:
@@ -76,7 +76,7 @@ def end_pod(server: ApiServer, service: Service, pod: Pod, *, has_jobs: bool) ->
 
 
 def hurry(server: ApiServer, service: Service, cluster: Cluster, replicas: Sequence[Replica]) -> None:
-    """Let the replicas of pods that give up their GPUs finish their calls, and take no more."""
+    """Run HURRY in each terminating GPU pod, so that its replicas finish their calls and take no more."""
     working = {replica.address for replica in replicas if replica.state != "STOPPING"}
     for pod in service.pods_in(cluster):
         if pod.holds_gpus and pod.is_ending and pod.has_started and pod.address in working:

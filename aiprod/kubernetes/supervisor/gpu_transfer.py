@@ -1,6 +1,7 @@
-"""Move GPUs from one Ray cluster to the favoured one, and delete the first if it was replaced or abandoned.
+"""Move GPUs from one Ray cluster to the "favoured" cluster, and delete the giving cluster if it was replaced or abandoned.
 
-The favoured cluster is the new one during a healthy upgrade, and otherwise the active one (see `loop.py`).
+The favoured cluster is the new (pending) one during a healthy upgrade, and otherwise the active one (see `loop.py`).
+The progress deadline, `Service.deadline`, is how long an upgrade may stall before it is given up.
 """
 
 from collections import Counter
@@ -14,11 +15,11 @@ from aiprod.kubernetes.cluster.verdict import name_obstacles
 from aiprod.kubernetes.supervisor import clusters
 from aiprod.kubernetes.supervisor.handover import Situation, choose_givers, count_milestones, decide, is_stuck
 
-SETTLE_SECONDS = 15.0  # wait after freeing a GPU; Kubernetes' scheduler retries a waiting pod within 10 s
-JOB_DEADLINES = 6  # a drained cluster may take this many progress deadlines to finish its next job
-MUTE_SECONDS = 300.0  # a cluster whose head is silent this long loses its GPUs; leases requeue its jobs
-ROUTING_SECONDS = 10.0  # until all nodes route new connections to the cluster that the Service has switched to
-MOVING_SECONDS = 15.0  # until keep-alive connections have moved, and the proxies' metrics show it
+SETTLE_SECONDS = 15.0  # the wait after freeing a GPU; Kubernetes' scheduler retries a waiting pod within 10 s
+JOB_DEADLINES = 6  # the factor on the progress deadline while a drained cluster is still finishing jobs
+MUTE_SECONDS = 300.0  # a cluster whose head does not answer for this long loses its GPUs; its jobs are requeued
+ROUTING_SECONDS = 10.0  # time for all nodes to route new connections to the cluster that the Service has switched to
+MOVING_SECONDS = 15.0  # time for keep-alive connections to move to that cluster, and for the proxies' metrics to show it
 
 
 class ConditionTimer:
@@ -28,7 +29,7 @@ class ConditionTimer:
         self._began: float | None = None
 
     def seconds(self, is_so: bool) -> float:
-        """Record whether the condition is true now, and return for how long it has been."""
+        """Record whether the condition is true now (`is_so`), and return for how many seconds it has been true."""
         if not is_so:
             self._began = None
             return 0.0
@@ -41,22 +42,27 @@ class ConditionTimer:
 
 
 class GPUTransfer:
-    """Takes GPUs from one cluster, step by step, while its role stays the same. A restarted supervisor rebuilds this state."""
+    """Takes GPUs from one cluster, step by step.
+
+    The supervisor creates a new instance when the clusters' roles change, or when it restarts.
+    """
 
     def __init__(self, server: ApiServer, *, say: Callable[[str], None]) -> None:
         self._server, self._say = server, say
-        self._is_empty = False  # drained, and seen without a job
-        self._is_mute = False
-        self._has_moved_connections = False
-        self._jobs = 0  # jobs that it held when it was last drained
-        self._pods_due = 0  # scheduled pods that the favoured cluster will have once it uses all that was freed
-        self._lacked: set[str] = set()  # the resources that were freed for them
-        self._reached = Counter[str]()  # the pending cluster's highest count of each milestone
-        self._idle = ConditionTimer()
+        self._is_empty = False  # the cluster is drained, and has been seen without a job
+        self._is_mute = False  # its head has not answered for MUTE_SECONDS
+        self._has_moved_connections = False  # its clients have been told to reconnect
+        self._jobs = 0  # its unfinished jobs when it was last drained
+        self._pods_due = 0  # how many scheduled pods the favoured cluster will have once it uses all that was freed
+        self._lacked: set[str] = set()  # the names of the resources that were freed for those pods
+        self._reached = Counter[str]()  # the pending cluster's best progress so far; see `count_milestones`
+        self._idle = ConditionTimer()  # how long the upgrade has made no progress
+        # How long, in this order: no GPU pod has been terminating; the favoured cluster has been stuck; every step has failed;
+        # the cluster has been retiring; its clients have known that they must reconnect.
         self._settled, self._stuck, self._faulty, self._retired, self._moved = (ConditionTimer() for _ in range(5))
 
     def step(self, service: Service, cluster: Cluster, favoured: Cluster, *, is_downloading: bool = False) -> None:
-        """Take the next step. Raises KubernetesError."""
+        """Take the next step in moving the GPUs of `cluster` to `favoured`. Raises KubernetesError."""
         if cluster not in service.retiring and self._is_overdue(service, is_downloading=is_downloading) and service.pending:
             clusters.note_hopeless(self._server, service, service.pending, waited_for=name_obstacles(service, service.pending))
             self._say(f"cluster {service.pending.name} is given up: it has made no progress for {service.deadline} s")

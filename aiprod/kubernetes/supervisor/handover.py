@@ -12,8 +12,8 @@ from aiprod.kubernetes.cluster.service import Cluster, Pod, Resources
 from aiprod.kubernetes.overlay.pods import GPU
 from deployments.config.defaults import DISPATCHER, INGRESS
 
-STUCK_SECONDS = 30.0  # wait this long before pausing videos; a replica takes a while to appear in a started pod
-MAX_MISSES = 1  # stop freeing resources once more pods than this have failed to get them; further ones would be lost too
+STUCK_SECONDS = 30.0  # how long the new cluster must be stuck before videos are paused; a replica takes a while to appear
+MAX_MISSES = 1  # stop freeing resources after more misses than this (see `Situation`); further ones would be wasted too
 
 
 @dataclass(frozen=True)
@@ -34,10 +34,13 @@ class Offer:
 class Situation:
     """The observed state of an upgrade, once all deleted pods have ended.
 
-    pods, replicas  those of the old cluster, which still serves
-    nodes           each node's resources that the new cluster does not hold yet, if the supervisor may read nodes
-    misses          how often resources were freed for a pod, and none took them
-    stuck_seconds   for how long nothing of the new cluster has been starting
+    takers         the new cluster's pods that wait for a node
+    pods           the pods of the old cluster, which still serves
+    replicas       the Serve replicas of the old cluster
+    nodes          each node's resources that the new cluster does not hold yet; empty if the supervisor may not read nodes
+    misses         how often resources were freed for a taker, but no taker got them
+    stuck_seconds  for how long nothing of the new cluster has been starting
+    is_running     whether all applications of the new cluster run already
     """
 
     takers: Sequence[Pod]
@@ -51,18 +54,21 @@ class Situation:
 
 @dataclass(frozen=True)
 class Decision:
-    """The offers to carry out. With `pauses`, they remove a stage's last replicas, and must wait for their cluster's jobs."""
+    """The offers to carry out.
+
+    With `pauses`, the offers may remove a stage's last replica, which pauses videos. The old cluster's jobs must then finish first.
+    """
 
     offers: Sequence[Offer] = ()
     pauses: bool = False
 
 
 def decide(seen: Situation) -> Decision:
-    """Give up spare pods first, and a stage's last replica only when nothing else lets the new cluster run."""
+    """Choose the pods to delete: spare pods first, and a stage's last replica only when nothing else lets the new cluster run."""
     spare = make_offers(seen.takers, seen.pods, seen.replicas, may_stop=False, nodes=seen.nodes)
     everything = make_offers(seen.takers, seen.pods, seen.replicas, may_stop=True, nodes=seen.nodes)
     is_enough = sum(len(offer.takers) for offer in everything) == len(seen.takers)
-    if not (is_enough or seen.is_running):  # a cluster that lacks one of its first pods never runs
+    if not (is_enough or seen.is_running):  # without all of its initial pods, the new cluster never runs
         return Decision()
     if spare and seen.misses <= MAX_MISSES:
         return Decision(spare)

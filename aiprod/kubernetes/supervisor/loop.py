@@ -1,13 +1,15 @@
 """Run the supervisor's control loop, which does for a RayService what KubeRay leaves undone.
 
-It runs at every change, and every few seconds during an upgrade:
+KubeRay upgrades a service by starting a *pending* Ray cluster beside the *active* one, and then switching over.
+The loop runs at every change, and every few seconds during an upgrade. Each round does the following:
 
-1. Replace a head whose autoscaler has exited, keep API requests away from GPU pods, and end deleted pods that never started at once.
-2. Start a new cluster when environment variables change, and keep the change from the other clusters.
-3. Abort an upgrade to the spec that the active cluster already runs, which is how a rollback looks to KubeRay.
-   Also abort one whose broken head keeps KubeRay from seeing a later change.
-4. Favour one cluster: the pending one from when its API runs until it fails, else the active one.
-   Give it the GPUs that it waits for, and remove clusters that were replaced or abandoned.
+1. Repair pods. Replace a head whose autoscaler has exited, keep API requests away from GPU pods, and end a deleted pod at
+   once if it never started.
+2. Start a new cluster when environment variables change, and keep the old values for the other clusters.
+3. Abort an upgrade whose spec the active cluster already runs; that is how a rollback looks to KubeRay.
+   Also abort an upgrade whose broken head keeps KubeRay from seeing a later change.
+4. Choose the *favoured* cluster: the pending one if its API runs and it has not failed, otherwise the active one.
+   Give the favoured cluster the GPUs that it waits for, and remove clusters that were replaced or abandoned.
 5. Replace an active cluster that has lost Ray's state.
 
 All essential state is stored in Kubernetes objects, so a restarted supervisor can continue at any point.
@@ -31,8 +33,10 @@ from aiprod.kubernetes.supervisor.lost_state import ASK_SECONDS, StateWatch
 from aiprod.kubernetes.supervisor.watcher import watch_service
 
 POLL_SECONDS = 3.0  # polling interval during a change; Kubernetes sends no events about jobs and replicas
-APPLY_SECONDS = 10.0  # a ConfigMap may change this long before the RayService that is applied with it
-UNOBSERVED_SECONDS = 60.0  # KubeRay takes up a change within seconds, unless its pending cluster has no head that answers
+APPLY_SECONDS = 10.0  # the wait after a ConfigMap changes, since a change of the RayService may follow in the same apply
+# A pending cluster is given up if KubeRay has not seen a change for this long. That normally takes seconds, unless the
+# pending cluster's head does not answer.
+UNOBSERVED_SECONDS = 60.0
 
 
 class Supervisor:
@@ -41,14 +45,15 @@ class Supervisor:
     def __init__(self, server: ApiServer, *, namespace: str, name: str, say: Callable[[str], None]) -> None:
         self._server, self._namespace, self._name = server, namespace, name
         self._say = say
-        self._errors: dict[str, str] = {}
-        self._changed_variables = ConditionTimer()
-        self._unobserved = ConditionTimer()
-        self._state_watches: dict[str, StateWatch] = {}  # of the active cluster
-        self._nodes: dict[str, Resources | None] = {}
-        self._is_downloading = False
+        self._errors: dict[str, str] = {}  # the last error for each subject, so that it is logged only once
+        self._changed_variables = ConditionTimer()  # how long the variables have differed from the head's
+        self._unobserved = ConditionTimer()  # how long KubeRay has not seen the current spec
+        self._state_watches: dict[str, StateWatch] = {}  # one entry, under the active cluster's name
+        self._nodes: dict[str, Resources | None] = {}  # caches each node's resources; None if they cannot be read
+        self._is_downloading = False  # whether weights are being downloaded
         self.is_idle = False  # whether nothing is to do until an object changes
-        self._promising: str | None = None  # the pending cluster, if it is favoured
+        self._promising: str | None = None  # the pending cluster's name, if it is favoured
+        # By the giving cluster's name, the favoured cluster's name, and whether the giving cluster is retiring.
         self._transfers: dict[tuple[str, str, bool], GPUTransfer] = {}
 
     def run(self, *, on_round: Callable[[], None]) -> NoReturn:

@@ -1,7 +1,7 @@
-"""Detect that the active cluster has lost Ray's state in Redis, and replace it by an upgrade to the same spec.
+"""Detect that the active cluster has lost Ray's state in Redis, and replace the cluster by an upgrade to the same spec.
 
-After Redis has lost its data, running replicas go on, but no new one can start. The next head finds Ray's records without their
-classes, and never recovers. A new cluster has its own keys in Redis.
+After Redis has lost its data, running replicas go on, but no new replica can start. If the head then restarts, it finds records of
+actors without the code of their classes, and never recovers. A new cluster is not affected, because it uses its own keys in Redis.
 """
 
 from collections.abc import Callable
@@ -15,8 +15,8 @@ from aiprod.kubernetes.supervisor import clusters
 from aiprod.kubernetes.supervisor.gpu_transfer import ConditionTimer
 
 ASK_SECONDS = 120.0  # interval between checks of the head; nothing announces that Redis has lost its data
-DOUBT_SECONDS = 20.0  # the interval while its state is in doubt
-LOST_SECONDS = 120.0  # a head that recovers has its applications well within this time
+DOUBT_SECONDS = 20.0  # the shorter interval after a check has found a problem
+LOST_SECONDS = 120.0  # Serve must be down this long before the state counts as lost; a recovering head is much faster
 RETRY_SECONDS = 120.0  # time for KubeRay to begin a replacement, before another is requested
 REPLACED = "aiprod-replaced"  # an annotation of the head's template, with the times of the last replacements
 MAX_REPLACEMENTS = 3  # per PERIOD
@@ -28,11 +28,11 @@ class StateWatch:
 
     def __init__(self, server: ApiServer, *, say: Callable[[str], None]) -> None:
         self._server, self._say = server, say
-        self._state: HeadState | None = None  # None: it has no ready head
-        self._unasked = ConditionTimer()
-        self._down = ConditionTimer()
-        self._forgotten = ConditionTimer()
-        self._replaced: ConditionTimer | None = None  # since the last replacement
+        self._state: HeadState | None = None  # the result of the last check; None without a ready head
+        self._unasked = ConditionTimer()  # the time since the last check
+        self._down = ConditionTimer()  # how long Serve has been down
+        self._forgotten = ConditionTimer()  # how long Redis has lacked Ray's records
+        self._replaced: ConditionTimer | None = None  # the time since the last replacement was requested
 
     @property
     def is_in_doubt(self) -> bool:
@@ -45,7 +45,7 @@ class StateWatch:
             self._ask(service, active)
         else:
             self._state = None
-        # A head that outlives its grace period is on a lost node. KubeRay counts it, and starts no other.
+        # A head pod that outlives its grace period is on a lost node. KubeRay still counts that pod, and so starts no other head.
         is_stranded = bool(heads) and all(pod.is_overdue for pod in heads)
         is_down = self._down.seconds(self._state is HeadState.DOWN and not active.applications) >= LOST_SECONDS
         is_forgotten = self._forgotten.seconds(self._state is HeadState.FORGOTTEN) > DOUBT_SECONDS

@@ -8,11 +8,14 @@ from urllib.parse import quote
 from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
 from aiprod.kubernetes.cluster.service import OWN_PODS, clusters_of, ray_path
 
-RETRY_SECONDS = 3.0
+RETRY_SECONDS = 3.0  # the pause before a watch that has ended or failed is opened again
 
 
 def watch_service(server: ApiServer, *, namespace: str, name: str) -> Event:
-    """Return an event that threads set at every change. While a watch fails, they set it every few seconds instead."""
+    """Start watching in background threads, and return an event that they set at every change.
+
+    While a watch keeps failing, its thread sets the event every few seconds, so the supervisor falls back to polling.
+    """
     core = f"/api/v1/namespaces/{quote(namespace)}"
     collections = {
         ray_path(namespace, "rayservices"): {"fieldSelector": f"metadata.name={name}"},
@@ -31,6 +34,6 @@ def _follow(server: ApiServer, path: str, selectors: Mapping[str, str], changed:
         try:
             for _ in server.watch(path, **selectors):
                 changed.set()
-        except KubernetesError:  # the next look says what is wrong, unless only the right to watch is lacking
+        except KubernetesError:  # the woken supervisor meets and logs the same error, unless only the right to watch is missing
             changed.set()
         sleep(RETRY_SECONDS)
