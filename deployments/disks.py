@@ -10,19 +10,20 @@ from aiprod_components.errors import StorageFullError
 NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 RESERVE_FRACTION = 0.1  # default reserve, as a fraction of the disk
 LARGEST_RESERVE = 1_000_000_000  # upper limit of the default reserve, in bytes
+# The advice at the end of each "disk is full" message.
 WAY_OUT = "delete videos or files, or ask the server's operator for more space"
 
 
 @dataclass(frozen=True)
 class Space:
-    """Holds a disk's sizes in bytes. New work is refused while less is `free` than the `reserve`."""
+    """Holds a disk's sizes in bytes. New work is refused while `free` is below `reserve`."""
 
     total: int
     free: int
     reserve: int
 
     def require(self, needed: int, *, store: str) -> None:
-        """Raise StorageFullError unless so many bytes are free."""
+        """Raise StorageFullError unless `needed` bytes are free. `store` names what the disk holds, for the message."""
         if self.free < needed:
             raise StorageFullError(
                 f"the disk of the server's {store} is full, or nearly so: {self.free} bytes are free, and {needed} are needed; {WAY_OUT}"

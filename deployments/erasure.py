@@ -1,7 +1,7 @@
 """Erase a tenant, or some of its end users, from the database and the artifact store.
 
-The server may be running, so an erasure searches again until it finds nothing. Records that point to other data are
-deleted after that data, so an erasure that was interrupted can be repeated.
+The server may add data meanwhile, so an erasure repeats its search until it finds nothing. A record that points to
+other data is deleted after that data, so an interrupted erasure can simply be run again.
 """
 
 import hashlib
@@ -22,24 +22,20 @@ from deployments.storage.artifacts import batch_file_key
 from deployments.storage.pairing import Pairing
 from deployments.storage.stores import Storage
 
-MAX_PASSES = 5
+MAX_PASSES = 5  # max rounds of erasing and searching again
 
 
 @dataclass(frozen=True)
 class Found:
-    """Lists what there is to erase.
+    """Lists what there is to erase."""
 
-    `jobs` has the newest first. `derived` counts those that do not name the end user themselves, but were made from a
-    job that does. `shared_files` are not erased, since other requests use them too.
-    """
-
-    jobs: list[str]
-    files: list[str]
-    webhooks: int
-    derived: int = 0
-    batches: list[str] = field(default_factory=list[str])
-    lines: FoundLines = field(default_factory=FoundLines)
-    shared_files: list[str] = field(default_factory=list[str])
+    jobs: list[str]  # job ids, the newest first
+    files: list[str]  # file ids
+    webhooks: int  # the number of webhook events
+    derived: int = 0  # how many of `jobs` do not name the end user, but were made from a job that does
+    batches: list[str] = field(default_factory=list[str])  # batch ids
+    lines: FoundLines = field(default_factory=FoundLines)  # single lines of batches that are otherwise kept
+    shared_files: list[str] = field(default_factory=list[str])  # files that are kept, since other requests use them too
 
     @property
     def is_empty(self) -> bool:
@@ -53,14 +49,17 @@ class Erasure:
         self._storage = storage
         self._tenant = tenant
         self._users = frozenset(users)
-        self._traces = Traces(storage.database, tenant)
+        self._traces = Traces(storage.database, tenant)  # database queries for the tenant's data; unrelated to tracing
         self._known = KnownNames(storage.database, tenant)
         self._lines = LineEraser(storage, tenant)
         self._eraser = Eraser(storage)
-        self._job_ids: set[str] = set()  # all that were found so far, also of jobs that are gone
+        self._job_ids: set[str] = set()  # all jobs found so far, including deleted ones
 
     def survey(self) -> Found:
-        """Find what there is to erase. Raises ConfigError, or InvalidRequestError for a name without any record."""
+        """Find what there is to erase, and change nothing.
+
+        Raises ConfigError if the artifact store is not this database's, and InvalidRequestError for an unknown tenant or user.
+        """
         Pairing(self._storage.database, self._storage.artifacts).check()  # with the wrong store, the rows would go and the files stay
         found = self._find()
         if not self._known.has("tenant", self._tenant):  # such as `local`, in a data folder that is not the server's
@@ -78,7 +77,7 @@ class Erasure:
         return sorted({alike for user in self._users for alike in find_look_alikes(user, others)})
 
     def carry_out(self, found: Found) -> None:
-        """Erase what `survey` has found, and what has come since. Raises ConflictError if more keeps coming."""
+        """Erase what `survey` has found, and any data added since. Raises ConflictError if new data keeps arriving."""
         storage = self._storage
         selection: dict[str, str | list[str]] = {"tenant": self._tenant, **({"user": ERASED} if self._users else {})}
         act = storage.database.run_deletion(storage.acts.add, NewAct(LOCAL_TENANT, None, "erase", selection))

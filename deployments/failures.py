@@ -11,11 +11,11 @@ class Failure(Enum):
 
     PERMANENT = auto()  # a retry would fail again
     OUTAGE = auto()  # something is down or busy, and recovers by itself
-    OBSTACLE = auto()  # lasts for hours, or until an operator acts: only a batch has the time to wait
+    OBSTACLE = auto()  # lasts for hours, or until an operator acts; only batches wait that long
     LOSS = auto()  # work was lost, perhaps because of the job itself
 
 
-# The most specific class of an error decides. Errors of libraries are translated where they arise.
+# An error's kind is that of its most specific class in this table. Other libraries' errors are converted to ours where they arise.
 FAILURES: Mapping[type[BaseException], Failure] = {
     BaseException: Failure.PERMANENT,
     errors.QuotaTooSmallError: Failure.PERMANENT,

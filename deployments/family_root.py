@@ -1,7 +1,7 @@
 """Define the root deployment of a model family's application.
 
-Serve needs one root for each application. It has a module of its own, because its process imports whatever this file
-imports.
+Serve needs one root deployment for each application. The root is in a separate module with few imports, because its
+process loads everything that this file imports.
 """
 
 import asyncio
@@ -18,7 +18,11 @@ from deployments.messages.orders import Order
 
 
 class FamilyRoot(Stoppable):
-    """Runs a plan on the family's stages, for callers that have a Serve handle: `serve.get_app_handle("miniature").run.remote(plan)`."""
+    """Runs a plan on the family's stages, for callers that have a Serve handle: `serve.get_app_handle("miniature").run.remote(plan)`.
+
+    `stages` has the handles of the stages in this application. `shared` names the family's other stages, which run in
+    the shared processes of other applications.
+    """
 
     def __init__(
         self,
@@ -33,14 +37,15 @@ class FamilyRoot(Stoppable):
         self._stages = {name: cluster.connected(handle) for name, handle in stages.items()}
 
     async def run(self, plan: Plan) -> Sealed:
-        """Return the plan's last result."""
+        """Run a plan, and return the result of its last step, together with the receipts of all steps."""
         shared = await asyncio.to_thread(self._find_shared) if self._shared else {}
         return await run_plan(plan, handles=self._stages | shared, order=self._order)
 
     def _order(self, step: Step) -> Order:
+        """Return the message that asks a stage to run this step."""
         return Order(step.name, step.call, family=self._family)
 
     def _find_shared(self) -> dict[str, DeploymentHandle]:
-        """Find the stages in other applications, which a new config can move while this one runs."""
+        """Return handles to the shared stages. They are looked up for each run, since a new config may move them."""
         hosts = self._cluster.survey().hosts_of(self._family, self._shared)
         return self._cluster.find_stages(self._family, stages=self._shared, hosts=hosts)

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def without_gc() -> Iterator[None]:
-    """Pause garbage collection during imports, then freeze their objects, which Python would otherwise scan again and again."""
+    """Pause garbage collection during the block's imports. Then freeze all existing objects, so that no later collection scans them."""
     gc.disable()
     try:
         yield

@@ -1,15 +1,15 @@
-"""Build the Ray Serve applications: one for each model family, and one for the API.
+"""Build the Ray Serve applications. `serve_config.yaml` names these three builders, and scales each deployment separately.
 
-    miniature: family ── text_encoder, vae_encoder, denoiser, upsampler, refiner, vae_decoder,
-                         reward, optical_flow
-                         (prompt_enhancer where the family names a language model, two stages for audio with LTX-2)
-    (or a shared process for some or all stages of one or more families: `shared`)
-    api:       ingress ── dispatcher ── calls the stages by (application, deployment); they report to it
-                                  └─ moderator, with `args.moderation`
+- `family` builds the application of one model family, with a deployment for each stage: text_encoder, vae_encoder,
+  denoiser, upsampler, refiner, vae_decoder, reward and optical_flow. A family with a language model adds
+  prompt_enhancer, and LTX-2 adds two stages for audio.
+- `shared` builds an application that runs several stages, of one or more families, in the same process.
+- `api` builds the ingress and the dispatcher, and the moderator if `args.moderation` is set. The dispatcher finds each
+  stage by the names of its application and deployment.
 
-`serve_config.yaml` names these builders and scales each deployment alone. A request's plan, not the graph, says which stage feeds which.
+This graph does not say which stage feeds which: each request's plan does.
 
-Serve runs each builder in a process of its own before it starts any replica. So a builder imports only its own deployments.
+Serve runs each builder in a separate process before it starts any replica. So a builder imports only its own deployments.
 """
 
 from ray import serve
@@ -21,12 +21,12 @@ from deployments.start_retries import call_with_retries
 
 
 def family(args: FamilyArgs) -> serve.Application:
-    """Build a family's application: each stage that it does not share is a deployment of the stage's name."""
+    """Build a family's application, with one deployment for each stage that does not run in a shared process."""
     from deployments.family_root import FamilyRoot
     from deployments.replica.deployed import DeployedStage
 
-    made = call_with_retries(args.make)
-    args = args.pinned()
+    made = call_with_retries(args.make)  # the Family that the args describe
+    args = args.pinned()  # fix each Hugging Face name to a commit, so that all replicas load the same weights
     own = args.own_stages(made)
     others = [stage for stage in stages_of(made) if stage not in own]
     stages = {stage: serve.deployment(name=stage, **DEFAULTS[stage])(DeployedStage).bind(args, stage) for stage in own}

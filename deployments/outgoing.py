@@ -24,26 +24,31 @@ from aiprod_components.retry_after import is_transient_status, read_retry_after
 
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
-Resolver = Callable[[str, int], Sequence[str]]
+Resolver = Callable[[str, int], Sequence[str]]  # resolves a host name and a port to IP addresses
 
 PORTS = {"http": 80, "https": 443}
-# lower ports are refused, except 80 and 443: their services could mistake a request for one of their own
+# Ports below 1024 are refused, except 80 and 443: a service such as SMTP could mistake an HTTP request for its own protocol.
 FIRST_FREE_PORT, LAST_PORT = 1024, 65535
 HOST_NAME = re.compile(r"[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9_])?")
 RESOLVER_THREADS = 8  # only for DNS: a slow name server must not use up the threads that everything else runs in
 MAX_ADDRESSES = 4  # addresses of one host that are tried
 CONNECT_SECONDS = 5.0  # timeout for each address
 
+# IPv6 ranges: addresses that embed an IPv4 address (NAT64), and the range of all public addresses.
 NAT64, GLOBAL_UNICAST = IPv6Network("64:ff9b::/96"), IPv6Network("2000::/3")
-# Python calls these networks global, but they lead to neighbours: Azure's host agent, and relays and tunnels from IPv6 to any IPv4 address.
-NEVER: tuple[Network, ...] = tuple(ip_network(network) for network in ("168.63.129.16/32", "192.88.99.0/24", "2002::/16", "2001::/32"))
+# Networks that are refused although Python's `ipaddress` calls them global: Azure's host agent, and the 6to4 and Teredo
+# relays and tunnels, which can reach any IPv4 address.
+REFUSED_NETWORKS: tuple[Network, ...] = tuple(
+    ip_network(network) for network in ("168.63.129.16/32", "192.88.99.0/24", "2002::/16", "2001::/32")
+)
 
 
 class OutgoingPolicy(BaseModel):
-    """Whether and where requests may make the server fetch or post.
+    """Whether the server may download from, or post to, URLs that requests name, and which addresses it may reach.
 
-    `allow_networks` may be reached although they are private, `deny_networks` may not although they are public (CIDR). `timeout_s` is for
-    a whole exchange, from the name to the last byte. `authorities` is a PEM file of trusted certificate authorities (absent: the system's).
+    `allow_networks` lists private networks that are allowed, and `deny_networks` public networks that are refused, both in
+    CIDR notation. `timeout_s` limits a whole exchange, from the DNS lookup to the last byte. `authorities` is a PEM file of
+    trusted certificate authorities; by default the system's are used.
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)
@@ -105,7 +110,7 @@ class Outgoing:
     def __init__(self, policy: OutgoingPolicy, *, resolver: Resolver = resolve) -> None:
         self._policy, self._resolver = policy, resolver
         self._allowed = [ip_network(network) for network in policy.allow_networks]
-        self._denied = [*NEVER, *(ip_network(network) for network in policy.deny_networks)]
+        self._denied = [*REFUSED_NETWORKS, *(ip_network(network) for network in policy.deny_networks)]
         self._threads = ThreadPoolExecutor(RESOLVER_THREADS, thread_name_prefix="resolve")
         # The environment's proxies and certificates are ignored: a proxy would resolve the name again.
         self._tls = _tls(policy.authorities)

@@ -14,8 +14,8 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 EVENTS_PIPE = "AIPROD_SERVER_EVENTS"  # the environment variable with the pipe's path
-MAX_TEXT = 600  # max characters of a text; Linux keeps concurrent writes to a pipe intact only up to 4096 bytes
-POLL_SECONDS = 0.25
+MAX_TEXT = 600  # max characters of each text in an event: Linux keeps a write to a pipe in one piece only up to 4096 bytes
+POLL_SECONDS = 0.25  # how often the receiving thread checks whether it should stop
 
 
 @dataclass(frozen=True)
@@ -35,6 +35,8 @@ class StartWaiting:
 
 @dataclass(frozen=True)
 class JobEnded:
+    """Says that a job has completed, failed or been cancelled."""
+
     id: str
     status: str
     seconds: float

@@ -23,9 +23,9 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 FIRST_SECONDS = 1.0  # first pause; it doubles with every retry
-MAX_SECONDS = 15.0
-COPYING = (FileChangingError, LoraChangingError)
-# errors that are retried; a missing bucket may be created meanwhile
+MAX_SECONDS = 15.0  # the longest pause
+COPYING = (FileChangingError, LoraChangingError)  # errors that mean that a file is still being written
+# The errors that are retried. StoreRefusedError is among them because a missing bucket may still be created.
 TRANSIENT = (DatabaseAwayError, HubAwayError, StoreRefusedError, StoreUnavailableError, *COPYING)
 
 T = TypeVar("T")
@@ -34,7 +34,10 @@ T = TypeVar("T")
 def call_with_retries(
     make: Callable[..., T], /, *arguments: object, timeout: float = math.inf, retry_on: tuple[type[AiprodError], ...] = TRANSIENT
 ) -> T:
-    """Call a function until what it needs is there, or its pauses sum to `timeout` seconds. Any other error ends the start."""
+    """Return `make(*arguments)`, retrying with backoff after errors of the types `retry_on`.
+
+    The error is raised once the pauses add up to `timeout` seconds. Any other error is raised at once.
+    """
     seconds = FIRST_SECONDS
     while True:
         try:

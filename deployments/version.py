@@ -1,8 +1,9 @@
 """Compute the version from the release number and the commit, such as 1.2.0+20270131093000.g1a2b3c4d.
 
-The commit's time orders the versions of one release, since a clone may lack tags and history. Both wheels' builds run
-this file, so it imports only the standard library. It lies outside aiprod_components, whose bytes are part of every
-fingerprint.
+The version includes the commit's time, so that versions of one release sort correctly even in a clone without tags or history.
+
+Building the server's or the client's wheel runs this file, so it imports only the standard library. It is outside
+aiprod_components because that package's bytes go into every model's fingerprint, which a new version alone must not change.
 """
 
 import re
@@ -13,12 +14,12 @@ from pathlib import Path
 
 RELEASE = "0.5.0"  # `python release.py` copies it to the files that cannot import it
 ROOT = Path(__file__).parents[1]
-STAMP = ".commit"  # a file that `git archive` fills in; wheels do not have it
+STAMP = ".commit"  # a file into which `git archive` writes the commit's time and hash; wheels do not have it
 
 
 def find_version() -> str:
     """Return the version of the running code."""
-    # The metadata of an editable installation does not follow the checkout.
+    # In a source tree, compute the version: an editable installation's metadata would be out of date.
     if (ROOT / STAMP).is_file():
         return compute_version(ROOT)
     return version("aiprod")
@@ -35,7 +36,7 @@ def compute_version(source: Path = ROOT) -> str:
 
 
 def _read_commit(source: Path) -> str:
-    """Return the commit's time and hash. A repository that merely contains `source` is not asked."""
+    """Return the commit's time and hash, or "" if unknown. Git is asked only if `source` itself is the root of a repository."""
     command = ["git", "log", "-1", "--no-show-signature", "--format=%ct %H"]
     try:
         if (source / ".git").exists():

@@ -12,9 +12,9 @@ from deployments.head.cluster import Cluster
 from deployments.head.drain import DrainState
 from deployments.service.dispatchers import DrainProgress
 
-ORDER_SECONDS = 10.0
-ANSWER_SECONDS = 2.0
-NO_ANSWER = (RayError, RayServeException, TimeoutError)
+ORDER_SECONDS = 10.0  # timeout for setting or clearing the drain flag
+ANSWER_SECONDS = 2.0  # timeout for asking the head and all dispatchers for their progress
+NO_ANSWER = (RayError, RayServeException, TimeoutError)  # the errors of a call that the head or a dispatcher did not answer
 
 
 class ClusterDrain:

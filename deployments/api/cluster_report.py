@@ -33,15 +33,15 @@ ANSWER_SECONDS = 1.5  # timeout for calls to dispatchers and ingresses
 
 @dataclass(frozen=True)
 class HeadReport:
-    """Caches the head's last report: the cluster's state, the weights by family and stage, and whether the cluster is draining."""
+    """Holds one answer of Ray's head about the cluster."""
 
-    survey: Survey = field(default_factory=Survey)
-    weights: Mapping[str, Mapping[str, StageWeights]] = field(default_factory=dict)
+    survey: Survey = field(default_factory=Survey)  # the state of the applications, deployments and replicas
+    weights: Mapping[str, Mapping[str, StageWeights]] = field(default_factory=dict)  # by family, then by stage
     is_draining: bool = False
 
 
 class ClusterReport:
-    """Reports on the cluster for one ingress. All ingresses report the same."""
+    """Builds the cluster's reports for one ingress. The reports cover the whole cluster, whichever ingress builds them."""
 
     def __init__(
         self,
@@ -53,6 +53,7 @@ class ClusterReport:
         dispatchers: DeploymentHandle,
         ingresses: Peer | None = None,
     ) -> None:
+        # A LastAnswer caches a query's result, and returns the cached result if the next query is not answered in time.
         self.head = LastAnswer(self._ask_head, unknown=HeadReport())
         self._database_error = LastAnswer[str | None](self._ask_database, unknown=None)
         self._args = args
@@ -64,7 +65,7 @@ class ClusterReport:
         self._stages = {name: stages_of(family) for name, family in loaded.families.items()}
 
     def states(self, known: HeadReport) -> dict[str, str]:
-        """Return the status of each application, also of those that Serve lacks."""
+        """Return the status of each Serve application. A configured application that is not deployed has status ABSENT."""
         return {**dict.fromkeys(self._loaded.names, ABSENT), **known.survey.applications}
 
     async def check_database(self) -> dict[str, str]:
@@ -73,7 +74,8 @@ class ClusterReport:
         return {} if error is None else {"status": "failed", "error": error}
 
     def _ask_database(self) -> str | None:
-        with suppress(DatabaseUnavailableError):  # an outage passes by itself, and no other ingress would do better
+        # An outage is no failure of this ingress: it ends by itself, and affects all ingresses alike.
+        with suppress(DatabaseUnavailableError):
             try:
                 self._storage.database.check_identity()
             except DatabaseReplacedError as error:

@@ -21,6 +21,8 @@ class FrontCalls:
         self._needs_keys = needs_keys
 
     async def find_tenants(self, keys: Sequence[str]) -> Sequence[str | None]:
+        """Return the tenant of each API key, or None for an invalid key."""
+        # A server without keys has one tenant. Skip the database, unless a key has the format of a real one.
         if not self._needs_keys and not any(map(SECRET.fullmatch, keys)):
             return [LOCAL_TENANT] * len(keys)
         return await in_database_thread(self._storage.keys.find_tenants, keys)
@@ -33,5 +35,6 @@ class FrontCalls:
             return b""
 
     async def count_overload(self, refusals: Mapping[str, int]) -> None:
+        """Add requests that a proxy has refused to the metrics. `refusals` has their number by protocol."""
         for protocol, count in refusals.items():
             count_overload(protocol, count)

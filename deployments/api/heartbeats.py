@@ -15,16 +15,16 @@ T = TypeVar("T")
 
 async def with_heartbeats(source: AsyncGenerator[T, None]) -> AsyncGenerator[T | None, None]:
     """Yield the items of a source, and None after every HEARTBEAT_SECONDS without one."""
-    coming = asyncio.ensure_future(anext(source, None))
+    next_item = asyncio.ensure_future(anext(source, None))
     try:
         while True:
-            while not (await asyncio.wait([coming], timeout=HEARTBEAT_SECONDS))[0]:
+            while not (await asyncio.wait([next_item], timeout=HEARTBEAT_SECONDS))[0]:
                 yield None
-            if (item := coming.result()) is None:
+            if (item := next_item.result()) is None:
                 return
             yield item
-            coming = asyncio.ensure_future(anext(source, None))
+            next_item = asyncio.ensure_future(anext(source, None))
     finally:
-        if coming.cancel():  # it must have ended before its source can be closed
-            await asyncio.wait([coming])
+        if next_item.cancel():  # wait for the cancelled read: a running generator cannot be closed
+            await asyncio.wait([next_item])
         await source.aclose()

@@ -39,7 +39,7 @@ from deployments.telemetry.setup import start
 log = logger(__name__)
 
 CANCEL_SECONDS = 35.0  # how long a cancellation waits for the job's replica to finish its current step
-# Ray runs up to RAYS_CALLS calls at once in any replica. SPARE_CALLS are reserved for requests that are not streams.
+# Ray runs at most RAYS_CALLS concurrent calls in a replica. Streams may occupy all but SPARE_CALLS of them.
 RAYS_CALLS, SPARE_CALLS = 1000, 100
 
 
@@ -49,7 +49,7 @@ class Ingress(Stoppable):
     """Validates requests and stores jobs. Computes nothing: this process does not load torch."""
 
     def __init__(self, args: ApiArgs, dispatcher: DeploymentHandle, cluster: Cluster = RAY) -> None:
-        start()
+        start()  # this process's telemetry
         check_shared_storage(args, machines=cluster.count_machines())
         self._loaded = call_with_retries(load_families, args)
         self._reader = RequestReader(
@@ -59,6 +59,7 @@ class Ingress(Stoppable):
             aliases=args.aliases,
         ).prepare()
         self._dispatcher = cluster.connected(dispatcher)
+        # Tells a dispatcher, in the background, that there are new jobs to claim.
         self._waking = Notices(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = call_with_retries(open_storage, args)
         self._args = args
@@ -70,7 +71,7 @@ class Ingress(Stoppable):
             dispatchers=self._dispatcher,
             ingresses=cluster.peer(INGRESS),
         )
-        self._head = self._report.head
+        self._head = self._report.head  # the cached last report of Ray's head
         dispatchers = Dispatchers(self._wake, self._cancel, ClusterDrain(cluster, self._dispatcher))
         self._service = VideoService(args, self._reader, storage, dispatchers, max_streams=_max_streams())
         needs_keys = self._service.authenticator.are_needed
@@ -91,7 +92,10 @@ class Ingress(Stoppable):
         return make_app(self._service, self._reader, cluster)
 
     async def check_health(self) -> None:
-        """Poll the cluster until it is ready. Otherwise, if the head is lost later, its cached last report could say "starting"."""
+        """Refresh the cached report of Ray's head at each of Serve's health checks, until the report says "ready".
+
+        Otherwise, if the head were lost before any client asked, the cache would say "starting" for a working cluster.
+        """
         await super().check_health()
         if self._health_of(self._head.value)["status"] != "ready":
             self._head.refresh()

@@ -45,7 +45,10 @@ class CloseWhenEnding:
 
 
 def stop_grpc_when_unlisted(servicer: object, server: grpc.aio.Server) -> None:
-    """Let a proxy's gRPC server finish its calls and take no more. For `grpc_servicer_functions`."""
+    """Stop a proxy's gRPC server gracefully once the file UNLISTED exists: open calls finish, and new calls are refused.
+
+    Serve calls this function at the proxy's start, because the config lists it in `grpc_servicer_functions`.
+    """
     if is_in_pod() and not is_behind_haproxy():
         watcher = asyncio.get_running_loop().create_task(_stop_when_unlisted(server))
         _watchers.add(watcher)

@@ -29,7 +29,7 @@ def _without_port(client: str) -> str:
 
 
 def check_local(*, is_local: bool, headers: Iterable[tuple[str, str]]) -> None:
-    """Raise UnauthenticatedError for a client on another machine, also where a proxy on this one sends its request."""
+    """Raise UnauthenticatedError for a client on another machine, even if a local reverse proxy forwards its request."""
     if not is_local:
         raise UnauthenticatedError("without API keys this server answers only clients on its own machine; start it with keys: true")
     if remote := _remote_clients(headers):
@@ -40,7 +40,7 @@ def check_local(*, is_local: bool, headers: Iterable[tuple[str, str]]) -> None:
 
 
 def check_owner(*, is_owner: bool) -> None:
-    """Raise UnauthenticatedError for a client of another user of this machine."""
+    """Raise UnauthenticatedError unless `is_owner`, which says that the client runs as the same user as the server."""
     if not is_owner:
         raise UnauthenticatedError(
             "without API keys this server answers only the user who started it, and not through a reverse proxy; "

@@ -34,7 +34,12 @@ def page(
     disks: Mapping[str, Space] | None = None,
     requests: Sequence[Iterable[Family]] = (),
 ) -> bytes:
-    """Return the page in Prometheus' text format. `counters` has the metrics of each dispatcher, and `requests` of each ingress."""
+    """Return the metrics page in Prometheus' text format.
+
+    `measured` has the gauges read from the job database, and `applications` the status of each Serve application.
+    `counters` has the metrics of each dispatcher, and `requests` the metrics of each ingress.
+    The type `Family` is a Prometheus metric family; everywhere else, a family is a model.
+    """
     gauges = {
         **_of_database(measured, families=list(graph["families"])),
         **_of_graph(graph),

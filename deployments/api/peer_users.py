@@ -1,7 +1,8 @@
-"""Find out whether a connection from this machine comes from the user who runs the server.
+"""Find out whether a connection from this machine comes from the user who runs the server, called the owner.
 
-Only Linux tells who owns a TCP socket. Elsewhere every client on the machine counts as that user, and under WSL too,
-where Windows' programs have no socket. Root always counts, since it can read the data folder.
+Only Linux reports which user a TCP socket belongs to. On other systems every local client counts as the owner. The same
+holds under WSL, where Windows programs have no Linux socket. Root always counts as the owner, since root can read the
+data folder anyway.
 
 Nothing is cached: another user can take a client's port once its connection has ended.
 """
@@ -18,47 +19,50 @@ from urllib.parse import unquote
 
 from deployments.addresses import Address, is_loopback, parse_ip
 
-OWNER = "aiprod.owner"  # key under which the front passes its verdict to an ingress: in the ASGI scope, and in gRPC's `auth_context`
-KNOWS_USERS = sys.platform == "linux" and "microsoft" not in platform.release().lower()
+# The front, our layer in Serve's proxy, tells the ingress under this key whether the client is the owner.
+OWNER = "aiprod.owner"  # a key of the ASGI scope, and of gRPC's `auth_context`
+KNOWS_USERS = sys.platform == "linux" and "microsoft" not in platform.release().lower()  # Linux, but not WSL
 
-# Constants and message layouts from sock_diag(7).
+# Constants and message layouts of sock_diag(7), the netlink interface by which Linux describes its sockets.
 NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, NLM_F_DUMP = 4, 20, 0x1, 0x300
 HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence, port
 QUESTION = struct.Struct("=BB2xI36sIQ")  # family, protocol, states, ports and addresses, interface, cookie
-ENDS = struct.Struct("!HH16s16s")
+ENDS = struct.Struct("!HH16s16s")  # source port, destination port, source address, destination address
 ANSWER = struct.Struct("=BB6x16s40xII")  # family, state, address, user, inode
-CODE = struct.Struct("=i")
+CODE = struct.Struct("=i")  # the error number in an error message
 NO_COOKIE, LOOPBACK_INTERFACE = 2**64 - 1, 1
-ESTABLISHED, LISTEN = 1, 10
-CONNECTED = 1 << ESTABLISHED  # the states that a search finds
-TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))
+ESTABLISHED, LISTEN = 1, 10  # TCP states
+CONNECTED = 1 << ESTABLISHED  # bit mask of the states that a query matches
+TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))  # the fallback where sock_diag is not available
 
 
 class _Socket(NamedTuple):
+    """One TCP socket, as the kernel describes it."""
+
     host: str
     state: int
-    user: int
+    user: int  # the uid
     inode: int
 
 
 def is_owners_request(scope: Mapping[str, Any]) -> bool:
-    """Return whether an ASGI request comes from the server's user. The front's verdict counts, if it has given one."""
+    """Return whether an HTTP request comes from the owner. If the front has checked that already, return its result."""
     if OWNER in scope:
         return scope[OWNER]
-    # For this header uvicorn replaces the client's address by the one that it names.
+    # If this header is present, uvicorn reports the address in it instead of the real client's, so no check is possible.
     is_forwarded = any(name == b"x-forwarded-for" for name, _ in scope["headers"])
     client = scope.get("client")
     return client is not None and not is_forwarded and is_owner(client, scope.get("server"))
 
 
 def is_owners_call(peer: str, server: Address | None = None) -> bool:
-    """Return whether a client, as gRPC names it (ipv4:127.0.0.1:5000, ipv6:%5B::1%5D:5000), is of the server's user."""
+    """Return whether a gRPC call comes from the owner. `peer` looks like ipv4:127.0.0.1:5000 or ipv6:%5B::1%5D:5000."""
     host, _, port = unquote(peer).partition(":")[2].rpartition(":")
     return port.isdigit() and is_owner((host, int(port)), server)
 
 
 def is_owner(client: Address, server: Address | None) -> bool:
-    """Return whether a connection's client is of the server's user. Without the `server`, that takes a search of all connections."""
+    """Return whether a connection's client is the owner. Without the `server` address, all connections are searched."""
     if not is_loopback(client[0]):
         return False
     if not KNOWS_USERS:

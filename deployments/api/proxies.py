@@ -1,6 +1,7 @@
-"""Serve under the address that clients see: `public_url`, or what a reverse proxy's headers say.
+"""Support reverse proxies: build URLs with the address that clients use, and handle its path prefix.
 
-Any client can send such headers. So they shape the URLs in its own response, and never decide access.
+That address is the setting `public_url`, or else comes from the proxy's `Forwarded` or `X-Forwarded-*` headers. Any client
+can forge these headers. So they affect only the URLs in the response to that client, and never grant access.
 """
 
 import re
@@ -14,6 +15,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from deployments.config.settings import HOST, PREFIX
 
 PUBLIC_URL = "aiprod.public_url"  # key of the public URL in a request's ASGI scope
+# The pattern that each forwarded value must match. Other values are ignored.
 FORMS = {"proto": re.compile("https?"), "host": re.compile(HOST), "prefix": re.compile(PREFIX)}
 
 
@@ -38,15 +40,15 @@ class UnderPrefix:
         if self._public_url is None:
             return _forwarded(Headers(scope=scope), "prefix") or scope.get("root_path", ""), path
         prefix = urlsplit(self._public_url).path
-        if f"{path}/".startswith(f"{prefix}/"):  # some load balancers cannot remove it
+        if f"{path}/".startswith(f"{prefix}/"):  # some load balancers cannot strip the prefix, so strip it here
             return prefix, path.removeprefix(prefix)
         return prefix, path
 
 
 class SlashRedirects:
-    """Redirects a path with a slash too many, or the prefix without one (ASGI middleware).
+    """Redirects to remove a path's trailing slashes, or to add a slash to the bare prefix (ASGI middleware).
 
-    Its addresses are relative. The router's own would name the host behind the proxy.
+    The redirects are relative. FastAPI's own redirects are absolute, and would name the host behind the proxy.
     """
 
     def __init__(self, app: ASGIApp) -> None:

@@ -20,6 +20,7 @@ from deployments.service.parsing.request_reader import RequestReader
 from deployments.service.videos import VideoService
 from deployments.storage.stores import open_storage
 
+# HEAD, VIDEO_FIELDS and UPLOADS are the handwritten parts of the page, in Markdown.
 HEAD = """# The HTTP API
 
 Generated from the server's OpenAPI document (`GET /openapi.json`) by `python -m deployments.api.reference > docs/reference/api.md`.
@@ -60,6 +61,7 @@ See [uploads](../videos/uploads.md) for their other limits, and for the ways to 
 def make_reference(document: Mapping[str, Any]) -> str:
     """Render the OpenAPI document as a Markdown page."""
     schemas = document["components"]["schemas"]
+    # A schema with a dot in its name describes one kind of video request.
     requests = {name.partition(".")[2]: schema for name, schema in schemas.items() if "." in name}
     others = {name: schema for name, schema in schemas.items() if "." not in name and name != "VideoRequest"}
     errors = (f"| {status}{' *' if status in ALWAYS else ''} | {meaning} |" for status, meaning in MEANINGS.items())

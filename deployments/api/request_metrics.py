@@ -16,11 +16,13 @@ from deployments.service.problems import Problem
 from deployments.telemetry.metric_table import API_REFUSALS, API_REQUESTS, API_SECONDS, INGRESS, INGRESS_METRICS
 from deployments.telemetry.registry import Registry
 
-CLIENT_LEFT = 499
+CLIENT_LEFT = 499  # nginx's status for a client that disconnected before the response
 OTHER = "other"  # the `operation` label of a request that matches no route; its path must not become a label
+# The errors by which a limit refuses a request.
 LIMITS = (errors.RateLimitedError, errors.OverloadedError, errors.QueueFullError, errors.QuotaError, errors.StorageFullError)
 
 _registry = Registry(INGRESS_METRICS, label=INGRESS)
+# Create the series of refusals with the value 0, so that Prometheus sees the first refusal as an increase.
 _registry.start((API_REFUSALS, {"reason": limit.code}) for limit in LIMITS)
 _registry.start((API_REQUESTS, {"protocol": protocol, "operation": OTHER, "status": "429"}) for protocol in ("http", "grpc"))
 
@@ -30,11 +32,11 @@ class CountedRequest:
     """Tracks a request while it is answered. Its status is an HTTP status, also over gRPC."""
 
     operation: str
-    status: int = CLIENT_LEFT
-    answered_at: float | None = None
+    status: int = CLIENT_LEFT  # stays so unless a response is sent
+    answered_at: float | None = None  # when the response began, on the monotonic clock
 
     def answer(self, status: int) -> None:
-        """Record a part of the response. The first part ends the latency, and the last one sets the status."""
+        """Record that a part of the response is sent. Latency is measured to the first part; the last part sets the status."""
         self.status = status
         if self.answered_at is None:
             self.answered_at = time.monotonic()
@@ -42,7 +44,7 @@ class CountedRequest:
 
 @contextmanager
 def counting(protocol: str, operation: str) -> Iterator[CountedRequest]:
-    """Surround a request, and count it at its end."""
+    """Time the request that the `with` block handles, and count it when the block ends."""
     request = CountedRequest(operation)
     began_at = time.monotonic()
     try:

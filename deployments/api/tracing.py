@@ -9,9 +9,11 @@ from deployments.api.proxies import own_path
 from deployments.telemetry.span_names import HTTP_METHOD, HTTP_ROUTE, HTTP_STATUS
 from deployments.telemetry.traces import answering
 
-TRACEPARENT = "traceparent"
-# Only these POST routes are traced, except POLLED. The others are polled while a video is made, and would only add noise.
+TRACEPARENT = "traceparent"  # the W3C header that names the client's trace
+# HTTP requests are traced if they POST to a path under ROUTES, except for the path POLLED.
+# Clients repeat the other requests while a video is made, so their spans would only add noise.
 METHOD, ROUTES, POLLED = "POST", ("/v1/videos", "/v1/images"), "/v1/videos/wait"
+# The gRPC calls that are traced.
 RPCS = ("CreateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo", "GenerateVideo", "GenerateImages", "CancelVideo")
 
 

@@ -1,7 +1,8 @@
 """Erase some end users' lines from a tenant's batches, and leave all other lines as they are.
 
-A request is overwritten with as many bytes, so a batch that is reading its file keeps its offset. A result is replaced
-by an error, in the database and in the output and error files.
+A batch has an input file with one request per line, and output and error files with one result per line.
+An erased request is overwritten by a placeholder of the same length, so the byte offsets of a running batch stay valid.
+An erased result is replaced by an error, in the database and in the output and error files.
 """
 
 import json
@@ -22,23 +23,19 @@ from deployments.storage.stores import Storage
 
 FILE_ID = re.compile(rb"file-[0-9a-f]{32}")
 
-LineNumbers = dict[str, set[int]]
+LineNumbers = dict[str, set[int]]  # line numbers, by the id of a file or batch
 
 
 @dataclass
 class FoundLines:
-    """Lists the lines to erase: `requests` and `results` by file, and database `rows` by batch.
+    """Lists the lines to erase, and what those lines refer to."""
 
-    `users` are the end users who have a request. `media` are the files that their requests name, and `others_media` the
-    files that the other requests name.
-    """
-
-    requests: LineNumbers = field(default_factory=dict[str, set[int]])
-    results: LineNumbers = field(default_factory=dict[str, set[int]])
-    rows: LineNumbers = field(default_factory=dict[str, set[int]])
-    users: set[str] = field(default_factory=set[str])
-    media: set[str] = field(default_factory=set[str])
-    others_media: set[str] = field(default_factory=set[str])
+    requests: LineNumbers = field(default_factory=dict[str, set[int]])  # lines of input files, by file id
+    results: LineNumbers = field(default_factory=dict[str, set[int]])  # lines of output and error files, by file id
+    rows: LineNumbers = field(default_factory=dict[str, set[int]])  # lines whose results are in the database, by batch id
+    users: set[str] = field(default_factory=set[str])  # the end users for whom a request was found
+    media: set[str] = field(default_factory=set[str])  # ids of the uploaded files that the found requests use
+    others_media: set[str] = field(default_factory=set[str])  # ids of the uploaded files that all other requests use
 
     def count(self) -> int:
         """Count requests and results."""
@@ -50,10 +47,10 @@ class LineEraser:
 
     def __init__(self, storage: Storage, tenant: str) -> None:
         self._storage = storage
-        self._traces = Traces(storage.database, tenant)
+        self._traces = Traces(storage.database, tenant)  # database queries for the tenant's data; unrelated to tracing
 
     def find(self, users: Collection[str], job_ids: Collection[str]) -> FoundLines:
-        """Find the requests that name these users, and the results of those and of these jobs."""
+        """Find the requests of these end users, the results of those requests, and the results of the jobs `job_ids`."""
         found = FoundLines()
         files = self._traces.read_files()
         erased = {file.id: self._find_requests(file.id, users, found) for file in files if file.purpose == INPUT}

@@ -1,4 +1,7 @@
-"""Share the feeder's work fairly among tenants: one whose hundred batches wait for a slow host must not hold up the others."""
+"""Share the feeder's work on batches fairly among tenants.
+
+A tenant with a hundred batches that wait for a slow media host must not hold up the other tenants.
+"""
 
 import asyncio
 from collections import defaultdict
@@ -13,21 +16,25 @@ log = logger(__name__)
 
 AT_ONCE = 4  # batches that are worked on at once, each of a different tenant
 
+# One action on a batch, such as creating its next jobs or collecting its results.
 Act = Callable[[], Awaitable[None]]
 
 
 class FairQueue:
-    """Runs at most one task for each batch, and calls `on_end` after each."""
+    """Runs a batch's actions in a background task, at most one task per batch. Calls `on_end` when a task has finished."""
 
     def __init__(self, on_end: Callable[[], None]) -> None:
         self._on_end = on_end
-        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._tasks: dict[str, asyncio.Task[None]] = {}  # by batch id
         self._failures: dict[str, int] = {}  # consecutive failures, by batch
-        self._tenants = defaultdict[str, asyncio.Lock](asyncio.Lock)
+        self._tenants = defaultdict[str, asyncio.Lock](asyncio.Lock)  # a tenant's batches run one at a time
         self._all = asyncio.Semaphore(AT_ONCE)
 
     def forget_ended(self) -> None:
-        """Let the batches whose tasks have ended start again. Call it before reading their rows, which these tasks change."""
+        """Forget the finished tasks, so that `start` accepts their batches again.
+
+        Call this before reading the batches from the database: otherwise a task could change a batch after it was read.
+        """
         self._tasks = {batch: task for batch, task in self._tasks.items() if not task.done()}
 
     def start(self, batch: Batch, acts: Sequence[Act]) -> None:

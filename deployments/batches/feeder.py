@@ -1,8 +1,10 @@
 """Feed unfinished batches: create jobs for their next lines, collect the jobs' results, and finally write the result files.
 
-A batch has only a few jobs in the queue, so its length costs neither memory nor time. Every dispatcher feeds every
-batch, which is safe because repeating another's work changes nothing. While no batch is live (unfinished), the feeder
-does not query the database.
+A batch is a file with one request per line. It is called live until it has ended. To take a line is to create its job.
+
+A batch has only a few jobs in the queue at a time, so a long batch costs no more memory than a short one. Every
+dispatcher feeds every batch, which is safe because each action is idempotent. While no batch is live, the feeder does
+not query the database.
 """
 
 import asyncio
@@ -21,12 +23,12 @@ from deployments.jobs.db.threads import in_database_thread
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 
-AHEAD = 8  # max queued jobs per batch; it is topped up when half of them are claimed
-POLL_SECONDS = 1.0
+AHEAD = 8  # max queued jobs per batch; more are created once half of them have been claimed
+POLL_SECONDS = 1.0  # interval at which live batches are read from the database
 
 
 class Feeder:
-    """Works on the live batches, and calls `announce` while some of their jobs are queued."""
+    """Feeds the live batches. While any of their jobs are queued, it calls `announce` so that the dispatcher claims them."""
 
     def __init__(self, args: ApiArgs, loaded: LoadedFamilies, storage: Storage, announce: Callable[[], None]) -> None:
         self.is_paused = False
@@ -35,13 +37,13 @@ class Feeder:
         self._checks_frames = args.checks_frames
         self._taker = LineTaker(args, loaded, storage)
         self._wake = asyncio.Event()
-        # Two separate queues: taking lines may wait minutes for their media, and results and cancellations must not wait for that.
+        # Two separate queues: taking a line may wait minutes for a media download, which must not delay results and cancellations.
         self._taking = FairQueue(self._wake.set)
         self._ending = FairQueue(self._wake.set)
-        self._is_live = False
+        self._is_live = False  # whether any batch is believed to be live
 
     def notice(self) -> None:
-        """Start working, unless already at work: a batch is live."""
+        """Report that a live batch exists. This wakes the feeder only if it is not polling already."""
         if not self._is_live:
             self.wake()
 
@@ -55,7 +57,7 @@ class Feeder:
         self._ending.cancel_all()
 
     async def feed(self) -> None:
-        """Wait for a reason, then start what is due for each batch that is not being worked on."""
+        """Run one round: wait for a wake-up or the next poll, then start the due actions of each batch that has none running."""
         with suppress(TimeoutError):
             async with asyncio.timeout(POLL_SECONDS if self._is_live else None):
                 await self._wake.wait()
@@ -71,7 +73,7 @@ class Feeder:
             self._announce()
         for live in found:
             batch = live.batch
-            if batch.outcome is not None or live.is_late:
+            if batch.outcome is not None or live.is_late:  # the batch is ending, or its deadline has passed
                 self._taking.cancel(batch)
             elif self._taker.is_due(live) and live.queued <= AHEAD // 2:
                 self._taking.start(batch, [partial(self._taker.take, batch, AHEAD - live.queued)])

@@ -1,10 +1,12 @@
-"""Create a job for each of a batch's next lines. If that fails, the kind of error decides what happens:
+"""Create a job for each of a batch's next lines, which is called taking the lines.
 
-    a permanent error         the line is refused
-    its media's host is down  the line is deferred, and the others go on
-    another transient error   the whole batch waits, since its next line would fare no better
+If a line cannot be taken, the kind of error decides what happens:
 
-The last kind of wait holds only in this dispatcher: another may have the model that this one lacks.
+    a permanent error           the line is refused
+    a media URL's host is down  the line is retried later, and the following lines go on
+    another transient error     the whole batch waits, since its next line would fail too
+
+A batch waits only in the dispatcher that met the error: another dispatcher may have a model that this one lacks.
 """
 
 import asyncio
@@ -49,18 +51,18 @@ log = logger(__name__)
 
 @dataclass
 class _Wait:
-    """Caches what is known about a batch's next line. It is valid while the batch's row has this `version`."""
+    """Holds a batch's backoff in this dispatcher, and the cost of the batch's next line."""
 
-    version: int
-    until: float = 0.0  # on the monotonic clock
-    failures: int = 0
-    cost: float | None = None  # known once the line has been planned
+    version: int  # the version of the batch's database row; this object is out of date once that changes
+    until: float = 0.0  # when to try again, on the monotonic clock
+    failures: int = 0  # failed tries so far
+    cost: float | None = None  # the next line's estimated cost, known once the line has been planned
 
 
 class LineTaker:
-    """Takes lines into the job queue, each in its own transaction.
+    """Creates the jobs for a batch's lines, each in its own transaction.
 
-    The methods that take a line return the updated batch, or None if another process was first.
+    The methods that take one line return the updated batch, or None if another dispatcher has changed the batch first.
     """
 
     def __init__(self, args: ApiArgs, loaded: LoadedFamilies, storage: Storage) -> None:
@@ -68,7 +70,7 @@ class LineTaker:
         self._loaded = loaded
         self._storage = storage
         self._batches = storage.batches
-        self._waits: dict[str, _Wait] = {}
+        self._waits: dict[str, _Wait] = {}  # by batch id
 
     @cached_property
     def _reader(self) -> RequestReader:
@@ -80,7 +82,7 @@ class LineTaker:
         return Intake(self._args, self._reader, self._storage)
 
     def keep_only(self, batch_ids: Collection[str]) -> None:
-        """Forget the waits of all other batches."""
+        """Forget the backoff of every batch that is not in `batch_ids`."""
         self._waits = {key: wait for key, wait in self._waits.items() if key in batch_ids}
 
     def is_due(self, live: LiveBatch) -> bool:
@@ -89,7 +91,7 @@ class LineTaker:
         return live.has_due_lines and (wait is None or wait.until <= time.monotonic())
 
     async def take(self, batch: Batch, count: int) -> None:
-        """Take up to `count` lines. After a transient error the batch is not due for a time."""
+        """Create the jobs for up to `count` lines. After a transient error, the batch backs off."""
         try:
             await in_store_thread(self._check_capacity, batch.tenant, self._wait_of(batch).cost)
         except (QuotaError, StorageFullError) as error:

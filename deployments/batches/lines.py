@@ -18,8 +18,9 @@ from deployments.service.parsing.job_options import LONGEST_USER
 from deployments.service.parsing.other_clients import translate
 from deployments.storage.artifacts import ArtifactStore, batch_file_key
 
-LONGEST_ID = 512
-CHUNK_BYTES = 1 << 18
+LONGEST_ID = 512  # max characters of a line's `custom_id`
+CHUNK_BYTES = 1 << 18  # size of one read from the artifact store
+# These two patterns find a line's `custom_id`, and its end user's name, even if the line is not valid JSON.
 CUSTOM_ID = re.compile(rb'"custom_id"\s*:\s*("(?:[^"\\]|\\.){1,%d}")' % LONGEST_ID)
 USER = re.compile(rb"""["'](?:user|safety_identifier)["']\s*:\s*(?:("(?:[^"\\]|\\.)*+")|'([^']*+)')""")
 ERASED_LINE = b'"erased"'  # overwrites an erased line; any line that names an end user is at least this long
@@ -28,19 +29,16 @@ WAS_ERASED = "the line was erased with its end user's data"
 
 @dataclass(frozen=True)
 class Line:
-    """Holds a line that is not blank. `number` counts all lines from 1.
+    """Holds one line of the input file that is not blank."""
 
-    `start` is its first byte and `end` the byte after it. `tries` counts the failed attempts to fetch its media.
-    """
-
-    number: int
-    end: int
+    number: int  # its line number, from 1, counting blank lines too
+    end: int  # offset in the file of the byte after the line
     text: bytes
-    start: int = 0
-    tries: int = 0
+    start: int = 0  # offset in the file of its first byte
+    tries: int = 0  # failed attempts to download its media
 
     def custom_id(self) -> str | None:
-        """Return the line's `custom_id`, if possible also where the line is not JSON."""
+        """Return the line's `custom_id`, or None. If the line is not valid JSON, search its text for the id."""
         found: Any = None
         try:
             found = self._record().get("custom_id")
@@ -51,7 +49,7 @@ class Line:
         return found if _is_id(found) else None
 
     def end_user(self) -> str | None:
-        """Return the `user` of the line's job, if possible also where the line gets none."""
+        """Return the end user that the line names, or None. If the line is invalid, search its text for the name."""
         found: Any = None
         try:
             record = self._record()

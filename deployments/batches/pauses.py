@@ -21,7 +21,7 @@ def batch_pause(failures: int) -> float:
 
 
 def media_pause(failures: int, error: HostUnavailableError) -> float:
-    """Return the seconds until a URL or a host is tried again."""
+    """Return the seconds until a URL or a host is tried again: the backoff, or the host's `Retry-After` if that is longer."""
     own = min(MEDIA_PAUSE * _doubling(failures), LONGEST_MEDIA_PAUSE)
     return max(own, error.retry_after)
 
@@ -33,7 +33,10 @@ def add_failure(
     *,
     now: float,
 ) -> dict[str, FailingHost]:
-    """Return a batch's failing hosts after one more failure."""
+    """Return a batch's failing hosts, by name, with one more failure of `error.host`.
+
+    `obstacle` describes the error for the client. Only the MAX_HOSTS hosts that failed last are kept.
+    """
     others = dict(hosts)
     before = others.pop(error.host, None)
     failures = 1 if before is None else before["failures"] + 1

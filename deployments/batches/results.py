@@ -20,9 +20,10 @@ from deployments.service.problems import problem_of
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 
-MAX_INLINE_BYTES = 1_000_000_000  # max size of an output file with inline images: half of a tenant's default storage quota
+# Max size of an output file that contains the images themselves: half of a tenant's default storage quota.
+MAX_INLINE_BYTES = 1_000_000_000
 UNEXPECTED = "the server failed on this line; its log says why under the batch's id"
-# The error of the lines that a batch has not finished, by the batch's outcome.
+# The error for a line that was never finished, by the reason why its batch stopped. None: only the line's job was cancelled.
 UNFINISHED: dict[str | None, dict[str, Any]] = {
     None: {"code": "cancelled", "message": "the video was cancelled or deleted; send the line again if it is wanted"},
     CANCELLED: {"code": "batch_cancelled", "message": "the batch was cancelled before this video was made"},
@@ -32,7 +33,10 @@ UNFINISHED: dict[str | None, dict[str, Any]] = {
 
 
 def refused(batch: Batch, line: OpenLine, error: Exception) -> Result:
-    """Return the result of a line that got no job. It has the error twice: programs look for it in either place."""
+    """Return the result of a line that was refused before it got a job.
+
+    The error appears both in `response.body` and in `error`, because clients look for it in either place.
+    """
     problem = problem_of(error, unexpected=UNEXPECTED)
     part = dict(problem.error_part())
     return _result(batch, line, answer=(problem.status, {"error": part}), error=part)
@@ -46,14 +50,14 @@ def ended(batch: Batch, line: OpenLine, job: Job | None) -> Result:
 
 
 def _answer(batch: Batch, job: Job) -> dict[str, Any]:
-    """Describe a completed job. An image's content stays out of the database."""
+    """Return the response body for a completed job. It leaves out an image's bytes, since it is stored in the database."""
     if batch.endpoint == IMAGES_ENDPOINT:
         return dict(describe_images(job, [describe_image(job)]))
     return dict(video_object(job, position=None))
 
 
 def _unfinished(batch: Batch, line: OpenLine) -> dict[str, Any]:
-    """Return the error of a line that was not finished. One that has expired says what it waited for."""
+    """Return the error of a line that was not finished. If the batch has expired, the message adds what it was waiting for."""
     error = UNFINISHED[batch.outcome]
     obstacle = line.obstacle or batch.obstacle
     if batch.outcome != EXPIRED or obstacle is None:

@@ -1,11 +1,13 @@
-"""Create jobs: once for each idempotency key, and within the limits of the queue and the tenant.
+"""Create jobs: at most one for each idempotency key, and only within the limits of the queue and the tenant.
 
-Each creation first locks its tenant's row, and nothing that another tenant needs. So the tenant's
-limits are exact, a key is used once, and no job is older than one that the tenant has listed.
+Each creation first locks its tenant's row, and locks nothing that another tenant needs. Because of that lock, the
+tenant's limits are exact, no idempotency key is used twice, and the tenant's jobs commit in the order of their creation times.
 
-Counting live jobs scans the queue, so it is skipped while an upper bound shows that the tenant is below its limit.
-Each creation raises the bound, and each count resets it to the true number.
-The jobs of batches are outside the queue's limits, but not outside the quota.
+Counting a tenant's live (queued or running) jobs is slow. So `tenants.live_bound` stores an upper bound of that number,
+and the count is skipped while the bound is below the tenant's limit. Each creation raises the bound by one, and each
+count resets it to the true number.
+
+The jobs of batches are exempt from the queue's limits. They do count towards the tenant's daily cost quota.
 """
 
 import math
@@ -27,42 +29,49 @@ from deployments.jobs.tenants import NEXT_TIME
 from deployments.jobs.transitions import JOB
 from deployments.scheduling.job_priority import JobClass
 
-HOURS = 24  # the period that a quota covers
-QUOTA_RETRY_SECONDS = 120  # the longest `Retry-After` of the API; the quota itself takes hours
-UNCOUNTED_FRACTION = 0.01  # fraction of the queue's free capacity that a process may fill before it counts again
+QUOTA_HOURS = 24  # the period that a quota covers
+QUOTA_RETRY_SECONDS = 120  # sent when the quota is used up: the API's max `Retry-After`, though the wait may be hours
+# After counting the queued jobs, a process may fill this fraction of the free capacity, within this time, without counting again.
+UNCOUNTED_FRACTION = 0.01
 UNCOUNTED_SECONDS = 10.0
+# The columns of a new job's row that do not come from its request.
 INITIAL: dict[str, Any] = {"status": QUEUED, "attempt": 0, "lost": 0, "begun": False, "progress": {}, "stages": [], "version": 1}
 
-ADD_TO_TENANT = Upsert(  # `lock_tenant` and the tenant's limits in one statement
+# Lock the tenant's row as `lock_tenant` does, raise its `live_bound`, and return the creation time and the tenant's limits.
+ADD_TO_TENANT = Upsert(
     tenants,
     lambda new: {**NEXT_TIME, "live_bound": tenants.c.live_bound + 1},
     returning=(tenants.c.last_created_at, tenants.c.live_bound, tenants.c.max_queued, tenants.c.max_cost_per_day),
     last_created_at=Clock(),
 )
+# Count interactive jobs, those that belong to no batch: all tenants' queued jobs, and one tenant's queued and claimed jobs.
 _count = select(func.count()).select_from(jobs).where(is_interactive)
 _count_own = _count.where(jobs.c.tenant == bindparam("of_tenant"))
 COUNT_ALL = _count.where(is_queued)
 COUNT_OWN = select(_count_own.where(is_queued).scalar_subquery(), _count_own.where(is_claimed).scalar_subquery())
 SET_BOUND = update(tenants).where(tenants.c.tenant == bindparam("of_tenant"))
+# The job with an idempotency key.
 BY_KEY = select(*JOB).where(jobs.c.tenant == bindparam("tenant"), jobs.c.idempotency_key == bindparam("key"))
+# The table `spending` has each tenant's cost per hour. Add to an hour's cost, delete the old hours, and sum the recent ones.
 SPEND = Upsert(spending, lambda new: {"cost": spending.c.cost + new.cost}, returning=(spending.c.cost,))
 _own = spending.c.tenant == bindparam("tenant")
 FORGET_SPENT = delete(spending).where(_own, spending.c.hour <= bindparam("until"))
 SPENT = select(func.sum(spending.c.cost)).where(_own, spending.c.hour > bindparam("until"))
+# The current time, and the tenant's own quota if it has one.
 QUOTA = select(Clock(), select(tenants.c.max_cost_per_day).where(tenants.c.tenant == bindparam("tenant")).scalar_subquery())
 ADD_JOB = insert(jobs).returning(*JOB)
 
 
 class QueueCapacity:
-    """Enforces the limit on all tenants' queued jobs in one process, without a lock in the database.
+    """Enforces the limit on the queued jobs of all tenants together. Each process has one, and takes no database lock.
 
-    The queue can exceed it by UNCOUNTED_FRACTION for each process, and by the jobs that are being
-    committed during a count: one for each other tenant.
+    So the limit is approximate. The queue can exceed it by UNCOUNTED_FRACTION for each process, and by the jobs that are
+    being committed during a count, which is at most one for each other tenant.
     """
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
-        self._allowance = 0
+        self._allowance = 0  # jobs that may still be created without counting again
         self._valid_until = 0.0
         self._lock = threading.Lock()
 
@@ -152,8 +161,8 @@ def _count_queued(connection: Connection, tenant: str) -> int:
 def _check_spent(connection: Connection, tenant: str, cost: float, *, hour: int, max_cost: float) -> None:
     if math.isinf(max_cost):
         return
-    spent = connection.scalar(SPENT, {"tenant": tenant, "until": hour - HOURS}) or 0.0
-    error = f"your videos of the last {HOURS} hours cost {spent:g} and this one would cost {cost:g}, beyond your {max_cost:g}"
+    spent = connection.scalar(SPENT, {"tenant": tenant, "until": hour - QUOTA_HOURS}) or 0.0
+    error = f"your videos of the last {QUOTA_HOURS} hours cost {spent:g} and this one would cost {cost:g}, beyond your {max_cost:g}"
     way_out = "ask for fewer frames, fewer steps or a smaller size"
     if cost > max_cost:
         raise QuotaTooSmallError(f"{error}; {way_out}", retry_after=QUOTA_RETRY_SECONDS)
@@ -163,7 +172,7 @@ def _check_spent(connection: Connection, tenant: str, cost: float, *, hour: int,
 
 def _spend(connection: Connection, job: NewJob, *, hour: int) -> None:
     if SPEND(connection, {"tenant": job.tenant, "hour": hour, "cost": job.cost}).scalar_one() == job.cost:  # the hour's first
-        connection.execute(FORGET_SPENT, {"tenant": job.tenant, "until": hour - HOURS})
+        connection.execute(FORGET_SPENT, {"tenant": job.tenant, "until": hour - QUOTA_HOURS})
 
 
 def _hour(seconds: float) -> int:

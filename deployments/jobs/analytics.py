@@ -1,7 +1,10 @@
 """Record and query statistics of ended jobs: their number, times, GPU seconds, cost and errors.
 
-When a job ends, rows for it, its steps and its findings are written in the same transaction; they outlive the job. Every question is
-answered from these rows: percentiles cannot be added up, and a new price applies to old jobs too.
+When a job ends, the same transaction writes rows for the job, for its steps, and for its findings (what the technical
+check noticed in the video). These rows remain when the job is deleted.
+
+Each query reads these rows, and not precomputed totals: percentiles cannot be added up, and a changed GPU price must
+apply to old jobs too.
 """
 
 from collections.abc import Sequence
@@ -17,8 +20,8 @@ from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job, StepRece
 from deployments.jobs.tables import ended_findings, ended_jobs, ended_steps
 from deployments.scheduling.job_priority import JobClass
 
-DAY, HOUR = 86_400, 3600
-EPOCH = date(1970, 1, 1)
+DAY, HOUR = 86_400, 3600  # in seconds
+EPOCH = date(1970, 1, 1)  # the tables store a day as the number of days since this date
 ADD_JOBS, ADD_STEPS, ADD_FINDINGS = insert(ended_jobs), insert(ended_steps), insert(ended_findings)
 
 
@@ -46,7 +49,10 @@ NONE = Spread(0, None, None)
 
 @dataclass(frozen=True)
 class StageTimes:
-    """How long a stage's steps ran and waited for it (waits without batches), and how many came from the result cache."""
+    """Times of one stage: how long its steps `ran`, and how long they `waited` for it. Waits of batch jobs are left out.
+
+    `cache_hits` counts the steps whose results came from the result cache.
+    """
 
     stage: str
     ran: Spread
@@ -56,10 +62,10 @@ class StageTimes:
 
 @dataclass(frozen=True)
 class FamilyTimes:
-    """Times of a model's jobs without batches, and of its stages.
+    """Times of a model's jobs, leaving out batch jobs, and the times of the model's stages.
 
-    A job has `waited` in the queue until a dispatcher took it, and then `waited_at_stages`.
-    `completed` is from its creation to its completion.
+    `waited` is the time in the queue, until a dispatcher claimed the job. `waited_at_stages` is the time that the job
+    then waited for replicas. `completed` is the time from its creation to its completion.
     """
 
     family: str
@@ -71,7 +77,7 @@ class FamilyTimes:
 
 @dataclass(frozen=True)
 class Usage:
-    """What a tenant's jobs of a model used. `cost` is the predicted work, of cancelled jobs the part that was done.
+    """What a tenant's jobs of one model used. `cost` is their predicted work; a cancelled job counts only the part that was done.
 
     `money` is null if no GPU price is configured.
     """

@@ -13,29 +13,30 @@ from deployments.jobs.pages import read_page
 from deployments.jobs.tables import api_keys, operator_acts
 
 Action = Literal["list", "show", "cancel", "retry", "pause", "resume", "drain", "undrain", "erase"]
-READS = ("list", "show")
+READS = ("list", "show")  # the actions that change nothing
 
 
 @dataclass(frozen=True)
 class NewAct:
-    """Describes an act to log. `tenant` is the API key's tenant, and `selection` has the request's filters."""
+    """Describes an operator's action that is about to be logged."""
 
-    tenant: str
+    tenant: str  # the tenant of the operator's API key
     key_id: str | None
     action: Action
-    selection: dict[str, str | list[str]]
+    selection: dict[str, str | list[str]]  # the request's filters, which selected the jobs
 
 
 @dataclass(frozen=True)
 class Act(NewAct):
-    """A logged act, with the ids of the jobs and batches that it has `changed`."""
+    """An entry of the audit log, as it is read back."""
 
     id: str
     created_at: float
-    changed: list[str]
+    changed: list[str]  # ids of the jobs and batches that the action has changed
     key_name: str | None
 
 
+# Select the fields of Act, in order. The last field, `key_name`, comes from the table of API keys.
 _key_name = select(api_keys.c.name).where(api_keys.c.id == operator_acts.c.key_id)
 ACTS = select(
     *(operator_acts.c[field.name] for field in fields(Act)[:-1]),
@@ -44,7 +45,7 @@ ACTS = select(
 
 
 class ActLog:
-    """Stores operators' acts. Write an act before its change, or in the same transaction."""
+    """Stores the audit log. Log an action before its change is made, or in the same transaction, so that no change goes unlogged."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -58,7 +59,7 @@ class ActLog:
         return act_id
 
     def note_changed(self, act_id: str, ids: Sequence[str]) -> None:
-        """Add to what an act has changed. Only the request that has logged it does so."""
+        """Append `ids` to an act's `changed`. Only the request that logged the act calls this, so no lock is needed."""
         this = operator_acts.c.id == act_id
         with self._database.write() as connection:
             before = connection.scalars(select(operator_acts.c.changed).where(this)).one()

@@ -1,10 +1,14 @@
 """Store batches (OpenAI's Batch API): how far each has read its input file, and the outcome of each line, which is one request.
 
-    A line is first "taken" from the file: it gets a job, and is open. It ends with a result.
-    An open line can also be deferred, and is then either opened again or ended.
+A line goes through these states:
 
-A line is taken, and its job created, in the transaction that raises the batch's version. So no crash loses a line or takes it twice.
-Transactions that take or end a batch's lines lock its row first.
+    taken     it has been read from the file
+    open      it has a job, and no result yet
+    deferred  it waits to be tried again, because the host of its media is down; it then becomes open or ended
+    ended     it has a result
+
+One transaction takes a line, creates its job and raises the batch's version. So no crash loses a line or takes it twice.
+Transactions that take or end a batch's lines lock the batch's row first.
 """
 
 import secrets
@@ -23,14 +27,15 @@ from deployments.jobs.records import CANCELLED, COMPLETED, FINAL, IN_PROGRESS, Q
 from deployments.jobs.tables import batch_lines, batches, is_unended, jobs
 from deployments.jobs.tenants import lock_tenant
 
-EXPIRED = "expired"
+EXPIRED = "expired"  # the outcome of a batch that has passed its deadline
 AT_ONCE = 500  # lines that are read or deleted in one transaction
-# The `place` column of a deferred line. An older release treats it as neither open nor ended, and leaves it alone.
+# The column `batch_lines.place` is null for an open line, and numbers the ended lines from 1. This value marks a deferred
+# line. An older release treats such a line as neither open nor ended, and leaves it alone.
 DEFERRED = 0
 
 
 class Obstacle(TypedDict):
-    """Describes a transient error for the client. `line` is the line that met it, or None for the batch as a whole."""
+    """A transient error that a batch is waiting out. `line` is the number of the affected line, or null for the whole batch."""
 
     code: str
     message: str
@@ -39,11 +44,11 @@ class Obstacle(TypedDict):
 
 
 class FailingHost(TypedDict):
-    """Describes a host from which a batch's media cannot be downloaded: its consecutive `failures`, and the last error."""
+    """Describes a host from which a batch's media cannot be downloaded."""
 
-    failures: int
-    paused_until: float
-    obstacle: Obstacle
+    failures: int  # consecutive failed downloads
+    paused_until: float  # Unix time before which the host is not tried again
+    obstacle: Obstacle  # the last error
 
 
 class Response(TypedDict):
@@ -55,7 +60,7 @@ class Response(TypedDict):
 
 
 class Result(TypedDict):
-    """What became of a line, as OpenAI's output and error files have it. It has an `error` unless its video was made."""
+    """The result of a line, in the format of OpenAI's output and error files. `error` is set unless the video was made."""
 
     id: str
     custom_id: str | None
@@ -66,20 +71,20 @@ class Result(TypedDict):
 
 @dataclass(frozen=True)
 class NewBatch:
-    """A batch to create. It may take `hours`, and its results are stored for `kept_seconds`."""
+    """A batch to create."""
 
     tenant: str
-    input_file: str
-    hours: int
-    labels: dict[str, str] | None
-    kept_seconds: int
+    input_file: str  # a file id
+    hours: int  # the completion window: the batch expires after this time
+    labels: dict[str, str] | None  # the client's `metadata`
+    kept_seconds: int  # how long the results are stored
     idempotency_key: str | None
-    endpoint: str
+    endpoint: str  # the route that every line is sent to, such as /v1/videos
 
 
 @dataclass(frozen=True)
 class Batch(NewBatch):
-    """A batch's row. With an `outcome` it takes no more lines: it is cancelled, expired, or has failed."""
+    """A batch's row. `outcome` is set if the batch stops early: cancelled, expired or failed. It then takes no more lines."""
 
     id: str
     created_at: float

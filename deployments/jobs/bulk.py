@@ -1,7 +1,8 @@
 """Cancel or retry the jobs that match an operator's filters, one page per call.
 
-Pages go from the newest job to the oldest. So a pass ends even while jobs arrive or fail again, and
-the slot of a cancelled job does not go to one that is about to be cancelled.
+Pages go from the newest job to the oldest, for two reasons. The pages come to an end even while new jobs arrive, or
+retried jobs fail again. And running jobs, the oldest, are cancelled last, so their slots do not go to queued jobs that
+are about to be cancelled too.
 
 Each transaction changes the jobs of one tenant, and records them in the audit log.
 """
@@ -25,7 +26,7 @@ from deployments.jobs.tables import batches, is_failed, is_unended, jobs
 
 AT_ONCE = 500  # jobs per call
 
-Change = Callable[[Collection[str]], list[Job]]
+Change = Callable[[Collection[str]], list[Job]]  # cancels or retries the jobs with these ids, and returns the changed jobs
 
 
 @dataclass(frozen=True)
@@ -37,7 +38,7 @@ class Outcome:
 
 
 class BulkChanges:
-    """Changes the jobs of any tenant. `act` is always the id of an existing entry in the audit log."""
+    """Cancels and retries the jobs of any tenant. Each parameter `act` is the id of the audit log entry that records the change."""
 
     def __init__(self, database: Database, store: JobStore, batch_store: BatchStore) -> None:
         self._database = database
@@ -53,12 +54,12 @@ class BulkChanges:
         return self._find_jobs(_retryable(selection))
 
     def check_cursor(self, after: str) -> None:
-        """Raise NotFoundError for an `after` that is unknown."""
+        """Raise NotFoundError unless `after` is a job id that a page can continue after."""
         with self._database.read() as connection:
             find_cursor(connection, jobs, tenant=None, id=after)
 
     def cancel_batches(self, selection: Selection, act: str) -> list[str]:
-        """Stop the batches that would replace a selection's cancelled jobs. Return their ids."""
+        """Cancel the batches that the selection covers, which would otherwise create new jobs. Return their ids."""
 
         def stop(batch_id: str) -> None:
             with self._database.write():

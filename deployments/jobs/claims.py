@@ -1,10 +1,13 @@
 """Claim queued jobs for a dispatcher: read the front of the queue, let `scheduling/queue.py` choose tenants, and claim their jobs.
 
-Reading the queue takes no lock. Each tenant's claims are one transaction, which locks only that tenant's account and jobs.
-So dispatchers that read at the same moment may choose the same tenant. Each then claims that tenant's next jobs and charges it, and the
-other tenants catch up afterwards.
+Tenants take turns by start-time fair queueing, whose state is in the table `accounts`. An account is one tenant's row
+for one job class (interactive or batch). Its finish tag grows by cost / weight with each job that is claimed, which is
+called charging the tenant, and the tenant with the lowest tag goes next. The virtual time is the tag at which an idle
+tenant resumes. It has no row of its own: it is the highest value that any account of the job class has recorded.
 
-Fair queueing's virtual time has no row of its own: it is the latest that any account of the job class has recorded.
+Reading the queue takes no lock. Each tenant's claims are one transaction, which locks only that tenant's account and jobs.
+So dispatchers that read at the same moment may choose the same tenant. Each then claims that tenant's next jobs and
+charges the tenant for them, and the other tenants catch up afterwards.
 """
 
 import math
@@ -59,14 +62,17 @@ from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Account, Candidate, ClassQueue, Slots, TenantTurn
 
 AT_ONCE = 16  # max jobs that a dispatcher claims per poll
-FRONT = 1000  # jobs that are listed from the front of a long queue
-SAMPLED = 100  # behind the front, one in this many jobs of each tenant is listed
+# To estimate queue positions, a long queue is not read whole.
+FRONT = 1000  # this many jobs at the front are all read
+SAMPLED = 100  # behind them, one in this many jobs of each tenant is read
 
-ONE = literal_column("1", Integer)  # as a parameter, a limit makes PostgreSQL plan at each call
+ONE = literal_column("1", Integer)  # a literal for LIMIT: with a bound parameter, PostgreSQL would plan each call anew
 WEIGHT = func.coalesce(tenants.c.weight, 1.0)
 FINISH_TAG = func.coalesce(accounts.c.finish_tag, 0.0)
+# What a claim charges: the job's cost at its first attempt only, so that no tenant pays for a crashed worker.
 UNPAID = case((jobs.c.attempt == 0, jobs.c.cost), else_=0.0)  # no tenant pays for lost workers
-# The order of a tenant's jobs, as `Candidate` and the indexes of queued jobs have it.
+# The order in which a tenant's jobs are claimed. It must match `Candidate` and the indexes of queued jobs.
+# `rank` is a job's creation time, less a head start for its priority.
 ORDER: dict[JobClass, tuple[Column[Any], ...]] = {
     JobClass.INTERACTIVE: (jobs.c.rank, jobs.c.id),
     JobClass.BATCH: (jobs.c.deadline, jobs.c.rank, jobs.c.id),
@@ -75,6 +81,7 @@ ORDER: dict[JobClass, tuple[Column[Any], ...]] = {
 _of_class = accounts.c.job_class == bindparam("of_class")
 _start = bindparam("start", type_=Double[float]())
 _charge = bindparam("charge", type_=Double)
+# Charge an account: its finish tag becomes max(finish tag, start) + charge, and its virtual time never decreases.
 CHARGE = Upsert(
     accounts,
     lambda new: {
@@ -83,6 +90,7 @@ CHARGE = Upsert(
     },
     finish_tag=_start + _charge,
 )
+# When the queue runs empty, raise the virtual time to the highest finish tag (`tag`), so that all tenants start equal again.
 _last = select(accounts.c.tenant).where(_of_class, accounts.c.finish_tag == bindparam("tag")).limit(ONE)
 END_BUSY_PERIOD = (
     update(accounts)
@@ -92,7 +100,7 @@ END_BUSY_PERIOD = (
 
 
 class Waiting(NamedTuple):
-    """A queued job. The next one has position 1."""
+    """A queued job and its position in the queue. The job that is claimed next has position 1."""
 
     id: str
     tenant: str
@@ -101,7 +109,7 @@ class Waiting(NamedTuple):
 
 
 class Queues(NamedTuple):
-    """The front of each class's queue. `has_batches`: a batch has not ended."""
+    """The front of each job class's queue. `has_batches` says whether any batch is unfinished."""
 
     by_class: dict[JobClass, ClassQueue]
     has_batches: bool
@@ -118,7 +126,8 @@ def read_queues(
 ) -> Queues:
     """Return the front of each class's queue.
 
-    Candidates need no `missing` FAMILY.STAGE, and are of no tenant in `without`. A paused queue has none.
+    Jobs are left out if they need a stage in `missing` (named FAMILY.STAGE), or if their tenant is in `without`.
+    A paused queue offers no jobs.
     """
     queues: dict[JobClass, ClassQueue] = {}
     rows = connection.execute(_overview()).all()

@@ -17,15 +17,19 @@ from deployments.jobs.tenants import lock_tenant
 
 INPUT, OUTPUT = "batch", "batch_output"  # values of a file's `purpose`; any other value means media
 MAX_FILES = 10_000  # per tenant
-MONTH = 30 * 86_400  # max expiry in seconds that a client may ask for, and how long a batch with expiring results is stored
-FOREVER = 50 * 365 * 86_400  # seconds until "never": every file has an expiry time in the tables, and a batch's must fit 32 bits
+# In seconds: the longest expiry that a client may ask for, and how long a batch is stored if its results expire.
+MONTH = 30 * 86_400
+# The lifetime, in seconds, of a file that never expires. The tables need an expiry for every file, and
+# the column for the lifetime of a batch's results has only 32 bits.
+FOREVER = 50 * 365 * 86_400
 
+# True for a file that is the input of an unfinished batch.
 _is_read = select(batches.c.id).where(is_unended, batches.c.input_file == files.c.id).exists()
 
 
 @dataclass(frozen=True)
 class NewFile:
-    """A file whose content is stored. `lines` counts those that are not blank."""
+    """Describes a file whose content is already in the artifact store. `lines` counts its lines that are not blank."""
 
     id: str
     tenant: str
@@ -47,7 +51,7 @@ class File(NewFile):
         return round(self.expires_at - self.created_at) != FOREVER
 
 
-FILE = [files.c[field.name] for field in fields(File)]
+FILE = [files.c[field.name] for field in fields(File)]  # the columns to select for a File
 
 
 def new_file_id() -> str:
@@ -58,11 +62,14 @@ class FileStore:
     """Stores the files of all tenants. Methods raise NotFoundError for a file that has expired or is another tenant's."""
 
     def __init__(self, database: Database, *, max_bytes: int, has_retention: bool = False) -> None:
-        self.default_seconds = MONTH if has_retention else FOREVER  # for a file whose client names no time
+        self.default_seconds = MONTH if has_retention else FOREVER  # lifetime of a file whose client sets no expiry
         self._database, self._max_bytes = database, max_bytes
 
     def create(self, file: NewFile, kept_seconds: int) -> File:
-        """Add a file. Raises QuotaError for an upload beyond its tenant's limits; results count, but are never refused."""
+        """Add a file that expires after `kept_seconds`. Raises QuotaError for an upload beyond its tenant's limits.
+
+        A batch's output files count towards those limits too, but are never refused.
+        """
         with self._database.write() as connection:
             now = lock_tenant(connection, file.tenant)
             if file.purpose != OUTPUT:

@@ -24,12 +24,12 @@ from deployments.jobs.tables import (
     queued_at,
 )
 
-WAITING, GIVEN_UP = "waiting", "given_up"
-RECENT_SECONDS = 900  # the same window as the alert on failures
+WAITING, GIVEN_UP = "waiting", "given_up"  # the states of an undelivered webhook
+RECENT_SECONDS = 900  # how far back ended jobs are counted; the alert on failures uses the same window
 
 
 class ModelJobs(TypedDict):
-    """A model's live jobs, and those that have ended in the last 15 minutes."""
+    """Counts a model's queued and running jobs, and the jobs that have ended in the last 15 minutes."""
 
     queued: int
     in_progress: int
@@ -43,7 +43,7 @@ def no_jobs() -> ModelJobs:
 
 @dataclass(frozen=True)
 class Flow:
-    """The jobs of each family, those of batches too, and whether the queue is paused."""
+    """Holds the job counts of each model family, including batch jobs, and whether the queue is paused."""
 
     jobs: dict[str, ModelJobs]
     is_paused: bool
@@ -51,23 +51,19 @@ class Flow:
 
 @dataclass(frozen=True)
 class Gauges:
-    """Holds jobs by (family, status), the wait of each family's oldest queued job, webhooks by state, and the result cache's bytes.
+    """Holds the gauges' values. Batch jobs are counted only in `batch_lines`."""
 
-    `batch_lines` have no result yet; their jobs are not among the others. `file_bytes` are those of the batches' files.
-    `oldest_claimed` has the seconds since the first claim of each family's oldest claimed job.
-    """
-
-    jobs: dict[tuple[str, str], int]
-    oldest: dict[str, float]
-    webhooks: dict[str, int]
-    kept_bytes: int
-    batch_lines: int
-    file_bytes: int
-    oldest_claimed: dict[str, float]
+    jobs: dict[tuple[str, str], int]  # live jobs, by (family, status)
+    oldest: dict[str, float]  # seconds that the oldest queued job has waited, by family
+    webhooks: dict[str, int]  # undelivered webhooks, by state
+    kept_bytes: int  # size of the result cache
+    batch_lines: int  # lines of batches that have no result yet
+    file_bytes: int  # size of all files of the files API
+    oldest_claimed: dict[str, float]  # seconds since the oldest claimed job was first claimed, by family
 
 
 class GaugeReader:
-    """Counts rows in the database. Every count uses an index, so old jobs cost nothing."""
+    """Counts rows in the database. Every count uses an index, so old jobs do not slow it down."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -76,7 +72,7 @@ class GaugeReader:
         """Count jobs by the status that clients see."""
         family = jobs.c.family
         waiting = select(family, literal(QUEUED), func.count()).where(is_queued).group_by(family)
-        shown = case((jobs.c.begun, IN_PROGRESS), else_=QUEUED)
+        shown = case((jobs.c.begun, IN_PROGRESS), else_=QUEUED)  # a claimed job is shown as queued until a stage has begun
         claimed = select(family, shown, func.count()).where(is_claimed).group_by(family, jobs.c.begun)
         ends = (ended_jobs.c.family, ended_jobs.c.status)
         ended = select(*ends, func.count()).where(ends[1].in_((COMPLETED, FAILED))).group_by(*ends)

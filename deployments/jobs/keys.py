@@ -1,4 +1,8 @@
-"""Manage API keys and webhook secrets. The database has a keyed hash of each API key; webhook secrets are derived on demand."""
+"""Manage API keys and webhook secrets.
+
+Both depend on the pepper, a server-wide secret that is stored outside the database. The database has only a hash of each
+API key, keyed with the pepper. Webhook secrets are not stored: they are derived from the pepper on demand.
+"""
 
 import base64
 import hashlib
@@ -16,9 +20,9 @@ from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.tables import api_keys
 
-SECRET = re.compile(r"ap_[A-Za-z0-9_-]{43}")  # 256 bits
+SECRET = re.compile(r"ap_[A-Za-z0-9_-]{43}")  # the format of an API key: 256 random bits in Base64
 WEBHOOK_SECRET_PREFIX = "whsec_"
-PEPPER_BYTES = 32
+PEPPER_BYTES = 32  # min length of the pepper
 
 
 def webhook_secret(pepper: bytes, tenant: str) -> str:
@@ -40,7 +44,8 @@ class KeyRecord:
     revoked_at: float | None
 
 
-KEY = [api_keys.c[field.name] for field in fields(KeyRecord)]
+KEY = [api_keys.c[field.name] for field in fields(KeyRecord)]  # the columns to select for a KeyRecord
+# The conditions for a usable key: neither revoked nor expired.
 VALID = (
     api_keys.c.revoked_at.is_(None),
     or_(api_keys.c.expires_at.is_(None), api_keys.c.expires_at > Clock()),
@@ -48,7 +53,7 @@ VALID = (
 
 
 class KeyStore:
-    """API keys. The database alone reveals no key, and without the pepper nobody can check a guess."""
+    """Stores API keys as hashes. Someone who has only the database can neither read a key nor test a guess."""
 
     def __init__(self, database: Database, pepper: bytes) -> None:
         if len(pepper) < PEPPER_BYTES:

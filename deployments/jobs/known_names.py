@@ -9,7 +9,8 @@ from deployments.jobs.tables import api_keys, ended_jobs, jobs, tenants
 
 Kind = Literal["tenant", "key", "user", "model", "error"]
 
-# Small tables first. Usage records outlive jobs, and also an erased tenant.
+# The columns in which each kind of name may occur. Small tables come first, so that a search ends early.
+# `ended_jobs` has the usage records, which remain after their jobs are deleted and after their tenant is erased.
 COLUMNS: dict[Kind, tuple[Column[str], ...]] = {
     "tenant": (tenants.c.tenant, api_keys.c.tenant, jobs.c.tenant, ended_jobs.c.tenant),
     "key": (api_keys.c.id, jobs.c.key_id, ended_jobs.c.key_id),
@@ -20,7 +21,7 @@ COLUMNS: dict[Kind, tuple[Column[str], ...]] = {
 
 
 class KnownNames:
-    """Searches one tenant's records, or all. A query may read all usage records."""
+    """Searches the records of `tenant`, or of all tenants if it is None. A query can be slow: it may scan all usage records."""
 
     def __init__(self, database: Database, tenant: str | None = None) -> None:
         self._database = database

@@ -1,7 +1,10 @@
 """Record the locations in the artifact store where a crash could leave orphaned files, so that they can be cleaned up safely.
 
-A location is noted before a file is written ahead of its row, and when a row is deleted ahead of its file or of a late write.
-The hourly cleanup deletes orphans only at noted locations. Any other file may be the user's own, or newer than a restored backup.
+A location is a key or a key prefix. It is noted in the table `leftovers` in two cases: before a file is written whose
+database row does not exist yet, and when a row is deleted whose file still exists or may still be written.
+
+The hourly cleanup deletes orphans only at noted locations. Any other unknown file may be the user's own, or may belong
+to a job that is newer than a restored backup of the database.
 """
 
 from collections.abc import Collection
@@ -12,6 +15,7 @@ from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.tables import leftovers
 
+# Insert a location, or renew its time if it is noted already.
 NOTE = Upsert(leftovers, lambda new: {"noted_at": new.noted_at}, noted_at=Clock())
 
 
@@ -25,7 +29,7 @@ class Leftovers:
         """Note keys or prefixes, in the caller's transaction if it has one."""
         if locations:
             with self._database.write(lasts=False) as connection:
-                # In one order, so that two transactions do not deadlock.
+                # Sorted, so that two transactions lock the rows in the same order and cannot deadlock.
                 NOTE(connection, [{"location": location} for location in sorted(set(locations))])
 
     def find(self, locations: Collection[str]) -> set[str]:
@@ -38,13 +42,13 @@ class Leftovers:
             return connection.scalars(select(Clock())).one()
 
     def read_due(self, until: float, limit: int) -> list[str]:
-        """Return the oldest locations that were noted `until` that time."""
+        """Return up to `limit` locations that were last noted at or before the time `until`, the oldest first."""
         due = select(leftovers.c.location).where(leftovers.c.noted_at <= until).order_by(leftovers.c.noted_at).limit(limit)
         with self._database.read() as connection:
             return list(connection.scalars(due))
 
     def forget(self, locations: Collection[str], until: float) -> None:
-        """Delete notes, unless they were renewed after that time."""
+        """Delete the notes of these locations, except those that were renewed after the time `until`."""
         due = select(leftovers.c.location).where(leftovers.c.location.in_(locations), leftovers.c.noted_at <= until)
         in_order = due.order_by(leftovers.c.location).with_for_update()
         with self._database.write(lasts=False) as connection:

@@ -1,4 +1,9 @@
-"""Read queued and running ("live") jobs, and finished ones, for autoscaling, estimates and timelines."""
+"""Read queued and running ("live") jobs, and completed ones, for autoscaling, estimates and timelines.
+
+A job's `work` is a JSON text that lists its steps, each with its stage and its amount of compute (see `work.py`).
+A `deadline` is that of the job's batch, in Unix seconds, or None for a job outside a batch.
+While the queue is paused, waiting jobs and lines are left out.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -12,18 +17,23 @@ from deployments.jobs.records import COMPLETED, Job, StepReceipt
 from deployments.jobs.tables import batch_lines, batches, is_claimed, is_paused, is_queued, is_unended, jobs
 from deployments.jobs.transitions import JOB
 
+# Conditions: the job has never been claimed; its work is recorded, which older releases did not do.
 _is_new, _known = jobs.c.attempt == literal_column("0"), jobs.c.work.is_not(None)
 _started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress, jobs.c.deadline).where(_known)
+# The number of queued jobs that have never been claimed, grouped by family, work and deadline.
 _new = select(jobs.c.family, jobs.c.work, func.count(), jobs.c.deadline).where(is_queued, _is_new, _known, ~is_paused)
 NEW = _new.group_by(jobs.c.family, jobs.c.work, jobs.c.deadline)
+# For each deadline of a running batch: the lines that have no job yet, and the seconds that remain.
+# Such lines are either not read from the file yet, or deferred for a later try, which `place` 0 marks.
 _deferred = select(func.count()).where(batch_lines.c.batch == batches.c.id, batch_lines.c.place == 0).scalar_subquery()
 UNREAD = (
     select(batches.c.deadline, func.sum(batches.c.total - batches.c.taken + _deferred), batches.c.deadline - Clock())
     .where(is_unended, batches.c.outcome.is_(None), ~is_paused)
     .group_by(batches.c.deadline)
 )
-REQUEUED = _started.where(is_queued, ~_is_new, ~is_paused)
+REQUEUED = _started.where(is_queued, ~_is_new, ~is_paused)  # jobs that are queued again after an attempt
 CLAIMED = _started.where(is_claimed)
+# The latest jobs that were completed after the time `at`, up to `most` of them.
 COMPLETED_SINCE = (
     select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.completed_at)
     .where(jobs.c.completed_at > bindparam("at"), jobs.c.status == COMPLETED, _known)

@@ -15,8 +15,8 @@ from deployments.jobs.tables import outbox
 from deployments.telemetry.traces import job_context
 
 FIRST_WAIT, LONGEST_WAIT, GROWTH = 5.0, 3600.0, 3.0  # seconds between tries: 5, 15, 45 … 3600
-JITTER = 0.2
-LONGEST_ERROR = 1000  # characters
+JITTER = 0.2  # each wait varies randomly by up to this fraction
+LONGEST_ERROR = 1000  # max characters of a stored error
 
 
 @dataclass(frozen=True)
@@ -30,10 +30,11 @@ class Delivery:
     created_at: float
     tries: int  # this one included
     error: str | None  # the previous try's error
-    traceparent: str | None = None
+    traceparent: str | None = None  # the job's W3C trace context
 
 
 DELIVERY = [outbox.c[field.name] for field in fields(Delivery)]
+# Claim up to `most` due events: count a try, and postpone them by a lease of `seconds`, so that no other process sends them.
 _due = select(outbox.c.id).where(outbox.c.due_at <= Clock()).order_by(outbox.c.due_at, outbox.c.id).limit(bindparam("most"))
 TAKE = (
     update(outbox)
@@ -50,13 +51,13 @@ def announce(connection: Connection, ended: Iterable[Job]) -> None:
 
 
 class Outbox:
-    """Events to deliver; each is delivered at least once."""
+    """Stores the webhook events that are still to be delivered. Each is delivered at least once, unless it is given up."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
     def claim_deliveries(self, limit: int, lease_seconds: float) -> list[Delivery]:
-        """Claim deliveries that are due, oldest first. One without a result is due again when its lease has expired."""
+        """Claim the deliveries that are due, oldest first. If no outcome is reported within the lease, a delivery is due again."""
         with self._database.write() as connection:
             deliveries = [Delivery(*row) for row in connection.execute(TAKE, {"most": limit, "seconds": lease_seconds})]
         return sorted(deliveries, key=lambda delivery: (delivery.created_at, delivery.id))
@@ -66,9 +67,9 @@ class Outbox:
             connection.execute(delete(outbox).where(outbox.c.id == id))
 
     def undelivered(self, id: str, error: str, give_up_after: int, requested_pause: float = 0.0) -> None:
-        """Postpone an event, longer after each try, and at least by the seconds that its receiver has asked for.
+        """Record a failed try, and postpone the event with exponential backoff, by at least the receiver's `requested_pause`.
 
-        After `give_up_after` tries it is given up, and stays with its last error.
+        After `give_up_after` tries, the event is given up. Its row remains, with the last error.
         """
         with self._database.write() as connection:
             tries = connection.scalar(select(outbox.c.tries).where(outbox.c.id == id, outbox.c.due_at.is_not(None)))

@@ -1,4 +1,4 @@
-"""List and count the jobs of all tenants, and pause their queue."""
+"""List and count the jobs of all tenants for an operator, and pause or resume the queue."""
 
 from dataclasses import dataclass
 
@@ -17,17 +17,21 @@ from deployments.jobs.tables import is_claimed, is_failed, jobs, pause
 from deployments.jobs.tenants import HELD_TENANTS
 from deployments.jobs.transitions import JOB
 
+# Pause the queue. If it is paused already, the original time is kept.
 PAUSE = Upsert(pause, lambda new: {"since": pause.c.since}, since=Clock())
+# When the queue was paused (null if it is not), and the number of claimed jobs.
 TOTALS = select(
     select(pause.c.since).scalar_subquery(),
     select(func.count()).select_from(jobs).where(is_claimed).scalar_subquery(),
 )
+# Each tenant's numbers of queued and running jobs, the busiest tenant first.
 BY_TENANT = (
     select(jobs.c.tenant, *(func.count().filter(shown_status == each).label(each) for each in LIVE))
     .where(is_live)
     .group_by(jobs.c.tenant)
     .order_by(func.count().desc(), jobs.c.tenant)
 )
+# The number of failed jobs that can be retried, by model and error code, the most frequent first.
 _causes = select(jobs.c.family.label("model"), error_code.label("error"))
 _failed = _causes.where(is_failed, can_be_retried).subquery()
 BY_ERROR = select(_failed, func.count().label("jobs")).group_by(*_failed.c).order_by(func.count().desc(), *_failed.c)
@@ -51,17 +55,17 @@ class FailedJobs(TypedDict):
 
 @dataclass(frozen=True)
 class Overview:
-    """The state of the queue. The lists begin with the largest numbers."""
+    """The state of the queue. `tenants` and `failures` are sorted by their number of jobs, the largest first."""
 
-    paused_at: float | None
-    claimed: int
+    paused_at: float | None  # Unix time, or None if the queue is not paused
+    claimed: int  # the number of jobs that dispatchers hold
     tenants: list[TenantJobs]
     failures: list[FailedJobs]
-    held_tenants: list[str]
+    held_tenants: list[str]  # tenants whose `max_running` is 0, so that none of their jobs starts
 
 
 class Oversight:
-    """The queue as an operator sees it."""
+    """Reads and pauses the queue, across all tenants."""
 
     def __init__(self, database: Database) -> None:
         self._database = database

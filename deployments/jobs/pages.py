@@ -1,7 +1,7 @@
 """Read a tenant's jobs, files or batches page by page, in the order of their creation.
 
-A client continues `after` the last id that it got, which it may have deleted since. So a trigger
-notes the id and the creation time of each deleted row in `deleted_rows`, whoever deletes it.
+A client asks for the next page with a cursor: `after`, the id of the last row that it got. That row may have been
+deleted since. So a database trigger records the id and creation time of every deleted row in `deleted_rows`.
 """
 
 from collections.abc import Sequence
@@ -15,7 +15,8 @@ from deployments.jobs.db.database import Database
 from deployments.jobs.tables import deleted_rows
 
 CURSOR_DAYS = 7  # how long a deleted row's id still works as a cursor
-NOUNS = {"jobs": "video", "files": "file", "batches": "batch", "operator_acts": "act"}  # by table
+# What error messages call a row of each table.
+NOUNS = {"jobs": "video", "files": "file", "batches": "batch", "operator_acts": "act"}
 
 
 def read_page(
@@ -28,9 +29,10 @@ def read_page(
     limit: int,
     order: str,
 ) -> tuple[Sequence[Row[*tuple[Any, ...]]], bool]:
-    """Return a page of the wanted rows of a tenant (None: of all), and whether there are more.
+    """Return a page of the rows that the query `wanted` selects from `table`, and whether more follow.
 
-    Raises NotFoundError for an `after` that is unknown, or another tenant's.
+    `tenant` None means all tenants. `order` is "asc" or "desc".
+    Raises NotFoundError if the id `after` is unknown, or belongs to another tenant.
     """
     key = (table.c.created_at, table.c.id)
     is_falling = order == "desc"
@@ -45,7 +47,8 @@ def read_page(
 
 def purge_cursors(database: Database) -> None:
     """Forget the rows that were deleted more than CURSOR_DAYS ago."""
-    oldest = select(Clock() - CURSOR_DAYS * 86_400).scalar_subquery()  # once, so that the index serves
+    # A subquery is computed only once, so the index can be used.
+    oldest = select(Clock() - CURSOR_DAYS * 86_400).scalar_subquery()
     with database.write(lasts=False) as connection:
         connection.execute(delete(deleted_rows).where(deleted_rows.c.deleted_at < oldest))
 
@@ -55,7 +58,7 @@ def _is_of(table: Table, tenant: str | None) -> ColumnElement[bool]:
 
 
 def find_cursor(connection: Connection, table: Table, *, tenant: str | None, id: str) -> Row[float, str]:
-    """Return the place of a row, even a deleted one. Raises NotFoundError."""
+    """Return the sort key (creation time, id) of a row, even if the row was deleted. Raises NotFoundError."""
 
     def find_in(rows: Table) -> Select[float, str]:
         return select(rows.c.created_at, rows.c.id).where(rows.c.id == id, _is_of(rows, tenant))

@@ -13,26 +13,26 @@ MAX_RETENTION_SECONDS = 7 * 86_400.0  # max retention of failed and cancelled jo
 
 
 class Verdict(TypedDict):
-    """Holds what the moderator found in the texts and frames that it `checked`: each label's highest score, and the refused `subject`."""
+    """Holds the moderator's decision on a job's texts or frames."""
 
-    flagged: bool
-    subject: str | None
-    categories: list[str]
-    scores: dict[str, float]
-    checked: int
+    flagged: bool  # whether the content is refused
+    subject: str | None  # the name of the refused text or media, or None
+    categories: list[str]  # the reasons for the refusal
+    scores: dict[str, float]  # each label's highest score
+    checked: int  # the number of texts and frames that were checked
 
 
-# Keys in what a job shows.
+# Keys of `Job.shown`, the dict with the part of a request that clients see.
 FINISHED_FROM = "finished_from_video_id"
 EXTENDED_FROM = "extended_from_video_id"
-STREAM_BROKEN = "stream_broken"
+STREAM_BROKEN = "stream_broken"  # set if the final video no longer begins with what was streamed
 METADATA = "metadata"
 DEADLINE_SECONDS = "deadline_seconds"
-IS_PARTIAL = "is_partial"  # its request needs `allow_partial`; no response has this key
+IS_PARTIAL = "is_partial"  # set if the request needs `allow_partial`; this key is never sent to clients
 
 
 class AppliedLora(TypedDict):
-    """A LoRA that acted in a step. `transformer` says which of two it changed."""
+    """A LoRA that a step applied. For a model with two transformers, `transformer` says which one the LoRA changed."""
 
     name: str
     scale: float
@@ -40,30 +40,24 @@ class AppliedLora(TypedDict):
 
 
 class StepReceipt(TypedDict):
-    """Records a step in its job's row: the replica, how long it waited and ran, and on how many GPUs (0 for a CPU).
-
-    `queued_seconds` begin when all of its inputs are ready. `cache_hit` means that its result was cached, and nothing ran.
-    `run_seconds` are those on the device, and `host_seconds` those of work before and after.
-    `text`: what a language model wrote. `warning`: why the prompt stayed as it is. `verdict`: what the moderator found.
-    `shape`: the VideoShape of a file that another server made.
-    """
+    """Records in a job's row what one step took: its replica, its times and its GPUs."""
 
     step: str
     stage: str
     replica: str
-    queued_seconds: float
-    run_seconds: float
-    gpus: int
-    cache_hit: bool
+    queued_seconds: float  # from when all its inputs were ready until it started
+    run_seconds: float  # time on the device
+    gpus: int  # 0 on a CPU
+    cache_hit: bool  # its result was cached, so nothing ran
     attempt: int
-    host_seconds: NotRequired[float]
+    host_seconds: NotRequired[float]  # work on the host, before and after the device
     ended_at: NotRequired[float]  # by the replica's clock
-    text: NotRequired[str]
-    warning: NotRequired[str]
-    verdict: NotRequired[Verdict]
-    shape: NotRequired[dict[str, Any]]
+    text: NotRequired[str]  # what a language model wrote
+    warning: NotRequired[str]  # why the prompt was left unchanged
+    verdict: NotRequired[Verdict]  # the moderator's decision
+    shape: NotRequired[dict[str, Any]]  # the VideoShape of a file that another server made
     loras: NotRequired[list[AppliedLora]]
-    left_out: NotRequired[str]  # for `acceleration`
+    left_out: NotRequired[str]  # the computation that the step skipped, for a video's `acceleration`
     ranks: NotRequired[list[int]]  # the number of ranks in each sampler step
 
 

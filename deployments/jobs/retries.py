@@ -1,7 +1,7 @@
 """Return failed or cancelled jobs to the queue, under their own ids.
 
-Such a job still has its uploads and owns its results, so it resumes after its last stored step.
-It was admitted once, so no limit refuses it, and its cost counts once.
+A retried job still has its uploads and its cached step results, so it resumes after its last stored step.
+It has passed admission already, so no limit refuses it, and its cost is not charged again.
 """
 
 from collections.abc import Collection, Sequence
@@ -20,6 +20,7 @@ can_be_retried = and_(
     is_interactive,
     or_(jobs.c.expires_at.is_(None), jobs.c.expires_at > Clock()),
 )
+# Requeue the retryable jobs among `ids`, and clear what their earlier run has recorded.
 REVIVE = change(
     and_(jobs.c.id.in_(bindparam("ids", expanding=True)), can_be_retried),
     {
@@ -27,8 +28,8 @@ REVIVE = change(
         **dict.fromkeys(("started_at", "completed_at", "expires_at", "error")),
         "retried_at": Clock(),
         "not_before": Clock(),
-        "lost": 0,
-        "stages": [],  # `ended_steps` has counted these
+        "lost": 0,  # the count of attempts whose worker died
+        "stages": [],  # the receipts, which the analytics have recorded already
     },
 )
 RENAME_END = update(ended_jobs).where(ended_jobs.c.id == bindparam("old"))
@@ -44,9 +45,9 @@ def revive(connection: Connection, ids: Collection[str]) -> list[Job]:
 
 
 def _set_ends_aside(connection: Connection, revived: Sequence[Job]) -> None:
-    """Rename the jobs' rows in analytics, since every release records an end under the job's id.
+    """Rename the jobs' analytics rows to ID/VERSION, which frees each job's id for the row of its next ending.
 
-    The failure and its GPU seconds stay there. The cost moves to the next end.
+    The renamed row keeps the failure and its GPU seconds. Its cost becomes 0, since the next ending records the cost.
     """
     names = [{"old": job.id, "new": f"{job.id}/{job.version}"} for job in revived]
     connection.execute(RENAME_END.values(id=bindparam("new"), cost=0.0), names)

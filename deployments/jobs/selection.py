@@ -9,12 +9,15 @@ from deployments.jobs.records import FAILED, LIVE
 from deployments.jobs.store import shown_status
 from deployments.jobs.tables import is_claimed, is_failed, is_queued, jobs
 
-# PostgreSQL cannot read any field of a JSON text that contains \u0000 or a lone surrogate, as an error message may.
+# `error_code` is the SQL expression for the code in a job's JSON error. PostgreSQL refuses to read any field of a JSON text
+# that contains \u0000 or a lone surrogate, as an error message may. So all \u escapes are replaced first.
 _error_text = func.replace(cast(jobs.c.error, Text), "\\u", "\\n")
 _error = type_coerce(cast(_error_text, Text().with_variant(JSON(), "postgresql")), JSON)
 error_code = _error["code"].as_string()
-# Live jobs come from their two partial indexes. A page in the order of creation ends at the oldest
-# of them, or it would read all ended jobs. "+ 0" keeps that minimum from reading them instead.
+# `is_live` is the condition "queued or running", written so that the database never scans the ended jobs:
+# - The ids come from the two partial indexes, of queued and of claimed jobs.
+# - The bound on `created_at` stops a scan in creation order at the oldest live job.
+# - "+ 0" keeps the database from computing that minimum with the index of all jobs.
 _ages = select(jobs.c.id, jobs.c.created_at).correlate(None)
 _live = _ages.where(is_queued).union_all(_ages.where(is_claimed)).subquery().c
 is_live = and_(
@@ -25,29 +28,25 @@ is_live = and_(
 
 @dataclass(frozen=True)
 class Selection:
-    """Holds filters for the jobs of all tenants. None matches any value.
-
-    `status` is the one that clients see. `since` and `until`, which is excluded, limit the time at
-    which a job ended, or at which a live job was created. `id` is the beginning of an id.
-    `confirmed` are the jobs and batches that a person has agreed to: no other is selected.
-    """
+    """Holds filters for the jobs of all tenants. A filter that is None matches any job."""
 
     ids: Sequence[str] | None = None
-    id: str | None = None
+    id: str | None = None  # a prefix of the job's id
     tenant: str | None = None
-    key: str | None = None
+    key: str | None = None  # the id of an API key
     user: str | None = None
     model: str | None = None
     pipeline: str | None = None
-    status: str | None = None
-    error: str | None = None
+    status: str | None = None  # the status that clients see
+    error: str | None = None  # an error code
+    # A range of Unix times, without `until` itself. It applies to an ended job's end, and to a live job's creation.
     since: float | None = None
     until: float | None = None
-    confirmed: Sequence[str] | None = None
+    confirmed: Sequence[str] | None = None  # ids of the jobs and batches that a person has confirmed; no others are selected
 
     @property
     def names_only_owners(self) -> bool:
-        """Return whether this is all the work of a tenant, of a key, or of everyone."""
+        """Return whether the only filters are `tenant` and `key`, so that all of their work is selected."""
         return self == Selection(tenant=self.tenant, key=self.key, confirmed=self.confirmed)
 
     def condition(self) -> ColumnElement[bool]:

@@ -12,7 +12,7 @@ LOST = "lost"  # outcome of an attempt whose job another dispatcher has taken ov
 
 
 def record_job(job: Job) -> None:
-    """Record the span of a job that has ended, from its creation on. A job that is cancelled twice sends the same span twice."""
+    """Record the span of an ended job, from its creation to its end. Cancelling a job twice records the same span twice."""
     context = job_context(job.traceparent, job.id)
     if context is None or not is_recorded(context) or job.completed_at is None:
         return

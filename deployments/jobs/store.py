@@ -1,4 +1,8 @@
-"""Query and change jobs through `JobStore`, the interface for the rest of the server. Each method is one transaction."""
+"""Query and change jobs through `JobStore`, the interface for the rest of the server. Each method is one transaction.
+
+A dispatcher holds a running job by a claim: the job's id, attempt and owner. HELD is the SQL condition that a claim is
+still valid. The statements are built once, at import, because building one takes longer than running it.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal
@@ -39,26 +43,34 @@ from deployments.jobs.transitions import HELD, JOB, WAITING, apply, change, end,
 from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Slots, TenantTurn, choose_turns
 
+# The status that clients see: a claimed job counts as queued until a stage has begun.
 shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # as `Job.shown_status`
 MAX_PARAMETERS = 10_000  # per statement; SQLite allows 32,766
+# The values for a failed job, which expires after `kept_seconds`.
 _after_keeping = Clock() + bindparam("kept_seconds", type_=Double)
 FAILURE = {"status": FAILED, "expires_at": _after_keeping}
 
+# Building blocks: the time `seconds` from now; the job is among `ids`; a claim's columns; the job is held by one of `claims`.
 _in_seconds, _among = Clock() + bindparam("seconds", type_=Double), jobs.c.id.in_(bindparam("ids", expanding=True))
 _claim = jobs.c.id, jobs.c.attempt, jobs.c.owner
-_all_held = and_(_among, tuple_(*_claim).in_(bindparam("claims", expanding=True)), jobs.c.status == IN_PROGRESS)  # ids: for the index
+# `ids` lets the database use its index.
+_all_held = and_(_among, tuple_(*_claim).in_(bindparam("claims", expanding=True)), jobs.c.status == IN_PROGRESS)
 GET, GET_ALL = select(*JOB).where(jobs.c.id == bindparam("job")), select(*JOB).where(_among)
 VERSIONS = select(jobs.c.id, jobs.c.version).where(_among)
 STATUSES = select(jobs.c.id, jobs.c.status).where(_among)
 IS_PAUSED = select(is_paused)
 IS_HELD = select(jobs.c.id).where(HELD)
-RENEW = update(jobs).where(_all_held).values(lease_until=_in_seconds).returning(*_claim)
+RENEW = update(jobs).where(_all_held).values(lease_until=_in_seconds).returning(*_claim)  # extend the leases of held jobs
+# Lock the held jobs, skipping any that another transaction has locked.
 LOCK_HELD = select(*_claim, jobs.c.watched).where(_all_held).with_for_update(skip_locked=True)
 WRITE_PROGRESS = update(jobs).where(HELD).values(version=jobs.c.version + 1, begun=True)
-WATCH = update(jobs).where(jobs.c.id == bindparam("job")).values(watched=True)
+WATCH = update(jobs).where(jobs.c.id == bindparam("job")).values(watched=True)  # note that a client wants previews
+# CHANGE sets any columns of a held job. RELEASE requeues it, to be claimed again after `seconds`.
 CHANGE, RELEASE = change(HELD, {}), change(HELD, {**WAITING, "not_before": _in_seconds})
-_retained = func.coalesce(jobs.c.deadline, Clock()) + bindparam("seconds", type_=Double)  # a batch's videos outlast the batch
+# When a completed video expires: `seconds` after now, or after its batch's deadline, so that it outlasts the batch.
+_retained = func.coalesce(jobs.c.deadline, Clock()) + bindparam("seconds", type_=Double)
 FINISH, FAIL = ending(HELD, {"status": COMPLETED, "expires_at": _retained}), ending(HELD, FAILURE)
+# Claimed jobs whose dispatcher has not renewed its lease in time.
 LEASE_EXPIRED = select(jobs.c.id).where(is_claimed, jobs.c.lease_until < Clock()).with_for_update(skip_locked=True)
 
 
@@ -66,7 +78,8 @@ class JobStore:
     """Stores the jobs of all tenants, for any number of threads and processes.
 
     Methods that take a claim return the changed job. They change nothing, and return None or False, if the claim has been lost.
-    With `retention_hours`, failed and cancelled jobs expire as videos do, since they have uploads; after a week at the latest.
+    With `retention_hours`, failed and cancelled jobs expire too, since their uploads take space. They expire after that
+    time or after a week, whichever is shorter.
     """
 
     def __init__(self, database: Database, limits: QueueArgs, *, retention_hours: float | None = None) -> None:

@@ -31,13 +31,14 @@ from sqlalchemy import (
 from deployments.jobs.records import FAILED, FINAL, LIVE
 from deployments.scheduling.job_priority import JobClass
 
+# Naming patterns for primary keys, indexes and check constraints.
 NAMES = {"pk": "pk_%(table_name)s", "ix": "ix_%(table_name)s_%(column_0_N_name)s", "ck": "ck_%(table_name)s_%(constraint_name)s"}
-UNSTORABLE = re.compile("[\0\ud800-\udfff]")
+UNSTORABLE = re.compile("[\0\ud800-\udfff]")  # NUL and lone surrogates, which databases refuse in text
 metadata = MetaData(naming_convention=NAMES)
 
 
 class Real(TypeDecorator[float]):
-    """A float column. SQLite's RETURNING gives 1.0 back as the integer 1."""
+    """A float column that always reads as a float. SQLite's RETURNING would give 1.0 back as the integer 1."""
 
     impl = Double
     cache_ok = True
@@ -47,7 +48,10 @@ class Real(TypeDecorator[float]):
 
 
 class Words(TypeDecorator[str]):
-    """A text column for any input, such as an id in a URL. Characters that databases refuse are replaced, so such a text matches no row."""
+    """A text column that accepts any string, such as an id from a URL.
+
+    Characters that databases refuse are replaced. A lookup with such a character then finds no row, instead of failing.
+    """
 
     impl = Text
     cache_ok = True
@@ -56,10 +60,11 @@ class Words(TypeDecorator[str]):
         return None if value is None else UNSTORABLE.sub("\N{REPLACEMENT CHARACTER}", value)
 
 
-# Ordered by bytes on both databases, so that the keys with a prefix are a range.
+# A text column for storage keys. Both databases sort it by bytes, so that the keys with one prefix form a range.
 _PATH = Text().with_variant(Text(collation="C"), "postgresql")
 
-# Heartbeats update rows all the time. Free space in each page lets PostgreSQL do this without touching indexes; vacuum runs early.
+# PostgreSQL options for a table whose rows heartbeats update all the time. Free space in each page lets an update leave the
+# indexes alone, and vacuum runs early.
 _BUSY = {"fillfactor": "70", "autovacuum_vacuum_scale_factor": "0.02"}
 
 jobs = Table(
@@ -74,20 +79,20 @@ jobs = Table(
     Column("started_at", Real),
     Column("completed_at", Real),
     Column("expires_at", Real),
-    Column("record", JSON, nullable=False),
-    Column("shown", JSON, nullable=False),
-    Column("cost", Real, nullable=False),
+    Column("record", JSON, nullable=False),  # the stored request
+    Column("shown", JSON, nullable=False),  # the part of the request that clients see
+    Column("cost", Real, nullable=False),  # predicted compute
     Column("priority", Integer, nullable=False),
-    Column("rank", Real, nullable=False),  # created_at less the head start of its priority: the order within a tenant
-    Column("not_before", Real, nullable=False),
+    Column("rank", Real, nullable=False),  # the order within a tenant: `created_at`, less a head start for priority
+    Column("not_before", Real, nullable=False),  # the job is not claimed before this time
     Column("attempt", Integer, nullable=False),
-    Column("lost", Integer, nullable=False),  # attempts that ended with their worker
-    Column("owner", Words),
+    Column("lost", Integer, nullable=False),  # attempts whose worker died
+    Column("owner", Words),  # the dispatcher that has claimed the job
     Column("lease_until", Real),
-    Column("begun", Boolean, nullable=False),
+    Column("begun", Boolean, nullable=False),  # whether a stage has started in this attempt
     Column("fingerprint", Words),
     Column("progress", JSON, nullable=False),
-    Column("stages", JSON, nullable=False),
+    Column("stages", JSON, nullable=False),  # the receipts of its finished steps
     Column("error", JSON(none_as_null=True)),
     Column("output", JSON(none_as_null=True)),
     Column("remixed_from", Words),

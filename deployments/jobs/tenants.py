@@ -11,7 +11,7 @@ from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.tables import api_keys, tenants
 
 LARGEST = 2**31 - 1  # the largest value of an integer column
-TICK = 1e-6  # min seconds between two creation times of a tenant, so that no two are equal
+TICK = 1e-6  # min seconds between the creation times of two rows of one tenant, so that no two are equal
 
 
 @dataclass(frozen=True)
@@ -19,23 +19,27 @@ class Tenant:
     """The settings of one tenant; None means the default of `QueueArgs`."""
 
     tenant: str
-    weight: float | None = None
+    weight: float | None = None  # its share of the replicas, relative to other tenants
     max_queued: int | None = None
     max_running: int | None = None
     max_cost_per_day: float | None = None
 
 
 TENANT = [tenants.c[name] for name in Tenant.__dataclass_fields__]
+# Insert or replace a tenant's settings.
 PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT})
+# The tenant's next creation time: now, but at least one TICK after its previous one.
 NEXT_TIME = {"last_created_at": later(tenants.c.last_created_at + TICK, Clock())}
+# Lock the tenant's row by writing that time into it. The row is created if it is missing.
 LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), last_created_at=Clock())
+# Tenants that an operator has stopped from running jobs.
 HELD_TENANTS = select(tenants.c.tenant).where(tenants.c.max_running == 0)
 
 
 def lock_tenant(connection: Connection, tenant: str) -> float:
-    """Lock a tenant until the commit, and return a creation time later than all of its others.
+    """Lock a tenant's row until the commit. Return a creation time that is later than all of the tenant's earlier ones.
 
-    So its limits are exact, and nothing new appears behind a page that it has listed.
+    The lock makes the tenant's limits exact. The rising times ensure that a client who lists page by page misses no row.
     """
     return LOCK(connection, {"tenant": tenant}).scalar_one()
 

@@ -1,4 +1,8 @@
-"""Find and delete the rows that name a tenant or its end users, for an erasure request. `deployments/erasure.py` sets the order."""
+"""Find and delete the rows that name a tenant or its end users, for an erasure request.
+
+"Traces" here means the data that they have left in the database; this module has nothing to do with tracing.
+`deployments/erasure.py` decides the order of the deletions.
+"""
 
 import re
 from collections import defaultdict
@@ -30,6 +34,7 @@ from deployments.jobs.tables import (
 ERASED = "(erased)"  # replaces an end user's name in the audit log
 DIGEST = re.compile(r'"([0-9a-f]{64})"')  # an upload's SHA-256 in a stored request
 ROWS_AT_ONCE = 500
+# The tables from which a tenant's rows are deleted last, after its jobs, batches and files.
 OF_TENANT = (outbox, api_keys, spending, accounts, deleted_rows, tenants)
 
 
@@ -71,11 +76,11 @@ class Traces:
         return found
 
     def read_ended(self, users: Collection[str]) -> dict[str, str]:
-        """Return the end user of each job in their usage records, which outlive the jobs."""
+        """Return the end user by job id, for all ended jobs of `users`. This reads the usage records, which outlive the jobs."""
         theirs = select(ended_jobs.c.id, ended_jobs.c.end_user)
         theirs = theirs.where(ended_jobs.c.tenant == self._tenant, ended_jobs.c.end_user.in_(users))
         with self._database.read() as connection:
-            # The earlier ends of a retried job are ID/VERSION.
+            # The rows of a retried job's earlier endings have the id ID/VERSION.
             return {end.partition("/")[0]: user for end, user in connection.execute(theirs)}
 
     def read_files(self) -> list[File]:

@@ -1,10 +1,11 @@
 """Change a job's status, each time with one UPDATE that only works while the dispatcher's claim holds.
 
-    A claim makes a job `in_progress`. It then finishes, fails or is cancelled; an operator may retry the last two (`retries.py`).
-    Release, retry and reap return a claimed job to the queue instead.
+A claim makes a job `in_progress`. The job then completes, fails or is cancelled. It goes back to the queue instead if
+its dispatcher releases or retries it, or if its lease expires. An operator may requeue a failed or cancelled job too
+(`retries.py`).
 
-`store.py` has a method for each, and `claims.py` chooses the job that is claimed. If a row has another attempt, owner or status than the
-claim, the UPDATE matches nothing, and its caller knows that the job is lost.
+`store.py` has a method for each of these changes, and `claims.py` chooses the job to claim. If a row has another attempt,
+owner or status than the claim, the UPDATE matches nothing, and so the dispatcher learns that it has lost the job.
 """
 
 from dataclasses import fields
@@ -20,8 +21,9 @@ from deployments.jobs.records import IN_PROGRESS, QUEUED, Claim, Job
 from deployments.jobs.tables import jobs
 
 COLUMNS = {"receipts": "stages", "workers_lost": "lost"}  # the job's fields whose columns have other names
+# The columns to select for a Job, in the order of its fields.
 JOB = [jobs.c[COLUMNS.get(field.name, field.name)].label(field.name) for field in fields(Job)]
-# A job that waits again keeps the receipts of what is done, which a later attempt need not do again.
+# The values for a job that goes back to the queue. It keeps the receipts of its finished steps, which need not run again.
 WAITING: dict[str, Any] = {"status": QUEUED, "owner": None, "lease_until": None, "begun": False, "progress": {}}
 # The condition that a claim still holds. Its parameters come from `named`.
 HELD = and_(
@@ -33,19 +35,21 @@ HELD = and_(
 
 
 def named(claim: Claim) -> dict[str, Any]:
+    """Return a claim as the parameters of HELD."""
     return {"job": claim.id, "of_attempt": claim.attempt, "of_owner": claim.owner}
 
 
 def change(where: ColumnElement[bool], values: dict[str, Any]) -> ReturningUpdate[Any]:
-    """Build an UPDATE with a new version, so that clients who watch the job are told. Parameters with a column's name set it too.
+    """Build an UPDATE that sets `values` and raises the job's version, by which watching clients notice the change.
 
-    Building takes several times as long as running: what every job needs is built once, at the import.
+    When the statement runs, any parameter that is named like a column sets that column too.
+    Building a statement takes several times as long as running it, so callers build the frequent ones at import.
     """
     return update(jobs).where(where).values(version=jobs.c.version + 1, **values).returning(*JOB)
 
 
 def ending(where: ColumnElement[bool], values: dict[str, Any]) -> ReturningUpdate[Any]:
-    """Build an UPDATE for `end`."""
+    """Build an UPDATE that ends a job: it also sets the end time and clears the lease. Run it with `end`."""
     return change(where, {"completed_at": Clock(), "lease_until": None, **values})
 
 

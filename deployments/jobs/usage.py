@@ -19,6 +19,7 @@ from deployments.jobs.records import FINAL
 from deployments.jobs.tables import api_keys, ended_jobs, ended_steps
 
 MAX_ROWS = 100_000  # per report, since it is held in memory
+# The names that a report can be grouped or filtered by, each with its column.
 GROUPS = {
     "tenant": ended_jobs.c.tenant,
     "key": ended_jobs.c.key_id,
@@ -26,8 +27,8 @@ GROUPS = {
     "model": ended_jobs.c.family,
     "day": ended_jobs.c.day,
 }
-AMOUNTS = ("cost", "replica_seconds", "gpu_seconds")
-DECIMALS = 6
+AMOUNTS = ("cost", "replica_seconds", "gpu_seconds")  # the fields that are summed
+DECIMALS = 6  # amounts are rounded to this many decimals
 
 
 class UsageRow(TypedDict):
@@ -42,6 +43,7 @@ class UsageRow(TypedDict):
     completed: int
     failed: int
     cancelled: int
+    # In thousands of tokens that pass through a network, weighted by the network's cost.
     cost: Annotated[float, Field(description="Predicted work; of cancelled jobs the part done.")]
     replica_seconds: float
     gpu_seconds: float
@@ -50,7 +52,7 @@ class UsageRow(TypedDict):
 
 @dataclass(frozen=True)
 class UsageQuery:
-    """A period, whose `until` is excluded. `group_by` and `filters` use the names of GROUPS."""
+    """Asks for the usage from `since` up to `until` (excluded), in Unix seconds. `group_by` and `filters` use the keys of GROUPS."""
 
     since: float
     until: float

@@ -1,4 +1,8 @@
-"""Describe the work of a plan, step by step, and serialize it for a job's row. The capacity planner and autoscaling use its units."""
+"""Describe how much compute each step of a plan needs, and serialize that for a job's row.
+
+The capacity planner and autoscaling use these amounts. A step's "place" is the stage that runs it: STAGE for a stage of
+the plan's own family, and FAMILY.STAGE for a stage of another family.
+"""
 
 import json
 from dataclasses import dataclass
@@ -8,14 +12,14 @@ from aiprod_components.plan import Plan, Step, split_place
 
 @dataclass(frozen=True)
 class Task:
-    """The work of one step. `inputs` are positions of other tasks in the graph."""
+    """The compute that one step needs."""
 
     step: str
     family: str
     stage: str
-    units: float
-    inputs: tuple[int, ...]
-    input_bytes: int
+    units: float  # tokens * network calls * the cost of a token relative to the denoiser's
+    inputs: tuple[int, ...]  # indexes into `Graph.tasks` of the steps whose results this step takes
+    input_bytes: int  # total size of those results
 
     @property
     def deployment(self) -> str:
@@ -56,5 +60,5 @@ def from_text(family: str, text: str) -> tuple[Task, ...]:
 
 
 def mark_of(place: str) -> str:
-    """Return what a row's text contains if, and only if, a task has this place: STAGE in the job's own family, else FAMILY.STAGE."""
+    """Return a substring that the result of `to_text` contains exactly if one of its tasks has this place. SQL searches for it."""
     return f'",{json.dumps(place)},'

@@ -34,24 +34,28 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-# Files beside the config. To learn why the start is stuck, the parent process creates the first and reads the second.
+# Two files in the config's folder. To ask why the start is stuck, the parent process creates QUESTION. This process
+# then writes the answer into REASON.
 QUESTION, REASON = "question", "reason"
-LOGS = "logs"  # also beside the config: a link to Ray's logs, once Ray runs
-FITTING = "name a config that fits this machine, or have one made with: aiprod serve --model NAME --weights FOLDER"
+LOGS = "logs"  # also in the config's folder: a symlink to Ray's logs, once Ray runs
+# Advice for error messages: the config needs more resources than the machine has; the start is stuck for no known cause.
+DOES_NOT_FIT_HINT = "name a config that fits this machine, or have one made with: aiprod serve --model NAME --weights FOLDER"
 BUSY = "if the machine is busy or short of memory, stop other programs and start again"
+# Where Prometheus looks for the addresses of Ray's metrics. Ray's own file is in a private folder, so it is copied here.
 TARGETS = Path("/tmp/ray/prom_metrics_service_discovery.json")
-TARGETS_SECONDS = 5.0  # how often TARGETS is copied: as often as Ray writes it
-STARTS = 3  # attempts to start Ray: a raylet gives up when its agents take more than 15 s to start, as on a busy machine
+TARGETS_SECONDS = 5.0  # interval of that copying, the same at which Ray writes its file
+START_ATTEMPTS = 3  # attempts to start Ray: a raylet gives up when its agents take more than 15 s to start, as on a busy machine
 
 
 def start_ray(folder: Path | None = None, *, dashboard: bool = False, **options: Any) -> Path:
-    """Start a cluster, and return the folder of its logs. The dashboard adds ten processes.
+    """Start a cluster, and return the folder of its logs. `dashboard` starts Ray's dashboard, which adds ten processes.
 
-    Ray's files lie in `folder`, which needs a short path; None leaves them at Ray's usual place.
+    Ray's temporary files go into `folder`, whose path must be short. With None, they go to Ray's default location.
     """
     environment = {} if folder is None else {"RAY_TMPDIR": str(folder)}
     if dashboard:
-        # Its server asks the clouds' metadata addresses, even without usage statistics. A proxy that refuses keeps that on this machine.
+        # The dashboard probes the cloud providers' metadata addresses, even with usage statistics off. Point its HTTP proxy
+        # at a closed local port, so that those requests never leave this machine.
         proxy = {"http_proxy": f"http://{LOOPBACK}:{_closed_socket().getsockname()[1]}", "no_proxy": f"{LOOPBACK},localhost"}
         own = {name: os.environ.get(name, os.environ.get(name.upper(), "")) for name in proxy}
         options["runtime_env"] = {"env_vars": own}  # workers keep the user's proxy
@@ -59,12 +63,12 @@ def start_ray(folder: Path | None = None, *, dashboard: bool = False, **options:
     options |= {"include_dashboard": True} if dashboard else without_dashboard()
     with _inherited(environment):
         context = _init_ray(options)
-    if not dashboard:
+    if not dashboard:  # store an empty dashboard address, so that Ray Train does not wait for one
         ray_internals.kv_put.load()(ray_internals.dashboard_key, "", namespace=ray_internals.dashboard_key)
     return Path(context.address_info["session_dir"]) / "logs"
 
 
-def _init_ray(options: Mapping[str, Any], starts: int = STARTS) -> Any:
+def _init_ray(options: Mapping[str, Any], starts: int = START_ATTEMPTS) -> Any:
     import ray
 
     try:
@@ -78,7 +82,7 @@ def _init_ray(options: Mapping[str, Any], starts: int = STARTS) -> Any:
 
 
 def make_job_config() -> "JobConfig":
-    """Return a job whose workers import nothing from the current folder, where a user's module could hide ours or a library's."""
+    """Return Ray's job config, with which workers import nothing from the current folder: a user's module there could shadow ours."""
     from ray.job_config import JobConfig
 
     options: dict[str, Any] = {ray_internals.without_current_folder: True}
@@ -228,7 +232,7 @@ def main() -> None:
         if "--dashboard" in options:
             threading.Thread(target=_share_targets, args=[logs.parents[1] / TARGETS.name], daemon=True).start()
         if errors := list(lacking_resources(ServeConfig(settings), ray.cluster_resources())):
-            _write_reason(beside, f"{'; '.join(errors)}; {FITTING}")
+            _write_reason(beside, f"{'; '.join(errors)}; {DOES_NOT_FIT_HINT}")
             sys.exit("; ".join(errors))
         wait_for_worker(logs)
         with without_gc():

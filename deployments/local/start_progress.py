@@ -1,7 +1,7 @@
 """Tell `aiprod serve` that a replica is still making progress with loading, by touching a file.
 
-The libraries that fetch, read, convert and compile report no progress, but all move data through disk or memory, so
-that is measured. CPU time would not do: a thread that waits for a hung GPU spins.
+The libraries that download, read, convert and compile weights report no progress. But they all move data through disk or
+memory, so this module measures that. CPU time would be a bad sign of progress: a thread that waits for a hung GPU spins.
 """
 
 import os
@@ -13,9 +13,9 @@ from contextlib import contextmanager, suppress
 from aiprod_components.files.digests import hashed_bytes
 
 PROGRESS_FILE = "AIPROD_START_PROGRESS"  # the environment variable with the file's path
-SECONDS = 5.0
+SECONDS = 5.0  # interval between two measurements
 MIN_BYTES = 2_000_000  # bytes per interval that count as progress; a waiting process moves fewer
-BLOCK = 512  # bytes per block, the unit in which the system counts reads and writes
+BLOCK_BYTES = 512  # bytes per block, the unit in which the system counts reads and writes
 
 
 @contextmanager
@@ -40,11 +40,12 @@ def reporting_progress() -> Iterator[None]:
 
 
 def _moved_bytes() -> int:
+    """Estimate the bytes that this process has moved so far: newly touched memory pages, disk I/O, and hashed files."""
     used = resource.getrusage(resource.RUSAGE_SELF)
     pages = used.ru_minflt + used.ru_majflt
-    return pages * resource.getpagesize() + (used.ru_inblock + used.ru_oublock) * BLOCK + hashed_bytes()
+    return pages * resource.getpagesize() + (used.ru_inblock + used.ru_oublock) * BLOCK_BYTES + hashed_bytes()
 
 
 def _report() -> None:
-    with suppress(KeyError, OSError):  # nobody waits for this start
+    with suppress(KeyError, OSError):  # the variable or the file is missing, so no `aiprod serve` is waiting
         os.utime(os.environ[PROGRESS_FILE])

@@ -1,7 +1,7 @@
 """Find the error that ended a Ray worker, in the logs of a cluster on this machine.
 
-Ray reports only that a worker died, or after minutes that none registered. A worker writes to the
-raylet's stderr until it has registered, and then to a file of its own.
+Ray reports only that a worker died, or after minutes that no worker has registered. So the error is read from the logs.
+A worker writes to the raylet's stderr until it has registered, and then to its own file.
 """
 
 import re
@@ -10,8 +10,9 @@ from typing import Any
 
 from aiprod_components.errors import ConfigError
 
-# A traceback that begins in the worker's script was not caught by anything.
+# Matches the traceback of an uncaught exception, which begins in the worker's script. The group is its last line.
 UNCAUGHT = re.compile(r'^  File ".*_worker\.py", line \d+, in <module>\n(?: .*\n)*(\S.*)\n', re.MULTILINE)
+# Matches a crash of the interpreter, such as a segfault. The groups are the message and the innermost frame.
 FATAL = re.compile(r"^Fatal Python error: (.+)\n(?:\n.*most recent call first.*\n +(File .+))?", re.MULTILINE)
 
 

@@ -23,7 +23,7 @@ from deployments.scheduling.job_priority import JobPriority
 from deployments.storage.artifacts import ArtifactStore, file_key
 from deployments.telemetry.setup import start
 
-Items = Iterator[tuple[str, Item]]  # texts or images, each with the name that messages give it
+Items = Iterator[tuple[str, Item]]  # texts or images, each with its name for error messages
 
 MAX_REMEMBERED = 4096  # scores that are cached for retries
 
@@ -32,13 +32,14 @@ class Moderator(Stoppable):
     """Runs the moderation steps of a plan, as a stage runs the other steps. It only reports: the dispatcher ends a refused job."""
 
     def __init__(self, args: ApiArgs) -> None:
-        start()
+        start()  # this process's telemetry
         assert args.moderation is not None, "without moderation the graph has no moderator"
-        self._per_second = args.moderation.frames_per_second
+        self._per_second = args.moderation.frames_per_second  # frames to check per second of video
         self._artifacts = ArtifactStore(args.artifacts_url)
         self._replica = replica_id()
         given = {"text": args.moderation.text, "pictures": args.moderation.pictures}
         self._scorers = {kind: make_scorer(each, kind) for kind, each in given.items() if each is not None}
+        # A Gate is a semaphore that tenants share fairly. It limits the concurrent calls to a scorer.
         self._gates = {kind: Gate(scorer.at_once) for kind, scorer in self._scorers.items()}
         self._remembered: dict[Hashable, Scores] = {}
 
@@ -53,8 +54,12 @@ class Moderator(Stoppable):
         return await self._check(self._frames(preview), priority, step=None)
 
     async def run(self, order: Order, /, **inputs: Sealed) -> Sealed:
-        """Return the file that was checked, with the verdict in its receipt. Raises ModeratorError where there is no verdict."""
+        """Run a moderation step. Return the checked file, if any, with the verdict in its receipt.
+
+        Raises ModeratorError if no verdict can be reached.
+        """
         began = time.time()
+        # Unpack the results of earlier steps, and put them into the call's arguments.
         call = cast(CheckRequest | CheckFrames, fill(order.call, {name: sealed.open() for name, sealed in inputs.items()}))
         file = call.file if isinstance(call, CheckFrames) else ""
         items = self._request_items(call) if isinstance(call, CheckRequest) else self._frames(file)
@@ -77,7 +82,10 @@ class Moderator(Stoppable):
         return Sealed.of(file, receipts=(receipt,))
 
     async def _check(self, items: Items, priority: JobPriority, *, step: tuple[str, str] | None) -> Verdict:
-        """Score items until one is refused. They are decoded one at a time. `step` has its job's id and its name."""
+        """Decode and score the items one at a time, and stop at the first that is refused.
+
+        `step` is (job id, step name), under which scores are cached for a retry. None turns that off.
+        """
         checked = 0
         highest: dict[str, float] = {}
         while (named := await asyncio.to_thread(next, items, None)) is not None:

@@ -25,7 +25,8 @@ log = logger(__name__)
 
 Item = str | Image.Image
 
-HUNG_TIMEOUTS = 10  # a classifier is hung after this many times `timeout_s`: it may share its cores or its GPU with stages
+# A classifier counts as hung after this many times `timeout_s`. That is generous, since it may share its cores or GPU with stages.
+HUNG_TIMEOUTS = 10
 NO_CREDIT = b"insufficient_quota"  # OpenAI's code for a 429 that waiting does not fix
 
 
@@ -39,6 +40,8 @@ class Scores(BaseModel, strict=True):
 
 
 class _Answer(BaseModel):
+    """The response of the moderations API to one input."""
+
     results: list[Scores] = Field(min_length=1, max_length=1)
 
 
@@ -48,16 +51,16 @@ class Scorer(Protocol):
     at_once: int
 
     def check_health(self) -> None:
-        """Raise ModeratorError if only a new process can score again."""
+        """Raise ModeratorError if the scorer is stuck, so that the process must be replaced."""
         ...
 
     async def score(self, item: Item) -> Scores:
-        """Return the scores, and what is refused. Raises ModeratorError where none can be trusted."""
+        """Return the item's scores, and whether it is refused. Raises ModeratorError if there are no trustworthy scores."""
         ...
 
 
 def make_scorer(args: ScorerArgs, kind: str) -> Scorer:
-    """Make the scorer of `text` or `pictures`. Raises ConfigError or CheckpointError."""
+    """Make the scorer for one `kind` of item: "text" or "pictures". Raises ConfigError or CheckpointError."""
     return ClassifierScorer(args, kind) if args.url is None else ServerScorer(args, kind)
 
 

@@ -15,15 +15,17 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-AT_ONCE = 200  # rows per transaction
+AT_ONCE = 200  # rows that are deleted per transaction
 JOBS_AT_ONCE = 20  # jobs erased together; few, since a long video has hundreds of results
-SWEPT_AT_ONCE = 60  # jobs that one sweep claims, so that other dispatchers skip them
+SWEPT_AT_ONCE = 60  # expired jobs that one sweep claims at a time; other dispatchers skip those
 FOLDERS_AT_ONCE = 10_000  # video folders that one cleanup examines
-LEFTOVER_SECONDS = 3600.0  # after this long, any file has its row, and no stage still writes for a deleted job
+# A file that a crash may have orphaned is deleted only after this time. By then any valid file has its database row,
+# and no stage still writes for a deleted job.
+LEFTOVER_SECONDS = 3600.0
 
 
 class Eraser:
-    """Removes files and their rows. All processes may do so at once: what another has removed already is no error."""
+    """Deletes files and their database rows. Several processes may do so at once: finding a file gone already is no error."""
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
@@ -32,14 +34,14 @@ class Eraser:
         self._last_video = f"video_{secrets.token_hex(16)}"  # each dispatcher starts its scan at a random id
 
     def erase(self, ids: Sequence[str]) -> bool:
-        """Delete those of these jobs that have ended, and return whether all had.
+        """Delete the ended jobs among `ids`, with their files. Return False if any of `ids` is still queued or running.
 
-        Their rows go last, so that a deletion which fails halfway can be repeated.
+        The jobs' rows are deleted last, so that a deletion which fails halfway can be repeated.
         """
         storage = self._storage
         with suppress(StorageFullError):  # deleting the files below frees space
             storage.jobs.expire(ids)
-        # Only now: until a job has expired, an operator can retry it.
+        # Check this only after expiring the jobs: until a job has expired, an operator can still retry it.
         live = storage.jobs.live_among(ids)
         if ended := [job for job in ids if job not in live]:
             storage.artifacts.delete_under(*map(job_folder, ended))
@@ -58,7 +60,7 @@ class Eraser:
             self._index.disown(ids)
 
     def erase_ownerless(self, scope: str) -> None:
-        """Remove a scope's results that no job owns: an earlier release has not noted whose they are."""
+        """Delete the results in a scope that no job owns. They come from an earlier release, which recorded no owners."""
         while ownerless := self._storage.database.run_deletion(self._index.drop_ownerless_in, scope, AT_ONCE):
             self._storage.artifacts.delete(*ownerless)
 

@@ -1,10 +1,11 @@
 """Index the stored results of steps in the database: where each one is, and which jobs own it.
 
-A job owns the results of its plan before any is computed, so no file is written without an owner.
-The row of a result is written after its file, and deleted before it.
+A job "owns" the results that its plan needs. A result can have several owners, and is deleted with the last of them.
+A job registers as owner before any result is computed, so no file is written without an owner. The row of a result is
+written after its file, and deleted before its file.
 
-Looking results up and deleting them both lock their rows. So either the deletion sees the new owner and spares the result, or the lookup
-misses it.
+Looking results up and deleting them both lock their rows. So either the deletion sees the new owner and spares the
+result, or the lookup finds no result.
 """
 
 import hashlib
@@ -23,18 +24,18 @@ from deployments.jobs.tables import cached_bytes, jobs, kept_steps, owns_result
 from deployments.jobs.tables import result_owners as owners
 from deployments.storage.artifacts import job_folder, state_key, step_key
 
-STEPS = "steps/"  # results below this prefix may have several owners; others lie in their job's folder
-HIGHEST = "\U0010ffff"
+STEPS = "steps/"  # results under this key prefix may have several owners; other results are in their job's folder
+HIGHEST = "\U0010ffff"  # the last Unicode character: keys that start with a prefix sort below prefix + HIGHEST
 IN_USE_SECONDS = 600.0  # a result without an owner stays this long: an older release, which records no owners, may be reading it
 
 
 class Role(StrEnum):
     """Says why a job owns a result. No result is evicted while one of its owners is queued or running."""
 
-    USED = "used"  # its plan has the step
-    INHERITED = "inherited"  # the draft or video that it continues had the step
-    LASTING = "lasting"  # it is a draft, and needs the result until it is deleted
-    RELEASED = "released"  # it is being deleted
+    USED = "used"  # the job's plan has the step
+    INHERITED = "inherited"  # the draft or video that the job continues had the step
+    LASTING = "lasting"  # the job is a draft, and needs the result for as long as the draft exists
+    RELEASED = "released"  # the job is being deleted
 
 
 class Key(NamedTuple):
@@ -56,31 +57,35 @@ class Key(NamedTuple):
 
 @dataclass(frozen=True)
 class CachedResult:
-    """Holds a stored result's location, and the bytes that it counts in the result cache: none if it is in a job's folder."""
+    """Describes a stored result."""
 
-    location: str
-    bytes: int
-    meta: dict[str, Any]
+    location: str  # its key in the artifact store
+    bytes: int  # what it counts towards the result cache's size; 0 if it is in a job's folder
+    meta: dict[str, Any]  # details that are needed without reading the file, such as an enhanced prompt
 
 
 def tenant_scope(tenant: str) -> str:
-    """Return the scope of the results that answer only this tenant's requests."""
+    """Return the scope of the results that only this tenant may reuse."""
     return f"tenant-{hashlib.sha256(tenant.encode()).hexdigest()[:32]}"
 
 
 def _below(prefix: Any) -> ColumnElement[bool]:
+    """Return the SQL condition that a result's location starts with `prefix`, as a range that can use the index."""
     return and_(kept_steps.c.location >= prefix, kept_steps.c.location < prefix + HIGHEST)
 
 
+# Building blocks of the statements below. The table `kept_steps` has a row for each stored result.
 _key = (kept_steps.c.scope, kept_steps.c.identity)
 _owned_key = (owners.c.scope, owners.c.identity)
 _of_job = owners.c.job == bindparam("owner")
 _of_jobs = owners.c.job.in_(bindparam("jobs", expanding=True))
 _at = kept_steps.c.location.in_(bindparam("locations", expanding=True))
+# An owner "holds" a result, and so prevents its eviction, if the owner is queued or running, or is a draft that needs it.
 _is_live = exists().where(jobs.c.id == owners.c.job, jobs.c.completed_at.is_(None))
 _holds = or_(owners.c.role == Role.LASTING, _is_live)
 _has_owner = exists().where(owns_result)
 _is_idle = kept_steps.c.used_at <= Clock() - bindparam("idle_seconds")
+# A result can be evicted if it counts towards the cache and no owner holds it. Without any owner, it must be idle too.
 _is_evictable = and_(kept_steps.c.bytes > 0, ~exists().where(owns_result, _holds), or_(_is_idle, _has_owner))
 _is_ownerless = and_(_below(STEPS), _is_idle, ~_has_owner)
 _other = owners.alias("other")

@@ -16,6 +16,7 @@ from deployments.storage.artifacts import part_key, step_key
 from deployments.storage.stores import Storage
 
 SHARED = "shared"  # the scope of results that every tenant may use
+# Warnings for the client, when stored results that a job should continue from are gone or out of date.
 OTHER_DRAFT = (
     "this video does not go on from draft {}, and may look different: the model, a LoRA or the server has changed since, or the draft's "
     "files are gone. It was made from the draft's request"
@@ -31,9 +32,10 @@ OTHER_STREAM = (
 
 
 class JobResults:
-    """Manages the results of one attempt at a job. `keys` has each step's cache key, and `job` is the row as last read.
+    """Finds and registers the cached results for one attempt at a job.
 
-    `source_chunks` matter when a video is extended: they are the steps whose frames the client already has.
+    `keys` has the cache key of each step, by the step's name. `job` is the job's row as it was last read.
+    If the job extends a video, `source_chunks` names the steps whose frames the client already has from that video.
     """
 
     def __init__(
@@ -46,12 +48,15 @@ class JobResults:
         self._storage = storage
         self._index = ResultIndex(storage.database)
         self._source_chunks = source_chunks
+        # A draft keeps the results of these steps, which are needed to finish it later.
         self._lasting = {step.name for step in lasting_steps(plan)} if job.is_draft else set[str]()
-        # Stream parts belong to the job, not the attempt, so clients resume at the same byte after any crash.
+        # A streamed video is stored in numbered parts. Their storage keys depend on the job and not on the attempt, so that a
+        # client can resume at the same byte after a crash.
         numbers = {step.name: step.call.number for step in plan.steps if isinstance(step.call, EncodePart)}
         self._parts = {name: part_key(job.id, number, is_checked=args.checks_frames) for name, number in numbers.items()}
         self.part_count = len(self._parts)
         self.keys = self._name_results(plan, args)
+        # A draft stops partway through this sampling step, and the job that finishes the draft resumes there.
         self._sampled = sampled_step(plan) if job.is_draft or job.finished_from else None
         self._paused: Key | None = None  # the sampler checkpoint at which a draft ends
         self._has_paused_state = False
@@ -60,18 +65,19 @@ class JobResults:
             self._paused = Key(whole.scope, f"{whole.identity}.paused")
 
     def _name_results(self, plan: Plan, args: ApiArgs) -> dict[str, Key]:
+        """Return the cache key of each step. Results that depend on an upload are never shared with other tenants."""
         own = tenant_scope(self.job.tenant)
         of_texts = SHARED if args.cache.share_prompts else own
         scopes = {name: own if has_upload else of_texts for name, has_upload in uses_uploads(plan).items()}
         scopes |= dict.fromkeys(self._parts, self.job.id)
-        # Nobody here learns when another server gets new weights, so its results are those of one video.
+        # We cannot tell when a remote server gets new weights. So its results are reused only for the same video.
         remote = {step.place: self._first_job() for step in plan.steps if isinstance(step.call, RequestVideo)}
         own_weights = {place: f"{self.weights.own.get(place, self.weights.family)} {job}" for place, job in remote.items()}
         identities = identify(plan, fingerprint=self.weights.family, own={**self.weights.own, **own_weights})
         return {name: Key(scopes[name], identity) for name, identity in identities.items()}
 
     def _first_job(self) -> str:
-        """Return the id of the job whose video this one finishes or extends, at any remove; else its own."""
+        """Return the id of the original job, at the start of the chain of drafts and extensions that leads to this job."""
         first, job = self.job.id, self.job
         while job is not None and (source := job.finished_from or job.extended_from):
             first, job = source, self._storage.jobs.get(source)

@@ -1,4 +1,7 @@
-"""Add the results in finished steps' reports to the index, where other attempts and requests can find them."""
+"""Record in the result index what the stages have stored, so that other attempts and requests can reuse it.
+
+A stage sends a `Report` to the dispatcher when it has finished a step. The report says what the step has stored.
+"""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict
@@ -12,7 +15,7 @@ from deployments.storage.stores import Storage
 
 
 def record_reports(reports: Iterable[Report], storage: Storage) -> None:
-    """Index the results that stages have written."""
+    """Add the reported results to the index: cached step results (`kept_bytes`), and finished videos (`published`)."""
     results: dict[Key, CachedResult] = {}
     for report in reports:
         job = report.job
@@ -20,17 +23,22 @@ def record_reports(reports: Iterable[Report], storage: Storage) -> None:
             written = {name: text for name in ("text", "warning") if (text := (report.receipt or {}).get(name))}
             results[_key_of(report)] = CachedResult(job.location, report.kept_bytes, written)
         is_signed = job.publish is not None and job.publish.provenance is not None
-        if report.published is not None and not is_signed:  # a signed video names its job, so it answers no other request
+        # A signed video contains its job's id, so no other request can reuse it.
+        if report.published is not None and not is_signed:
             results[_key_of(report)] = CachedResult(report.published.prefix, 0, asdict(report.published) | shape_in([report.receipt]))
     ResultIndex(storage.database).record(results)
 
 
 def take_reports(reports: Sequence[Report], storage: Storage) -> None:
-    """Index what still has an owner, and remove the rest: a job may be deleted while its stages write and report."""
+    """Index the reported results of one attempt that still have an owner, and delete the files of the others.
+
+    A result can lose its owner because a job may be deleted while its stages are still writing and reporting.
+    """
     claim = reports[0].job.claim
     job = storage.jobs.get(claim.id)
     if job is None:
         storage.artifacts.delete_under(job_folder(claim.id))
+    # If this attempt is no longer the job's current one, or has failed, discard its video.
     if job is None or job.attempt != claim.attempt or job.status not in (IN_PROGRESS, COMPLETED):
         if any(report.published is not None for report in reports):
             storage.artifacts.delete_under(video_prefix(claim.id, claim.attempt))

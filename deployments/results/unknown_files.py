@@ -1,6 +1,6 @@
 """Find files in the artifact store that are named like ours but unknown to the database, as after restoring an older backup.
 
-The server never deletes them, since it cannot show that they are its own. An operator can.
+The server never deletes these files, since it cannot prove that it wrote them. An operator can have them deleted.
 """
 
 from collections.abc import Sequence
@@ -27,6 +27,7 @@ def find_unknown(storage: Storage) -> UnknownFiles:
     index = ResultIndex(storage.database)
     find_noted = storage.leftovers.find
 
+    # Each of these functions returns the unknown ones among its candidates. A "noted" location is listed in `leftovers`.
     def choose_videos(ids: Sequence[str]) -> set[str]:
         noted = find_noted([*map(job_folder, ids), *map(upload_folder, ids)])
         return {job for job in storage.jobs.missing_among(ids) if noted.isdisjoint((job_folder(job), upload_folder(job)))}
@@ -37,6 +38,7 @@ def find_unknown(storage: Storage) -> UnknownFiles:
 
     def choose_results(keys: Sequence[str]) -> set[str]:
         noted = find_noted([step_key(*Key.of_file(key)) for key in keys])
+        # Take the files that are neither indexed nor owned by any job, and leave out the noted ones.
         return {key for key in index.loose(keys) - index.abandoned(keys) if step_key(*Key.of_file(key)) not in noted}
 
     return UnknownFiles(

@@ -15,14 +15,16 @@ from deployments.config.settings import ApiArgs
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.keys import SECRET, KeyStore
 
+# The scopes, or permissions, that an API key can have.
 READ = "read"
 WRITE = "write"
 METRICS = "metrics"
-ADMIN = "admin"  # scope that reads the statistics of all tenants, but none of their jobs
-OPERATOR = "operator"  # scope for the jobs of all tenants, but none of their files; includes READ and ADMIN
+ADMIN = "admin"  # may read the statistics of all tenants, but not their jobs
+OPERATOR = "operator"  # may manage the jobs of all tenants, but not read their files; includes READ and ADMIN
 SCOPES = (READ, WRITE, METRICS, ADMIN, OPERATOR)
-POLLS_PER_MINUTE = 120  # polls allowed for each job that may be queued: twice as many as SGLang's client sends
-LOCAL_TENANT = "local"  # owns everything on a server without keys
+# The default rate limit of polls allows this many for each job that a tenant may queue: twice what SGLang's client sends.
+POLLS_PER_MINUTE = 120
+LOCAL_TENANT = "local"  # the tenant of all requests on a server without keys
 LONGEST_WAIT = 120  # max seconds that a rate-limited caller is asked to wait
 KEY_CHECK_SECONDS = 1.0  # how often a server without keys checks whether the first key has been created
 KEY_CHECK_TIMEOUT = 0.5  # timeout of that check: many requests need no database, and must not wait for one that is down
@@ -48,10 +50,10 @@ class Caller:
 
 
 class Authenticator:
-    """Checks keys, scopes and rates.
+    """Checks API keys, their scopes and their rate limits.
 
-    Keys are needed if the config says so, or once the database has one. That lasts until the
-    process ends, so neither revoking the last key nor erasing its tenant opens the server.
+    Keys are required if the config says so, or as soon as the database has a key. They then stay required until the
+    process ends, so neither revoking the last key nor erasing its tenant opens the server to everyone.
     """
 
     def __init__(self, keys: KeyStore, args: ApiArgs) -> None:
@@ -62,14 +64,14 @@ class Authenticator:
         # every request, and the job queue has limits of its own.
         self._writes = (MovingWindowRateLimiter(MemoryStorage()), parse(args.rate))
         self._others = (MovingWindowRateLimiter(MemoryStorage()), parse(args.rate))
-        # A moving window would keep an entry for each poll.
+        # Polls use a fixed window, since a moving window would store an entry for each poll.
         self._polls = (FixedWindowRateLimiter(MemoryStorage()), _read_rate(args))
 
     async def needs_keys(self, key: str | None) -> bool:
         """Return whether a request that brings this key, or none, must be authenticated."""
         if self.are_needed:
             return True
-        if key and SECRET.fullmatch(key):  # it may be a moment old, and must never count as `local`
+        if key and SECRET.fullmatch(key):  # the first key may have just been created, so check at once
             await self._look_for_keys()
         elif time.monotonic() - self._looked_at >= KEY_CHECK_SECONDS:
             self._looked_at = time.monotonic()

@@ -13,14 +13,14 @@ IMAGES_ENDPOINT = "/v1/images/generations"
 # The limits of a file, the same as OpenAI's.
 MAX_LINES = 50_000
 MAX_FILE_BYTES = 200_000_000
-MAX_BLANK = 4 * MAX_LINES
+MAX_BLANK = 4 * MAX_LINES  # max blank lines in a file; this limit is our own
 EXAMPLE = '{"custom_id": "ball", "method": "POST", "url": "/v1/videos", "body": {"prompt": "a red ball"}}'
 
 
 def copy_lines(source: IO[bytes], target: IO[bytes]) -> int:
-    """Copy a text in UTF-8 with \\n and without byte order marks, and return how many of its lines are not blank.
+    """Copy a text file as UTF-8, with \\n line ends and without byte order marks. Return the number of lines that are not blank.
 
-    Raises InvalidRequestError as soon as it meets a limit. Bytes that are not UTF-8 stay, so that their line fails alone.
+    Raises InvalidRequestError as soon as a limit is exceeded. Invalid UTF-8 is copied unchanged, so that only its line fails later.
     """
     count = 0
     for number, line in enumerate(_read_lines(source), 1):

@@ -52,12 +52,16 @@ class BatchService:
     def __init__(self, storage: Storage, wake: Callable[[], Awaitable[None]], budget: UploadBudget) -> None:
         self._budget = budget
         self._storage, self._wake = storage, wake
-        self._threads = BodyThreads()  # separate from the store's threads: copying 200 MB takes seconds, and downloads would wait
+        # Not the artifact store's threads: copying 200 MB takes seconds, and would hold up downloads.
+        self._threads = BodyThreads()
         self._uploads = Counter[str]()
 
     @contextmanager
     def reserve_upload(self, caller: Caller) -> Iterator[CountBytes]:
-        """Count an upload while it is on this machine's disk. Raises RateLimitedError when the tenant has too many."""
+        """Reserve one of the tenant's concurrent uploads for the block, and yield a function that charges the upload budget.
+
+        Raises RateLimitedError if the tenant has too many uploads.
+        """
         if self._uploads[caller.tenant] >= MAX_UPLOADS:
             raise RateLimitedError(f"{MAX_UPLOADS} of your files are being uploaded; try again when one is stored")
         self._uploads[caller.tenant] += 1
@@ -73,7 +77,10 @@ class BatchService:
             return await run(self._create_file, content, form, filename[:LONGEST_NAME], caller.tenant)
 
     def _create_file(self, content: IO[bytes], form: FileForm, filename: str, tenant: str) -> File:
-        """Store the content, then its row. In one thread: else a client who leaves would store content outside its limits."""
+        """Store the content, then its row.
+
+        Both happen in one thread call. Otherwise a client could disconnect in between, and leave content that no quota counts.
+        """
         with temporary_space(), TemporaryFile() as copy:
             lines, stored = (copy_lines(content, copy), copy) if form.purpose == INPUT else (0, content)
             file = NewFile(new_file_id(), tenant, filename, form.purpose, stored.seek(0, io.SEEK_END), lines)

@@ -18,6 +18,7 @@ from deployments.service.documents.catalogue import Abilities, Model, ModelGrid,
 from deployments.service.documents.videos import describe_request
 from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
 
+# The limits of uploaded media, as `GET /v1/models` shows them. `side` is in pixels.
 UPLOAD_LIMITS = {
     "picture_bytes": image_decoder.MAX_BYTES,
     "video_bytes": video_probe.MAX_BYTES,
@@ -28,21 +29,23 @@ UPLOAD_LIMITS = {
 
 
 def list_models(reader: RequestReader) -> dict[str, Any]:
-    """Return OpenAI's list of models, with the pipelines, fields, defaults, limits and licence of each, and the LoRAs
-    that exist now.
+    """Return OpenAI's list of models. Each has its pipelines, fields, defaults, limits, licence and current LoRAs.
 
-    `unavailable` lists configured families that cannot be served, with the reason.
+    The extra field `unavailable` lists the configured families that cannot be served, each with the reason.
     """
     data = [describe_family(family, reader) for family in reader.families.values()]
     return {"object": "list", "data": data, "unavailable": [{"id": name, "reason": error} for name, error in reader.faults.items()]}
 
 
 def name_only_model(reader: RequestReader) -> ModelInfo:
-    """Return the server's only model, or no name if it has several: SGLang's benchmark would use that instead of its `--model`."""
+    """Return the name of the server's only model, for SGLang's benchmark.
+
+    With several models the name is None, since the benchmark would use any name in place of its own `--model`.
+    """
     family, *others = reader.families.values()
     if others or reader.faults:
         return {"model_path": None}
-    # The benchmark asks the hub for the model's task.
+    # Prefer a Hugging Face name: the benchmark looks the model's task up there.
     on_the_hub = (name for name in reader.names.aliases_of(family.name) if "/" in name)
     return {"model_path": next(on_the_hub, family.name)}
 

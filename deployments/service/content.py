@@ -27,23 +27,19 @@ VARIANTS = ("video", "thumbnail", "spritesheet", "preview")
 
 @dataclass(frozen=True)
 class Content:
-    """Describes a file to send, with the `name` under which to save it.
+    """Describes a file to send to a client."""
 
-    `link` is a bucket's URL that serves it. `data` has the bytes of a preview, whose file may be overwritten at any
-    moment.
-    """
-
-    name: str
-    key: str
+    name: str  # the file name under which the client should save it
+    key: str  # its key in the artifact store
     media_type: str
     size: int
     etag: str
     store: ArtifactStore
-    link: str | None = None
-    data: bytes | None = None
+    link: str | None = None  # a URL at which the bucket serves the file directly
+    data: bytes | None = None  # a preview's bytes, read at once because its file may be overwritten at any moment
 
     def large_range(self, start: int, end: int) -> FileRange | None:
-        """Return a large range for the front in Serve's proxy to send, or None if the ingress should send these bytes itself."""
+        """Return the range if it is large: the front, our layer in Serve's proxy, then sends it. None means that the ingress does."""
         file = FileRange(self.key, start, end)
         return file if self.data is None and file.is_large else None
 
@@ -57,7 +53,11 @@ class Content:
 
 
 def find_content(job: Job, variant: str, storage: Storage, must_be_checked: bool) -> Content:
-    """Find a file. Raises InvalidRequestError, ConflictError while it does not exist or may not be shown, NotFoundError when it is gone."""
+    """Find one of a job's files. `must_be_checked` says that only frames which passed moderation may be shown.
+
+    Raises InvalidRequestError for an unknown variant, ConflictError if the file does not exist yet or may not be shown,
+    and NotFoundError if it is gone.
+    """
     if variant not in VARIANTS:
         raise InvalidRequestError(f"variant must be one of {', '.join(VARIANTS)}, got {variant[:60]!r}", field="variant")
     key, media_type = _locate(job, variant, must_be_checked=must_be_checked)
@@ -71,7 +71,7 @@ def find_content(job: Job, variant: str, storage: Storage, must_be_checked: bool
 
 
 def for_viewer(content: Content, variant: str, link: Link) -> Content:
-    """Remove the prompt from a file's name, and a bucket's URL that would outlast the link."""
+    """Adapt a file for the holder of a signed link: keep the prompt out of its name, and drop a bucket URL that outlasts the link."""
     name = name_file("", video_id=link.video_id, variant=variant, media_type=content.media_type)
     ends_sooner = link.expires_at < time.time() + LINK_SECONDS
     return replace(content, name=name, link=None if ends_sooner else content.link)

@@ -15,15 +15,15 @@ class DrainProgress(NamedTuple):
 class Drain(Protocol):
     """Switches draining on or off. A draining cluster finishes its jobs and claims no more."""
 
-    async def order(self, is_draining: bool) -> None: ...
+    async def order(self, is_draining: bool) -> None: ...  # sets or clears the drain flag
 
     async def progress(self) -> DrainProgress: ...
 
 
 @dataclass
 class Dispatchers:
-    """Holds the calls to the dispatchers. `wake` and `cancel` may get lost, since dispatchers also poll the database."""
+    """Holds the calls to the dispatchers. It does no harm if `wake` or `cancel` is lost, since dispatchers also poll the database."""
 
-    wake: Callable[[], Awaitable[None]]
-    cancel: Callable[[str], Awaitable[None]]
+    wake: Callable[[], Awaitable[None]]  # tells a dispatcher that there are new jobs
+    cancel: Callable[[str], Awaitable[None]]  # tells the dispatchers to stop the job with this id
     drain: Drain

@@ -15,17 +15,19 @@ from deployments.jobs.analytics import DAY
 from deployments.service.auth import ADMIN, Caller
 from deployments.service.parsing.model_names import ModelNames
 
-UNITS = {"s": 1, "m": 60, "h": 3600, "d": DAY}
+UNITS = {"s": 1, "m": 60, "h": 3600, "d": DAY}  # seconds per unit, in times such as `30m`
+# The accepted formats of a time, for help texts and error messages.
 FORMS = "a month (2026-11), a day (2026-11-30), a time (2026-11-30T08:00Z), seconds since 1970, or how long ago (30m, 2h, 7d)"
 
 
-# Never empty: an unset variable of a shell must not select everyone's jobs.
+# A filter's value. It must not be empty, so that an unset shell variable cannot select everyone's jobs.
 Name = Annotated[str, Field(min_length=1, max_length=1000)]
-KeyId = Annotated[str, Field(pattern=r"^key_\w{1,60}$")]  # only a key's id, so that no secret gets into a log
+# Matches a key's id but never its secret, which must stay out of logs.
+KeyId = Annotated[str, Field(pattern=r"^key_\w{1,60}$")]
 
 
 def stored_name(model: str | None, names: ModelNames) -> str | None:
-    """Return the name under which a model's jobs are stored. Raises InvalidRequestError."""
+    """Return the family name under which a model's jobs are stored, for any of the model's names. Raises InvalidRequestError."""
     if model is None:
         return None
     family = names.resolve(model)
@@ -47,7 +49,7 @@ def split_model(model: str | None, names: ModelNames) -> tuple[str | None, str |
 
 
 def visible_tenant(tenant: str | None, caller: Caller) -> str | None:
-    """Return the tenant whose figures a caller gets, or None for all. Raises ForbiddenError."""
+    """Return the tenant whose data a query may read, or None for all tenants. `tenant` is the caller's filter. Raises ForbiddenError."""
     if ADMIN in caller.scopes:
         return tenant
     if tenant not in (None, caller.tenant):
@@ -67,7 +69,7 @@ def read_period(since: str | None, until: str | None) -> tuple[float | None, flo
 
 
 def _read_span(text: str, *, field: str) -> tuple[float, float]:
-    """Return the start and the end of a month or a day in UTC, or a moment twice."""
+    """Return the start and end, in Unix seconds, of a month or a day in UTC. For a point in time, both are equal."""
     with suppress(ValueError):
         if re.fullmatch(r"\d{4}-\d\d", text):
             first = date.fromisoformat(f"{text}-01")

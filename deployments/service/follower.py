@@ -1,4 +1,7 @@
-"""Wait for many jobs to end, in one call. The watcher says which have ended, and only those are read from the database."""
+"""Wait for any of many jobs to end, in one call.
+
+The `Watcher` (`watcher.py`) reports which jobs have ended, and only those are read from the database.
+"""
 
 import asyncio
 import re
@@ -17,12 +20,12 @@ from deployments.service.watcher import Watcher
 
 MAX_IN_FLIGHT = 1000  # max ids in one HTTP request, and max unread results of one gRPC stream
 MAX_ANSWERED = 100  # max videos in one response: gRPC clients accept 4 MB
-LONGEST_ID = 128
+LONGEST_ID = 128  # max characters of an id that a client sends
 VIDEO_ID = re.compile(r"video_\w{32}", re.ASCII)
 
 
 class EndedVideos(TypedDict):
-    """What became of the video jobs that were waited for. Both lists are empty if none has ended in time."""
+    """The jobs that have ended, among those that were waited for. Both lists are empty if no job has ended in time."""
 
     ended: Annotated[
         list[Video], Field(description=f"Completed, failed or cancelled videos: the {MAX_ANSWERED} that ended first, at most.")
@@ -38,7 +41,7 @@ class Followed:
         self._watcher = watcher
         self._tenant = tenant
         self._ids: dict[str, None] = {}  # in the order of their arrival
-        self._due: set[str] = set()
+        self._due: set[str] = set()  # jobs that may have ended, which `take` reads next
         self.has_news = asyncio.Event()  # set when `take` may find something
 
     def __len__(self) -> int:

@@ -6,8 +6,8 @@ import json
 from aiprod_components.errors import InvalidRequestError
 from deployments.service.parsing.body import Body
 
-FIELD = "idempotency-key"
-LONGEST_KEY = 255
+FIELD = "idempotency-key"  # the name of the HTTP header, for error messages
+LONGEST_KEY = 255  # max characters of an idempotency key
 
 
 def check_key(key: str) -> None:
@@ -15,12 +15,12 @@ def check_key(key: str) -> None:
     if not 1 <= len(key) <= LONGEST_KEY:
         message = f"{FIELD} must have 1 to {LONGEST_KEY} characters, got {len(key)}"
         raise InvalidRequestError(message, field=FIELD)
-    if "\0" in key:  # a message of CreateVideos can have it, and PostgreSQL cannot store it
+    if "\0" in key:  # gRPC's CreateVideos can carry a NUL in its key, and PostgreSQL cannot store one
         raise InvalidRequestError(f"{FIELD} contains the character NUL; leave it out", field=FIELD)
 
 
 def hash_request(operation: str, body: Body) -> str:
-    """Hash a request. The order of its fields does not matter."""
+    """Hash a request, to detect an idempotency key that is reused for another request. The order of fields does not matter."""
     files = {name: hashlib.sha256(data).hexdigest() for name, data in body.files.items()}
     fields = body.fields if body.hashed_fields is None else body.hashed_fields
     text = json.dumps([operation, fields, files], sort_keys=True)

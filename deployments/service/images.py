@@ -15,10 +15,14 @@ from deployments.service.videos import VideoService
 
 
 async def make_images(service: VideoService, bodies: list[Body], *, caller: Caller, idempotency_key: str | None) -> list[Job]:
-    """Create the jobs, and return them when all have ended. Without an idempotency key, a refusal or a disconnect cancels them all."""
+    """Create one job for each of `bodies`, and return the jobs when all have ended.
+
+    Without an idempotency key, all jobs are cancelled if one of them is refused or the client disconnects.
+    """
     async with AsyncExitStack() as stack:
         ids: list[str] = []
         for number, body in enumerate(bodies):
+            # Each job needs its own idempotency key, derived from the request's.
             key = idempotency_key and hashlib.sha256(f"image {number} {idempotency_key}".encode()).hexdigest()
             with image_errors():
                 created = await stack.enter_async_context(created_for_waiting(service, body, caller=caller, idempotency_key=key))

@@ -29,15 +29,15 @@ from deployments.storage.threads import in_store_thread
 
 @dataclass(frozen=True)
 class Origin:
-    """Holds the fields of a NewJob that say who asks for it, and how."""
+    """Holds the fields of a NewJob that do not come from the body: who sent the request, and how."""
 
     tenant: str
     key_id: str | None = None
-    remixed_from: str | None = None
+    remixed_from: str | None = None  # the id of the video that it is made from
     idempotency_key: str | None = None
-    body_hash: str | None = None
-    traceparent: str | None = None
-    deadline: float | None = None
+    body_hash: str | None = None  # detects an idempotency key that is reused for another request
+    traceparent: str | None = None  # the request's W3C trace context
+    deadline: float | None = None  # the deadline of its batch, in Unix seconds
 
 
 @dataclass(frozen=True)
@@ -49,9 +49,11 @@ class PreparedJob:
 
 
 class Intake:
-    """Turns bodies into jobs: `plan`, then `submit`, both while holding some of its `budget`.
+    """Turns request bodies into jobs.
 
-    To write several rows in one transaction, call `prepare`, then `create` or `discard`.
+    Call `plan` and then `submit`, both inside `budget.hold`, which limits the memory that uploads take.
+
+    To write the job and other rows in one transaction, replace `submit` by `prepare`, followed by `create` or `discard`.
     Call `Storage.check_space` before that transaction.
     """
 
@@ -63,7 +65,7 @@ class Intake:
         self.budget = UploadBudget()
 
     async def plan(self, body: Body, *, tenant: str, count: CountBytes) -> PlannedRequest:
-        """Fetch the media that a body names by URL or file id, then validate and plan it."""
+        """Fetch the media that a body names by URL or file id, then validate and plan it. `count` charges the upload budget."""
         async with self.threads.reserve(tenant, media=has_media(body)) as run:
             body = await run(self._reader.as_json, body)
             body = await download_media(body, self._outgoing, count)
@@ -72,12 +74,12 @@ class Intake:
 
     async def submit(self, planned: PlannedRequest, origin: Origin) -> tuple[Job, bool]:
         """Store a job. Return it, and whether its idempotency key had created it before."""
-        # A client that leaves must not separate a job from its uploads.
+        # Shielded: if the client disconnects halfway, uploads must not remain without a job, or a job without its uploads.
         return await asyncio.shield(self._submit(planned, origin))
 
     async def _submit(self, planned: PlannedRequest, origin: Origin) -> tuple[Job, bool]:
         prepared = await self.prepare(planned, origin)
-        is_used = False
+        is_used = False  # whether a job may refer to the stored uploads
         try:
             job, replayed = await in_writing_thread(self._storage.database, self._create_if_space, prepared)
             is_used = not replayed

@@ -13,13 +13,15 @@ from deployments.storage.stores import Storage
 
 
 def moderated(plan: Plan, request: VideoRequest, *, args: ApiArgs) -> Plan:
-    """Return the plan with the checks that the operator has asked for."""
+    """Return the plan with the moderation steps that the config asks for, if any."""
     if args.moderation is None:
         return plan
     return with_checks(plan, request, of_text=args.moderation.text is not None, of_images=args.checks_frames)
 
 
 def load_job_request(job: Job, *, family: Family, storage: Storage, count: CountBytes | None = None) -> VideoRequest:
+    """Rebuild a job's request from its row and its stored uploads. `count` charges their bytes to the upload budget."""
+
     def read(digest: str) -> bytes:
         return read_counted(upload_key(job.id, digest), storage, count)
 

@@ -14,7 +14,7 @@ def links_object(
     *,
     caller: Caller,
 ) -> VideoLinks:
-    """Sign a URL for each target of a video."""
+    """Return a signed URL for each "target" that a link can open: the video's files, its stream and its events."""
 
     def signed_url(target: str) -> str:
         token = links.sign(link, target, key_id=caller.key_id)
@@ -35,7 +35,7 @@ def links_object(
 
 
 def file_url(base_url: str, links: Links, video_id: str, *, caller: Caller) -> str:
-    """Return a URL of a job's file that needs no key. Where keys are required, it is signed."""
+    """Return a URL at which a job's file opens without an API key. If the server requires keys, that is a signed link."""
     if caller.key_id is None:
         return _url(base_url, video_id, "video")
     token = links.sign(new_link(video_id, caller=caller), "video", key_id=caller.key_id)

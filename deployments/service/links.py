@@ -16,8 +16,8 @@ from aiprod_components.errors import ExpiredLinkError, InvalidLinkError
 from deployments.service.auth import Authenticator, Caller, Link
 from deployments.service.documents.videos import CurrentStep, Status, Video
 
-USUAL_SECONDS = 3600
-MAX_SECONDS = 7 * 86_400
+USUAL_SECONDS = 3600  # default lifetime of a link
+MAX_SECONDS = 7 * 86_400  # max lifetime: a week
 TOKEN = re.compile(r"([1-9]\d{0,11})\.(\w{0,64})\.[0-9a-f]{64}", re.ASCII)
 
 
@@ -61,7 +61,10 @@ class LinkedVideo(TypedDict):
 
 
 def linked_video(video: Video) -> LinkedVideo:
-    """Describe a video for a link's viewer, without any texts: the moderator may yet refuse a prompt, and sees no enhanced one."""
+    """Describe a video for the holder of a signed link.
+
+    All texts are left out: the moderator may still refuse the prompt, and it never checks an enhanced prompt.
+    """
     error = video["error"]
     return LinkedVideo(
         id=video["id"],
@@ -76,7 +79,7 @@ def linked_video(video: Video) -> LinkedVideo:
 
 
 def new_link(video_id: str, seconds: int = USUAL_SECONDS, *, caller: Caller) -> Link:
-    """Return a link that lasts at least so long from now, unless the caller's key expires earlier."""
+    """Return a link that is valid for at least `seconds`, unless the caller's API key expires earlier."""
     expires_at = math.ceil(time.time()) + seconds
     return Link(video_id, expires_at=min(expires_at, caller.key_expires_at or expires_at))
 

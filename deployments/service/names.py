@@ -1,7 +1,7 @@
 """Resolve the names in a filter (tenant, key, user, model, error) to their full forms, and report those that are unknown.
 
-Lists, cancellations and reports treat an unknown name as an empty selection. So a client that takes names from a person
-checks them here first.
+Lists, cancellations and reports silently select nothing for an unknown name. So a client whose user types the names,
+such as the command line, checks them here first to catch typos.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -22,7 +22,7 @@ from deployments.storage.stores import Storage
 
 
 class NameFields(BaseModel):
-    """The names to look up."""
+    """The names to look up. If `tenant` is given, the other names are searched in that tenant's records only."""
 
     tenant: Name | None = Field(default=None, description="A tenant. The others must be its own.")
     key: Name | None = Field(default=None, description="A key's id, its beginning, or `last`.")
@@ -32,7 +32,7 @@ class NameFields(BaseModel):
 
 
 class Names(TypedDict):
-    """The names that were asked for, as filters take them."""
+    """The names that were asked for, in the full form that filters accept."""
 
     tenant: str | None
     key: Annotated[str | None, Field(description="The whole id.")]
@@ -42,7 +42,7 @@ class Names(TypedDict):
 
 
 class NameService:
-    """Looks up names: for an admin among all tenants' records, and else among the caller's own."""
+    """Looks up names in the caller's own records, or for an admin in the records of all tenants."""
 
     def __init__(self, storage: Storage, models: ModelNames, served: Collection[str]) -> None:
         self._storage = storage

@@ -13,7 +13,8 @@ from deployments.service.parsing.request_reader import PlannedRequest
 
 
 def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, bytes]]:
-    """Return the job, and its uploads by their digests."""
+    """Return the job to store, and the bytes of its uploads by their SHA-256 digests."""
+    # `record` is the whole request, for the dispatcher. `requested` becomes `shown`, the part that clients see.
     record, media = dump_request(planned.request)
     requested = describe_request(planned.request, planned.plan, warnings=planned.warnings)
     if planned.stream:
@@ -35,7 +36,9 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
         job = replace(job, shown={**job.shown, METADATA: dict(planned.metadata)})
     if planned.deadline_seconds is not None:
         job = replace(job, shown={**job.shown, DEADLINE_SECONDS: planned.deadline_seconds})
-    if any(loss.field != "size" for loss in planned.losses):  # a loss of size does not count: a repeated request names its size
+    # A "loss" is input that could not be used in full. Repeating the request then needs `allow_partial`, unless only
+    # the size was affected: the repeated request states the resulting size.
+    if any(loss.field != "size" for loss in planned.losses):
         job = replace(job, shown={**job.shown, IS_PARTIAL: True})
     if planned.extends is not None:
         job = replace(job, shown={**job.shown, EXTENDED_FROM: planned.extends})
@@ -43,7 +46,8 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
 
 
 def _finishing(job: NewJob, plan: Plan, draft_id: str, draft: Plan) -> NewJob:
-    """Return the job that finishes a draft, without the work and cost of what the draft has done."""
+    """Return `job` as the job that finishes a draft: its work and cost leave out what the draft has already computed."""
+    # The "lasting" steps are those whose results the draft has kept.
     whole, lasting = graph_of(plan), {step.name for step in lasting_steps(draft)}
     done = {task.step: task.units for task in graph_of(draft).tasks if task.step in lasting}
     left = replace(whole, tasks=tuple(replace(task, units=task.units - done.get(task.step, 0.0)) for task in whole.tasks))

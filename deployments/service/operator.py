@@ -1,4 +1,7 @@
-"""Implement the operations of the API key scope `operator`. Each goes into the audit log, with its key, before it takes effect."""
+"""Implement the operations that need the API key scope `operator`.
+
+Each operation is written to the audit log, with the caller's key id, before it takes effect.
+"""
 
 import asyncio
 import json
@@ -42,12 +45,15 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-BULK_SECONDS = 30.0
+BULK_SECONDS = 30.0  # database timeout for cancelling or retrying one page of jobs
 READ_LOG_RATE = RateLimitItemPerMinute(1, 10)  # a repeated read is logged only once in ten minutes, since web pages poll
 
 
 class OperatorService:
-    """Lists, cancels and retries any tenant's jobs. Raises only AiprodErrors. Routes check the scope, except for `find_owner`."""
+    """Lists, cancels and retries any tenant's jobs. Raises only AiprodErrors.
+
+    The routes check that the caller has the scope `operator`. Only `find_owner` checks that itself.
+    """
 
     def __init__(
         self,
@@ -85,7 +91,7 @@ class OperatorService:
         return described
 
     async def find_owner(self, video_id: str, *, caller: Caller) -> Caller:
-        """Return the caller as whom a tenant's route may show a job: for an operator's key, the job's owner."""
+        """Return the caller unchanged, or for an operator's key a caller of the job's tenant, so that ordinary routes show the job."""
         if caller.key_id is None or OPERATOR not in caller.scopes:
             return caller
         job = await in_database_thread(self._storage.jobs.get, video_id)

@@ -7,14 +7,17 @@ from typing_extensions import TypedDict
 
 from aiprod_components.errors import InvalidRequestError, shown
 
-USUAL_LIMIT = 20
-MAX_LISTED = 100
+USUAL_LIMIT = 20  # default number of items per page
+MAX_LISTED = 100  # max items per page
 
 Item = TypeVar("Item", bound=Mapping[str, object])
 
 
 class Page(TypedDict, Generic[Item]):
-    """A page, sorted by creation time. Pass `last_id` as `after` to get the next, even if that item was deleted within a week."""
+    """One page of a list, sorted by creation time.
+
+    To get the next page, pass `last_id` as `after`. That id keeps working for a week after its item is deleted.
+    """
 
     object: Literal["list"]
     data: list[Item]

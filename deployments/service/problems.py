@@ -17,7 +17,7 @@ from deployments.jobs.records import Job
 
 UNEXPECTED = "the server failed on this request; its log has the details under this request's id"
 
-# The HTTP status of each error. Its most specific class decides.
+# The HTTP status of each error. An error has the status of its most specific class in this table.
 STATUS: Mapping[type[Exception], int] = {
     Exception: 500,
     errors.InvalidRequestError: 400,
@@ -51,12 +51,13 @@ JOB_STATUS: Mapping[str, int] = {
     errors.WeightsChangedError.code: 503,
     errors.StorageFullError.code: 507,
 }
-# Seconds to wait before a retry, unless the error names its own.
+# Seconds that a client should wait before a retry, by the kind of failure, unless the error states its own time.
 PAUSES: Mapping[Failure, int] = {
     Failure.OUTAGE: 5,
     Failure.LOSS: 5,
     Failure.OBSTACLE: 120,
 }
+# OpenAI's error `type` for the statuses that have a specific one.
 TYPES = {
     401: "authentication_error",
     403: "permission_error",

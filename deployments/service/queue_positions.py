@@ -1,8 +1,8 @@
-"""Compute the queue positions of waiting jobs, and the holds that keep them waiting.
+"""Compute the queue positions of waiting jobs, and read the "holds": whether an operator has paused the queue or a tenant.
 
-A position depends on the jobs of all tenants, so finding one costs as much as counting the whole queue. The count of a
-long queue is therefore cached, and refreshed in the background: a request costs the same however long the queue is.
-Only one count runs at a time, or many requests would take all of the database's threads.
+A position depends on the jobs of all tenants, so finding one needs a "count": a pass over the whole queue. The count of a
+long queue is therefore cached, and refreshed in the background, so that a request costs the same however long the queue is.
+Only one count runs at a time; otherwise many requests would take all of the database's threads.
 """
 
 import asyncio
@@ -18,16 +18,20 @@ from deployments.jobs.records import QUEUED, Holds, Job
 from deployments.jobs.store import JobStore
 from deployments.scheduling.job_priority import JobClass
 
-SHORT_QUEUE = 200  # a queue of up to this many jobs is counted for each request: that is as fast as reading a page of videos
-REUSE_FACTOR = 30  # a longer queue's count is refreshed after this many times its duration, and used until it is twice that old
+# A queue of up to this many jobs is counted anew for each request, which is as fast as reading a page of videos.
+SHORT_QUEUE = 200
+# A longer queue's count is refreshed once its age is this many times what the counting took. At twice that age,
+# requests wait for the new count.
+REUSE_FACTOR = 30
 
 
 class QueuePositions:
-    """Counts the queue when somebody asks for a position in it. `holds` are the holds at the last count."""
+    """Counts the queue when a client asks for a position in it. Each count also refreshes `holds`."""
 
     def __init__(self, jobs: JobStore) -> None:
         self._jobs = jobs
         self.holds = Holds()
+        # The last count, when it ended, and for how long it is reused.
         self._shared, self._counted_at, self._reuse_seconds = _Count(()), 0.0, 0.0
         self._counting: asyncio.Task[_Count] | None = None
 
@@ -47,7 +51,10 @@ class QueuePositions:
         return {job.id: count.positions.get(job.id) or count.estimate(job) for job in waiting}
 
     async def _count_anew(self) -> "_Count":
-        """Return a count that began after this call, so that it has the caller's jobs; or an earlier one that finds a long queue."""
+        """Return a count that began after this call, so that it includes the caller's jobs.
+
+        If a count is already running and finds a long queue, that count is returned instead.
+        """
         async with database_limit():
             if (earlier := self._running_count()) is not None and (count := await asyncio.shield(earlier)).length > SHORT_QUEUE:
                 return count

@@ -24,10 +24,13 @@ from deployments.service.parsing.job_options import inherited_options
 from deployments.service.parsing.request_reader import RENAMED, RequestReader
 from deployments.storage.artifacts import ArtifactStore, upload_key
 
-# Always included: left out, they would be drawn at random or follow from the media.
+# Fields that are included even if they equal the default. If left out, they would be drawn at random or derived from the media.
 EXPLICIT = ("prompt", "seed", "num_frames", "frame_rate", "width", "height")
+# For each media field of a stored request: the client's field that sets its strength.
 STRENGTHS = {"image": "image_strength", "reference_video": "reference_strength"}
+# For each stored name of a kind of media: the name that clients see.
 KINDS = {"picture": "image", "footage": "video", "sound": "audio"}
+# The request fields that configure the sampler.
 SAMPLING = ("num_inference_steps", "guidance_scale", "guidance_scale_2", "flow_shift", "boundary_ratio", "sampler", "scheduler")
 
 Fields = dict[str, Any]
@@ -43,7 +46,7 @@ class StoredStep(TypedDict):
 
 
 class StoredRequest(TypedDict):
-    """The request that makes a video again, with its seed."""
+    """The request that reproduces a video, including its seed."""
 
     id: str
     object: Literal["video.request"]
@@ -64,7 +67,7 @@ def describe_stored(job: Job, reader: RequestReader, args: ApiArgs) -> StoredReq
     if job.family not in reader.families:
         raise NotFoundError(f"model {job.family} of video {job.id} is not served any more", field="model")
     family = reader.families[job.family]
-    # The record has the shape of each file, which is all that planning reads. So a digest stands in for the content.
+    # Planning reads only each file's shape, which the stored record has. So a file's digest is passed in place of its bytes.
     request = load_request(job.record, media=str.encode, family=family)
     path, fields, files = _repeat(job, request, family)
     if job.shown.get(IS_PARTIAL):
@@ -82,7 +85,7 @@ def describe_stored(job: Job, reader: RequestReader, args: ApiArgs) -> StoredReq
 
 
 def sampling_of(request: VideoRequest) -> dict[str, float | str]:
-    """Return the settings of sampling that a request has, be they given or defaults."""
+    """Return the sampler settings of a request, whether the client gave them or they are defaults."""
     fields = dict(request)
     if sigmas := fields.get("sigmas"):  # they replace the schedule
         fields |= dict.fromkeys(SCHEDULE) | {"num_inference_steps": len(sigmas) - 1}

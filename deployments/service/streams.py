@@ -1,6 +1,7 @@
 """Stream a video while it is generated: read its finished parts from the artifact store, and wait for the next ones.
 
-Only the store connects a client with the job. So no replica waits for a client, and nothing is read before the client
+A stream is the concatenation of a job's parts, which are pieces of a fragmented mp4. The job only writes them to the
+store, and the client only reads them from there. So no replica waits for a client, and nothing is read before the client
 asks for it.
 """
 
@@ -21,7 +22,7 @@ HEADER_BYTES = 2048  # max size of a fragmented mp4's header
 
 @dataclass(frozen=True)
 class Piece:
-    """Holds bytes of a stream, and their offset in it. A large piece may instead name them as a range in `file`."""
+    """Holds some bytes of a stream, and their offset in it. For a large piece, `data` may be empty, and `file` says where they are."""
 
     data: bytes
     offset: int
@@ -30,7 +31,10 @@ class Piece:
 
 
 class Streams:
-    """Reads jobs' streams. The stream of a job without parts is its finished file, which `content_of` finds."""
+    """Reads jobs' streams. For a job that has no parts, the stream is its finished file, which `content_of` finds.
+
+    With `must_be_checked`, only parts that have passed moderation are read.
+    """
 
     def __init__(self, store: ArtifactStore, content_of: Callable[[Job], Awaitable[Content]], *, must_be_checked: bool) -> None:
         self._store, self._content_of, self._must_be_checked = store, content_of, must_be_checked
@@ -38,15 +42,18 @@ class Streams:
     async def read(
         self, job: Job, changes: AsyncIterator[Job | None], *, offset: int, length: int | None, names_files: bool = False
     ) -> AsyncGenerator[Piece, None]:
-        """Yield `length` bytes at most; at the stream's end one empty piece. Raises ConflictError when the job fails or is cancelled.
+        """Yield up to `length` bytes of a job's stream, from `offset` on. If `offset` is the stream's end, yield one empty piece.
 
-        With `names_files`, large pieces are not read.
+        `changes` yields the job whenever it changes, or None once it is deleted. With `names_files`, a large piece is not
+        read: it has only its `file`. Raises ConflictError when the job fails or is cancelled.
         """
         if offset < 0:
             raise InvalidRequestError(f"offset must be at least 0, got {offset}", field="offset")
+        # `begin` is the offset in the stream at which the current file starts.
         begin, media_type = 0, ""
         async with aclosing(self._files(job, changes)) as files:
             async for key, size, media_type in files:
+                # The range of the stream that is both wanted and inside this file.
                 at, end = max(offset, begin), begin + size if length is None else min(begin + size, offset + length)
                 file = FileRange(key, at - begin, end - begin)
                 if names_files and file.is_large:

@@ -1,4 +1,4 @@
-"""Create a video for a client that waits for it in the same call. A repeated call makes no second video."""
+"""Create a video for a client that waits for the result in the same call, and cancel it if the client disconnects."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Coroutine
@@ -15,7 +15,7 @@ log = logger(__name__)
 
 T = TypeVar("T")
 
-_detached: set["asyncio.Task[Any]"] = set()  # the event loop holds tasks only weakly
+_detached: set["asyncio.Task[Any]"] = set()  # keeps background tasks alive: the event loop holds tasks only weakly
 
 
 @asynccontextmanager
@@ -24,9 +24,11 @@ async def created_for_waiting(
 ) -> AsyncGenerator[Created, None]:
     """Create a video for a client that waits inside this context.
 
-    With an idempotency key the video goes on whatever becomes of the call, since a retry finds it.
-    Without one, leaving by cancellation or an error cancels the video; where that fails, the error
-    becomes UnwatchedError. Nothing is stored before the client is allowed to wait.
+    With an idempotency key, the job continues whatever happens to the call, since the client's retry will find it.
+    Without a key, the job is cancelled if the block is cancelled or raises. If the block raises and the job cannot be
+    cancelled, the error becomes UnwatchedError, which tells the client the video's id.
+
+    The limit on waiting clients is checked first, so a refused call stores nothing.
     """
     with service.reserve_stream(caller):
         creating = _detach(service.create(body, caller=caller, idempotency_key=idempotency_key, with_position=False))
@@ -53,16 +55,17 @@ async def created_for_waiting(
 
 
 def _detach(work: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
-    """Start work that must end although its client may disconnect at any moment."""
+    """Start a task that runs to its end even if the client's request is cancelled."""
     task = asyncio.create_task(work)
     _detached.add(task)
     task.add_done_callback(_detached.discard)
-    task.add_done_callback(lambda task: task.cancelled() or task.exception())  # nobody may be left to read it
+    # Retrieve the error, so that asyncio logs no warning.
+    task.add_done_callback(lambda task: task.cancelled() or task.exception())
     return task
 
 
 async def _cancel(service: VideoService, creating: "asyncio.Task[Created]", caller: Caller) -> bool:
-    """Cancel a video once it has an id. Return False if it goes on."""
+    """Wait until the video is created, then cancel it. Return False if it could not be cancelled."""
     try:
         created = await creating
         await service.cancel(created.video["id"], caller=caller)

@@ -11,17 +11,19 @@ from threading import Lock
 
 from aiprod_components.errors import InvalidRequestError, RateLimitedError
 
-MAX_BYTES = 2_200_000_000  # the budget: four of the largest bodies
+MAX_BYTES = 2_200_000_000  # the budget: enough for four bodies of the maximum size
 SMALL_BYTES = 1_000_000  # requests up to this size are always accepted
-SILENT_SECONDS = 120.0  # timeout between two parts of an upload: a dead connection would hold its bytes forever
+SILENT_SECONDS = 120.0  # timeout between two chunks of an upload, so that a dead connection does not hold its bytes forever
 
-# Counts bytes that are about to be held, in any thread. Raises RateLimitedError when they do not fit now, and
-# InvalidRequestError when they never would.
+# A function that charges a number of bytes to the budget, before they are read into memory. Any thread may call it.
+# It raises RateLimitedError if the bytes do not fit now, and InvalidRequestError if they could never fit.
 CountBytes = Callable[[int], None]
 
 
 @dataclass
 class _Hold:
+    """The bytes that one request has charged to the budget."""
+
     tenant: str
     size: int = 0
     has_ended: bool = False

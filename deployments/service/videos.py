@@ -62,8 +62,9 @@ from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.traces import current
 
-PREVIEW_SECONDS = 2.0  # timeout for reading a preview: the job's next status must not wait for a bucket that hangs
-CONTENT_SECONDS = 10.0  # timeout for finding a file, however many requests wait for a bucket that hangs
+# Timeout for reading a preview, so that a hanging bucket does not delay the job's next status event.
+PREVIEW_SECONDS = 2.0
+CONTENT_SECONDS = 10.0  # timeout for finding a file in the artifact store, including the wait for a free thread
 MAX_STREAMS = 200  # open streams and waiting requests per tenant: each occupies a request slot of the ingress
 
 
@@ -98,7 +99,10 @@ Planned = tuple[PlannedRequest, Job | None]
 
 
 class VideoService:
-    """Implements the operations on videos, and raises only AiprodErrors. It allows `max_streams` for all tenants together."""
+    """Implements the operations on videos, and raises only AiprodErrors.
+
+    `max_streams` limits the open streams and waiting requests of all tenants together.
+    """
 
     def __init__(
         self, args: ApiArgs, reader: RequestReader, storage: Storage, dispatchers: Dispatchers, *, max_streams: float = math.inf
@@ -118,7 +122,7 @@ class VideoService:
         self._estimator = Estimator(storage.live, gpu_hour_price=args.analytics.gpu_hour_price)
         self.timelines = Timelines(storage)
         self._reports = ReportQueue()
-        self._describing = asyncio.Lock()  # listing LoRAs must not fill the threads that all tenants share
+        self._describing = asyncio.Lock()  # one listing of LoRAs at a time, so that it cannot fill the shared threads
         self.links = Links(storage.pepper, self.authenticator)
         self.upload_budget = self._intake.budget
         self.batches = BatchService(storage, dispatchers.wake, self.upload_budget)

@@ -1,7 +1,7 @@
 """Detect changes of jobs, for all waiting clients of a process together.
 
-A client either watches a job, to see every change, or follows it, to see only its end. Notifications from the database
-and from dispatchers say which jobs to read. A poll of all jobs finds what they have missed.
+A client either "watches" a job, to see every change, or "follows" it, to see only its end. Notifications from the
+database and from dispatchers say which jobs to read again. A regular poll of all these jobs catches any missed change.
 """
 
 import asyncio
@@ -23,11 +23,12 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-POLL_SECONDS = 0.25  # interval of polling all watched jobs, where the database does not say which have changed
-POLLS_PER_POSITION = 4
-POSITION_FRACTION = 0.1  # a queue position is reported again when it changes by this fraction: in a long queue, all move with each claim
+POLL_SECONDS = 0.25  # interval at which all watched jobs are polled, if the database sends no notifications
+POLLS_PER_POSITION = 4  # queue positions are refreshed once in this many poll intervals
+# A queue position is reported again only when it has changed by this fraction. In a long queue, every claim moves all positions.
+POSITION_FRACTION = 0.1
 FOLLOWED_AT_ONCE = 5000  # followed jobs per poll: the others wait for later polls, so that watched jobs are not delayed
-RETRY_SECONDS = 1.0
+RETRY_SECONDS = 1.0  # pause after a failed poll
 TIMEOUT_SECONDS = 300.0  # how long clients keep waiting while the database cannot be read
 
 OnEnd = Callable[[str], None]  # called with the id of a job that has ended
@@ -35,11 +36,12 @@ OnEnd = Callable[[str], None]  # called with the id of a job that has ended
 
 @dataclass
 class _Watched:
-    """Holds a job's latest known state (None if deleted), and an event for each watcher. A slow watcher skips versions."""
+    """Holds a watched job's latest known state. A slow client sees only the latest state, and skips those in between."""
 
-    job: Job | None
-    position: int | None = None
-    hold: Hold | None = None
+    job: Job | None  # None once the job is deleted
+    position: int | None = None  # its position in the queue
+    hold: Hold | None = None  # set if an operator has paused the queue or the job's tenant
+    # One event for each watching client, set when the job changes.
     watchers: set[asyncio.Event] = field(default_factory=set[asyncio.Event])
 
     def show(self, job: Job | None) -> None:
@@ -65,7 +67,7 @@ class Watcher:
         self._failing_since: float | None = None
 
     def look(self, ids: Iterable[str]) -> None:
-        """Read these jobs, which have changed: watched ones now, followed ones within POLL_SECONDS."""
+        """Note that these jobs have changed. Watched jobs are read at once, and followed jobs within POLL_SECONDS."""
         for job_id in ids:
             if job_id in self._followed:
                 self._notified.add(job_id)
@@ -74,7 +76,7 @@ class Watcher:
                 self._asked.set()
 
     def follow(self, ids: Iterable[str], on_end: OnEnd) -> None:
-        """Call `on_end` for each job that ends or is deleted from now on, or cannot be read for long."""
+        """Call `on_end` for each of these jobs when it ends or is deleted, or when the database has been unreadable for too long."""
         for job_id in ids:
             self._followed.setdefault(job_id, set()).add(on_end)
         self._start()

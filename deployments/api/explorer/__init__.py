@@ -12,6 +12,7 @@ STATIC = Path(__file__).parent / "static"
 
 def mount(app: FastAPI, *, video_origins: Sequence[str] = ()) -> None:
     """Add the page to an application. `video_origins` are other origins that videos are redirected to, such as a bucket's."""
+    # The page's Content-Security-Policy header, by directive.
     policy = {
         "default-src": "'none'",
         "script-src": "'self'",

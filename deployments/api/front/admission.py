@@ -1,7 +1,11 @@
-"""Limit how many requests a proxy passes to the ingresses at once, share these slots fairly among tenants, and shed floods.
+"""Limit how many requests a proxy passes to the ingresses at once, share this capacity among tenants, and shed overload.
 
-A burst waits for slots. So do clients that send a request only after their last response: their backlog stops growing.
-A long backlog that keeps growing is a flood, and is cut to what can be answered soon.
+A request needs a slot to pass. Without a free slot, it waits in its tenant's queue, called the backlog.
+A backlog is one of two kinds:
+
+- A burst grows for a few seconds and then stops growing, and all of its requests may wait. Clients that wait for each
+  response before they send their next request cause only bursts.
+- A flood is long and keeps growing. Its newest requests are refused, until the others can be answered soon.
 """
 
 import asyncio
@@ -18,13 +22,15 @@ MAX_SLOTS = 16  # concurrent requests: enough to keep an ingress busy, and few e
 MAX_SLOTS_PER_TENANT = 8
 MAX_WAITING = 3000  # waiting requests per tenant
 MAX_WAITING_BYTES = 2 * 10**9  # memory of the waiting requests, per tenant
-SLOT_SECONDS = 1.0  # a slot is freed after this time: the request then presumably waits for something other than the ingress's CPU
-# A request that is expected to block, as for its video, holds its slot for twice the current response time, within these seconds.
+# A slot is freed after this time at the latest: its request then presumably waits for I/O, and uses no CPU of the ingress.
+SLOT_SECONDS = 1.0
+# Some requests are expected to block, for example until their video is done. Such a request holds its slot for at most
+# twice the average response time, clamped to these bounds.
 MIN_BLOCKING_SLOT_SECONDS, MAX_BLOCKING_SLOT_SECONDS = 0.03, 0.25
 SMOOTHING = 0.1  # weight of the latest response in the moving average of response times
-PROMPT_SECONDS = 0.5  # a backlog becomes a burst once its oldest request has waited this long
+SHORT_WAIT_SECONDS = 0.5  # a backlog becomes a burst once its oldest request has waited this long
 BURST_SECONDS = 5.0  # a burst may grow to any size for this long
-GROWTH = 1.25  # a burst that then grows by this factor is a flood, if it is also late
+GROWTH = 1.25  # a flood has grown to this multiple of the burst's peak size, and is late (next line)
 LATE_SECONDS = 6.0  # a backlog is late once its oldest request has waited this long
 FLOOD_BACKLOG_SECONDS = 2.0  # a flood's backlog is cut to the number of requests that were admitted in this time
 REFUSAL = "you send more requests than this server can answer; try again in 5 s, and send fewer"
@@ -32,27 +38,26 @@ REFUSAL = "you send more requests than this server can answer; try again in 5 s,
 
 @dataclass(frozen=True, eq=False)
 class _Waiter:
-    since: float
-    admitted: asyncio.Future[None]
+    """A request that waits for a slot."""
+
+    since: float  # when the request arrived, on the monotonic clock
+    admitted: asyncio.Future[None]  # resolved when the request gets its slot
 
 
 @dataclass
 class _Backlog:
-    """Holds a tenant's waiting requests.
+    """Holds a tenant's waiting requests, oldest first, and detects whether they are a flood."""
 
-    `since` is when they began to wait long, and `burst` is their peak number in the first seconds after that.
-    `admitted` has the times of the latest admissions.
-    """
-
-    since: float
+    since: float  # when the burst began: the last time that no request had waited for SHORT_WAIT_SECONDS
     waiters: deque[_Waiter] = field(default_factory=deque[_Waiter])
-    burst: int = 0
+    burst: int = 0  # the peak number of waiters in the first BURST_SECONDS of the burst
     is_flood: bool = False
-    admitted: deque[float] = field(default_factory=deque[float])
+    admitted: deque[float] = field(default_factory=deque[float])  # when the latest requests got their slots
 
     def note_arrival(self, now: float) -> None:
+        """Update the burst's start, its peak and `is_flood`, after a request has joined `waiters`."""
         longest_wait = now - self.waiters[0].since
-        if longest_wait < PROMPT_SECONDS:
+        if longest_wait < SHORT_WAIT_SECONDS:
             self.since = now
             self.burst = len(self.waiters)
         elif now - self.since <= BURST_SECONDS:
@@ -68,7 +73,10 @@ class _Backlog:
 
 
 class Slot:
-    """Holds a slot for one request, until `end` is called or `seconds` have passed. Only `end` calls `ended`."""
+    """Holds a slot for one request, until `end` is called or `seconds` have passed.
+
+    The callback `leave` frees the slot in both cases. The callback `ended` runs only when `end` is called.
+    """
 
     def __init__(self, leave: Callable[[], None], seconds: float, ended: Callable[[], None] = lambda: None) -> None:
         self._leave = leave

@@ -1,7 +1,9 @@
 """Send a file from the proxy, fetching it from an ingress part by part, as fast as the client reads it.
 
-Serve has no back-pressure from a client to a replica. If the ingress sent the file itself, all of it would stay in the
-object store, beside the latents, until the client had read it.
+A part is the byte range that one call to an ingress returns. The proxy writes each part to the client in smaller chunks.
+
+Serve has no back-pressure from a client to a replica. If the ingress sent the file itself, the whole file would occupy
+Ray's object store, which the latents need, until the client had read it.
 """
 
 import asyncio
@@ -22,11 +24,12 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-BUDGET_BYTES = 128 * 2**20  # memory for unsent parts; one tenant gets half. Over budget, a part is a single chunk
+# Max memory of all unsent parts. One tenant may use half. Once the budget is used up, each part is only one chunk long.
+BUDGET_BYTES = 128 * 2**20
 FIRST_PART_BYTES = 2 * 2**20
-LARGEST_PART_BYTES = 8 * 2**20  # a call to an ingress costs as much as copying several megabytes
+LARGEST_PART_BYTES = 8 * 2**20  # parts are large because a call to an ingress costs as much as copying several megabytes
 HOLD_SECONDS = 2.0  # the unsent rest of a part is dropped after this time, and read again when the client resumes
-READS_AT_ONCE = 4  # limited so that downloads leave the ingress time for other requests
+READS_AT_ONCE = 4  # max concurrent reads, so that downloads leave the ingress time for other requests
 
 ReadRange = Callable[[FileRange], Coroutine[Any, Any, bytes]]
 # Writes bytes, given with their offset in the file, and returns when the connection can take more.
@@ -34,7 +37,7 @@ WriteChunk = Callable[[bytes, int], Awaitable[None]]
 
 
 class _Part:
-    """Holds a part of a file, which counts towards the budget until it is dropped."""
+    """Holds a part of a file. Until `drop`, its size is added to `held`, the bytes in memory by tenant."""
 
     def __init__(self, held: Counter[str], tenant: str, size: int) -> None:
         self._held = held
@@ -49,7 +52,7 @@ class _Part:
 
 
 class Downloads:
-    """Sends files. Each download holds one part at a time, twice as large as what its client read of the previous one."""
+    """Sends files. A download holds one part at a time. Its next part is twice the bytes that the client read of the last part."""
 
     def __init__(self, read: ReadRange) -> None:
         self._read = read

@@ -1,4 +1,7 @@
-"""Hold what HTTP and gRPC share in one Serve proxy: the admission queues, the downloads, and the calls to the ingresses."""
+"""Hold what HTTP and gRPC share in one Serve proxy: the admission queues, the downloads, and the calls to the ingresses.
+
+"The front" is this project's layer inside Serve's proxy. It sees each request before an ingress does.
+"""
 
 import asyncio
 from collections import Counter
@@ -18,7 +21,8 @@ from deployments.config.defaults import INGRESS
 from deployments.head.peer import Peer
 from deployments.service.file_ranges import FileRange
 
-# Admission control treats each of these groups of requests as one tenant.
+# Requests without a tenant fall into these groups: those without a valid API key, those with a signed link, and CORS
+# preflights. Admission control treats each group as one tenant.
 ANONYMOUS, VIEWERS, PREFLIGHTS = "no valid key", "signed links", "preflights"
 KEYLESS = (ANONYMOUS, "tenant local")  # the only tenants of a server without API keys
 READ_SECONDS = 30.0  # timeout for reading one part of a file
@@ -28,8 +32,8 @@ REPORT_SECONDS = 1.0  # interval at which refused requests are reported to an in
 class Front:
     """Admits requests and sends files for one proxy.
 
-    `ingress` returns a handle to the ingresses. Health checks have a separate queue, `probes`, by their address and
-    kind.
+    The function `ingress` returns a handle to the ingresses. `requests` is the admission queue of ordinary requests.
+    `probes` is a separate queue for health checks, in which each pair of client address and endpoint counts as a tenant.
     """
 
     def __init__(self, ingress: Callable[[], Awaitable[Any]]) -> None:
@@ -42,6 +46,7 @@ class Front:
         self.downloads = Downloads(self._read_file)
 
     async def tenant_of(self, key: str | None) -> str:
+        """Return the name under which admission control queues the requests that have this API key."""
         tenant = await self._tenants.tenant_of(key)
         return ANONYMOUS if tenant is None else f"tenant {tenant}"
 

@@ -32,8 +32,9 @@ from deployments.service.file_ranges import FRONT
 from deployments.service.problems import problem_of
 
 SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
-PROBE = "Health"
-BLOCKING = ("CancelVideo", "GenerateImages", "StreamVideo", "CreateVideos", "FollowVideos")  # may block before their first message
+PROBE = "Health"  # the RPC of health checks, which have their own admission queue
+# RPCs that may block for a long time before they send their first message.
+BLOCKING = ("CancelVideo", "GenerateImages", "StreamVideo", "CreateVideos", "FollowVideos")
 # The kind of an RPC, as gRPC and Serve name it, by whether the client streams and whether the server does.
 KINDS = {
     (False, False): "unary_unary",
@@ -48,14 +49,16 @@ Forward = Callable[[Any, Any], Any]
 
 def add_video_service(servicer: object, server: grpc.aio.Server) -> None:
     """Register the video service with the gRPC server of Serve's proxy."""
-    if is_behind_haproxy():
+    if is_behind_haproxy():  # HAProxy replaces Serve's proxy, so the service is registered unchanged
         add_VideoServiceServicer_to_server(servicer, server)
         return
+    # Use private methods of Serve's gRPC server, whose names are in `ray_internals`, to put our handlers around Serve's.
     getattr(server, ray_internals.keep_handlers)(SERVICE.full_name)
     address = _listen_on_own_host(server)
     logging.getLogger("asyncio").addFilter(_is_worth_a_line)
 
     def forward_of(rpc: MethodDescriptor) -> Forward:
+        """Return Serve's own handler of an RPC, which forwards the call to an ingress."""
         kind = ray_internals.grpc_kind.load()(_kind_of(rpc))
         return getattr(server, ray_internals.make_handler)(f"/{SERVICE.full_name}/{rpc.name}", kind)
 
@@ -63,7 +66,10 @@ def add_video_service(servicer: object, server: grpc.aio.Server) -> None:
 
 
 def _listen_on_own_host(server: grpc.aio.Server) -> Address | None:
-    """Move a server that has not started from all addresses to the host of `aiprod serve`. Return where it listens then."""
+    """Rebind a gRPC server that has not started yet from all interfaces to the host that `aiprod serve` was given.
+
+    Return the new address, or None if the server still listens on all interfaces.
+    """
     host = own_host()
     if host is None or is_wildcard(host):
         return None
@@ -73,7 +79,7 @@ def _listen_on_own_host(server: grpc.aio.Server) -> Address | None:
 
 
 def _is_worth_a_line(record: logging.LogRecord) -> bool:
-    """Drop the traceback of a task that Serve leaves waiting for the next message when a client cancels its call."""
+    """Filter the log: return False for the harmless traceback that Serve causes when a client cancels a streaming call."""
     return not (record.exc_info and isinstance(record.exc_info[1], RequestCancelledError | StopAsyncIteration))
 
 

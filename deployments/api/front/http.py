@@ -23,14 +23,16 @@ from deployments.api.peer_users import OWNER, is_owners_request
 from deployments.service.file_ranges import FILE, FRONT
 from deployments.service.problems import problem_of
 
-# Health checks, and requests that may block for long. Paths may have a prefix.
+# The paths of health checks, which have their own admission queue. Both patterns allow a path prefix.
 PROBE = re.compile(r"(?!.*/v1/).*/(healthz|readyz|health)")
+# The paths of requests that may block for a long time, for example until a video is done.
 BLOCKING = re.compile(r"/v1/(videos/(sync|wait|[^/]+/(stream|cancel))|images/generations)$")
 SERVE_PATHS = ("/-/healthz", "/-/routes")  # paths that Serve's proxy answers itself
 READ_AHEAD_BYTES = 2**16  # how much of a waiting request's body is read, to notice a disconnect
 
 
 def middlewares() -> list[Middleware]:
+    """Return the middleware that Serve adds to its proxy: none if HAProxy replaces that proxy."""
     return [] if is_behind_haproxy() else [Middleware(HttpFront, front=own_front())]
 
 
@@ -46,11 +48,14 @@ class _Client:
         return self._read_ahead.popleft() if self._read_ahead else await self._read()
 
     async def wait_until_gone(self) -> None:
-        """Return when the client has disconnected. A large body hides that, since it stays unread in the connection."""
+        """Return when the client has disconnected.
+
+        A disconnect shows only after the body has been read, so it goes unnoticed if the body exceeds READ_AHEAD_BYTES.
+        """
         size = 0
         while not self.has_left:
             if size > READ_AHEAD_BYTES:
-                await asyncio.Future[None]()
+                await asyncio.Future[None]()  # stop reading, and wait until this task is cancelled
             message = await self._read()
             self._read_ahead.append(message)
             size += len(message.get("body", b""))
@@ -62,7 +67,7 @@ class _Client:
 
 
 class HttpFront:
-    """Makes each request wait for a slot, and sends the files that its response names."""
+    """Makes each request wait for a slot (see `admission.py`). If the ingress responds with a file's key, sends that file."""
 
     def __init__(self, app: ASGIApp, front: Front) -> None:
         self._app = app

@@ -17,29 +17,35 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-MAX_KEYS = 100_000
-LONGEST_KEY = 100
-KEYS_AT_ONCE = 500
+MAX_KEYS = 100_000  # max number of cached API keys
+LONGEST_KEY = 100  # max characters of an API key; a longer key is not looked up
+KEYS_AT_ONCE = 500  # max keys in one call to an ingress
 FRESH_SECONDS = 60.0  # a key is looked up again after this time, since it may have been revoked
-ANSWER_SECONDS = 2.0
+ANSWER_SECONDS = 2.0  # timeout for one lookup
 PAUSE_SECONDS = 0.05  # pause after each lookup, so that a flood of wrong keys is batched into the next one
 
+# Asks an ingress for the tenant of each API key. The result has None for an invalid key.
 FindTenants = Callable[[Sequence[str]], Awaitable[Sequence[str | None]]]
 
 
 @dataclass(frozen=True)
 class _Found:
+    """A cached result of a lookup."""
+
     tenant: str
-    at: float
+    at: float  # when the key was looked up, on the monotonic clock
 
 
 class Tenants:
-    """Caches the tenants of valid keys, by the keys' hashes. It makes one lookup at a time, for all keys that came meanwhile."""
+    """Caches the tenants of valid keys, by the keys' hashes.
+
+    Only one lookup runs at a time. Keys that arrive during a lookup are collected for the next lookup.
+    """
 
     def __init__(self, find: FindTenants) -> None:
         self._find = find
         self._found: dict[bytes, _Found] = {}
-        self._unasked: dict[str, asyncio.Event] = {}
+        self._unasked: dict[str, asyncio.Event] = {}  # keys for the next lookup; each event is set when it is done
         self._asking: asyncio.Task[None] | None = None
 
     async def tenant_of(self, key: str | None) -> str | None:

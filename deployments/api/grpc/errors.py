@@ -19,6 +19,7 @@ STATUS_TRAILER = "grpc-status-details-bin"
 ERROR_DOMAIN = "aiprod"
 LONGEST_NAME = 80  # max characters of a field's name, and of a request's id
 
+# The gRPC status code for each HTTP status.
 STATUS_CODES = {
     400: StatusCode.INVALID_ARGUMENT,
     401: StatusCode.UNAUTHENTICATED,
@@ -36,10 +37,10 @@ STATUS_CODES = {
 
 
 class EndedJobError(Exception):
-    """Says that the job which a call waits for has failed or was cancelled. The client gets `problem`.
+    """Reports that a call has waited for a job which then failed or was cancelled. The client gets `problem`.
 
-    Metrics and spans use `status`, the one that HTTP would send, so that a refused prompt does not count as a server
-    error.
+    `status` is the HTTP status for the same outcome. Metrics and spans record that status, so that a job whose prompt
+    was refused does not count as a server error.
     """
 
     def __init__(self, problem: Problem, *, status: int) -> None:
@@ -55,7 +56,10 @@ def status_code_of(problem: Problem) -> StatusCode:
 
 
 def details_of(problem: Problem, *, request_id: str | None) -> str:
-    """Return the problem document with HTTP's headers in it, in ASCII, shortened until it fits."""
+    """Return the gRPC status message: the problem document as ASCII JSON, shortened to MAX_DETAILS.
+
+    The values that HTTP sends as headers, such as the request id, are added as fields.
+    """
     headers = {
         "request_id": _shorten(request_id),
         "retry_after": problem.retry_after,

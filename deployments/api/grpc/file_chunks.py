@@ -1,4 +1,7 @@
-"""Describe a file that is sent over gRPC in chunks. The front in Serve's proxy sends the chunks, or without it the ingress."""
+"""Describe a file that is sent over gRPC in chunks.
+
+Normally the front, our layer in Serve's proxy, reads the file and sends the chunks. Without the front, the ingress does.
+"""
 
 import json
 from dataclasses import asdict, dataclass
@@ -11,22 +14,22 @@ MARK = b"\0"  # marks a serialized FileChunks: no protobuf message begins with t
 
 @dataclass(frozen=True)
 class FileChunks:
-    """Describes a byte range of a file, and the fields of its chunks. A chunk's offset is that in the file plus
-    `shift`.
+    """Tells the front to send a byte range of a file.
 
-    The ingress yields it instead of a message, and the front replaces it by the chunks.
+    The ingress yields a FileChunks in place of a protobuf message, and the front replaces it by VideoChunk messages.
+    The fields other than `file` fill in those messages.
     """
 
     file: FileRange
     media_type: str
-    size: int = 0
+    size: int = 0  # bytes of the whole file, or 0 in a stream
     etag: str = ""
-    shift: int = 0
+    shift: int = 0  # added to an offset in the file, to get the offset in the video that the client receives
 
     def chunk(self, data: bytes, offset: int) -> pb.VideoChunk:
         return pb.VideoChunk(data=data, offset=offset + self.shift, media_type=self.media_type, size=self.size, etag=self.etag)
 
-    def SerializeToString(self) -> bytes:  # noqa: N802 Serve calls this of every message
+    def SerializeToString(self) -> bytes:  # noqa: N802 Serve calls this method on every message that a replica yields
         return MARK + json.dumps(asdict(self)).encode()
 
     @classmethod

@@ -11,7 +11,7 @@ from ray.serve.grpc_util import RayServegRPCContext
 from aiprod_components.errors import NotFoundError, RateLimitedError, shown
 
 HEALTH_RPCS = health_pb2.DESCRIPTOR.services_by_name["Health"].methods
-POLL_SECONDS = 1.0
+POLL_SECONDS = 1.0  # interval at which a Watch call checks the readiness
 # A Watch call ends after this many polls, since an endless one would keep its replica from draining. Clients may call again.
 POLLS_PER_WATCH = 60
 MAX_WATCHES = 32  # concurrent Watch calls: they need no API key, and each occupies a request slot of the ingress

@@ -1,9 +1,13 @@
 """Give the ingress the methods that Ray Serve's gRPC proxy calls: one with the name of each RPC.
 
-Each method calls `self.grpc_service`, and gives every exception a status, since Serve would send the traceback. Serve
-sends trailers only together with a message. So a failed call with a single response returns an empty one, which gRPC
-discards, and a failed stream ends with one, which the front (our layer in Serve's proxy) discards. Without the front a
-failed stream raises, and has no standard details.
+Each method calls `self.grpc_service`, and turns every exception into a gRPC status, since Serve would send the traceback.
+
+An error's details travel in gRPC trailers, but Serve sends trailers only together with a message. So a failed call sends
+an empty message too, which the client never sees:
+
+- After a call with a single response, gRPC itself discards the empty message.
+- After a stream, the front (our layer in Serve's proxy) discards it. Where there is no front, a failed stream raises
+  instead, and the client gets no google.rpc details.
 """
 
 import asyncio
@@ -39,7 +43,7 @@ FindMethod = Callable[[Any], Callable[..., Any]]  # finds, in a deployment, the 
 
 
 def add_grpc_methods(kind: Deployment) -> Deployment:
-    """Add a method for each RPC, with the RPC's name, that `self.grpc_service` answers."""
+    """Decorate a deployment class: add a method for each RPC, which has the RPC's name and calls `self.grpc_service`."""
     for owner, rpcs in (("grpc_service", RPCS), ("grpc_service.standard_health", HEALTH_RPCS)):
         for rpc in rpcs:
             wrap = _streaming if rpc.server_streaming else _unary
@@ -48,7 +52,7 @@ def add_grpc_methods(kind: Deployment) -> Deployment:
 
 
 def method_of(rpc: str) -> str:
-    """Return the name of the method of GrpcService that answers an RPC."""
+    """Return the name of the GrpcService method for an RPC: `create_video` for `CreateVideo`."""
     return re.sub(r"(?<!^)(?=[A-Z])", "_", rpc).lower()
 
 
@@ -58,7 +62,7 @@ def read_metadata(context: RayServegRPCContext, name: str) -> str | None:
 
 @contextmanager
 def traced(context: RayServegRPCContext, *, rpc: str) -> Iterator[None]:
-    """Trace a request that may create a video. As over HTTP, a client's mistake is no error."""
+    """Trace a request that may create a video. As over HTTP, only a server error (5xx) marks the span as failed."""
     name = f"{SERVICE.full_name}/{rpc}"
     attributes = {RPC_SYSTEM: "grpc", RPC_METHOD: name}
     with answering(read_metadata(context, TRACEPARENT), name, attributes) as request:

@@ -56,13 +56,16 @@ from deployments.service.sync_requests import created_for_waiting
 from deployments.service.temporary_space import temporary_space
 from deployments.service.videos import Created, Event, VideoEvent, VideoService
 
-STREAM_BYTES = 4 * 2**20  # max bytes per StreamVideo call: without the front, Serve's proxy buffers all that a slow client has not read
+# Max bytes that one StreamVideo call sends. Serve's proxy buffers all that a slow client has not read, unless the front
+# (our layer in that proxy) sends the file.
+STREAM_BYTES = 4 * 2**20
 
 
 class GrpcService:
     """Implements the RPCs, one method each. `health` returns the body of `GET /readyz`.
 
-    With `local_only` it answers only the server's own user on this machine, for as long as no keys are needed.
+    With `local_only`, only clients on this machine that run as the server's own user are answered. That restriction ends
+    once the server requires API keys.
     """
 
     def __init__(
@@ -73,7 +76,8 @@ class GrpcService:
         local_only: bool,
         public_url: str | None = None,
     ) -> None:
-        self._base_url = public_url or ""  # a call does not tell where its client reaches HTTP
+        # gRPC has no HTTP base URL, so signed links are relative unless `public_url` is set.
+        self._base_url = public_url or ""
         self._service = service
         self._health = health
         self._local_only = local_only
@@ -85,11 +89,12 @@ class GrpcService:
     async def create_videos(
         self, requests: AsyncIterator[pb.CreateVideosRequest], context: RayServegRPCContext
     ) -> AsyncGenerator[pb.CreateVideosResponse, None]:
+        """Create a video for each request of a stream. Each request counts towards the rate limit; the stream itself does not."""
         caller = await self._caller(context, scope=WRITE, count=False)
 
         async def create(message: pb.CreateVideosRequest) -> pb.CreateVideoResponse:
             key = message.idempotency_key if message.HasField("idempotency_key") else None
-            with traced(context, rpc="CreateVideos"):  # each request, and not the stream, which may last for days
+            with traced(context, rpc="CreateVideos"):  # one span per request, since the stream may last for days
                 return _created(await self._service.create(read_body(message.request), caller=caller, idempotency_key=key))
 
         results = create_each(requests, count_request=partial(self._caller, context, scope=WRITE), create=create)
@@ -97,6 +102,7 @@ class GrpcService:
             last = pb.CreateVideosResponse()
             async with aclosing(with_heartbeats(results)) as answers:
                 async for answer in answers:
+                    # None is a heartbeat. While a request waits for a limit, each heartbeat repeats the `waiting` notice.
                     last = answer or last
                     if answer is not None or last.HasField("waiting"):
                         yield last

@@ -21,10 +21,10 @@ from deployments.service.follower import MAX_IN_FLIGHT, Followed, count_results
 from deployments.service.problems import problem_of
 
 FIRST_PAUSE = 0.1  # seconds before a request that met a limit is tried again; each further pause is twice as long
-# end the stream: the next request would fail too
+# These errors end the whole stream, since its next request would fail in the same way.
 STREAM_ERRORS = (errors.UnauthenticatedError, errors.ForbiddenError, errors.UnavailableError)
 
-# Checks the stream's key again, and counts a request towards its rate.
+# A function that checks the stream's API key again, and counts one request towards the key's rate limit.
 Count = Callable[[], Awaitable[object]]
 
 
@@ -34,10 +34,13 @@ async def create_each(
     count_request: Count,
     create: Callable[[pb.CreateVideosRequest], Awaitable[pb.CreateVideoResponse]],
 ) -> AsyncGenerator[pb.CreateVideosResponse, None]:
-    """Yield one result for each request, in order, and before it at most one notice that it waits."""
+    """Create a video for each request, and yield the results in the order of the requests.
+
+    A request that meets a temporary limit is retried until it passes. The client gets one `waiting` notice about that.
+    """
     index = 0
     async for request in requests:
-        _check_window(results=index + 1, read=request.results_read, sent=index)
+        _check_window(results=index + 1, read=request.results_read, sent=index)  # limits the unread results
         is_counted = False
         for tries in count():
             try:
@@ -47,7 +50,7 @@ async def create_each(
                 result = pb.CreateVideosResponse(index=index, created=await create(request))
             except STREAM_ERRORS:
                 raise
-            except Exception as error:  # noqa: BLE001 the edge of a request: it fails alone
+            except Exception as error:  # noqa: BLE001 any other error fails only this request, and the stream continues
                 if isinstance(error, errors.BusyError) and failure_of(error) is Failure.OUTAGE:
                     if not tries:
                         yield pb.CreateVideosResponse(index=index, waiting=refusal_of(problem_of(error)))
@@ -74,17 +77,17 @@ async def follow_each(
 
     sent = 0
     is_first = True
-    coming: asyncio.Task[pb.FollowVideosRequest | None] | None = asyncio.create_task(read())
+    next_request: asyncio.Task[pb.FollowVideosRequest | None] | None = asyncio.create_task(read())
     try:
-        while coming is not None or followed:
-            await _wait_for_either(followed.has_news, coming)
-            if coming is not None and coming.done():
-                request = coming.result()
-                coming = None
+        while next_request is not None or followed:
+            await _wait_for_either(followed.has_news, next_request)
+            if next_request is not None and next_request.done():
+                request = next_request.result()
+                next_request = None
                 if request is not None:
                     followed.add(request.ids)
                     _check_window(results=sent + len(followed), read=request.results_read, sent=sent)
-                    coming = asyncio.create_task(read())
+                    next_request = asyncio.create_task(read())
             if not followed.has_news.is_set():
                 continue
             found = await followed.take()
@@ -93,8 +96,8 @@ async def follow_each(
                 is_first = False
                 yield pb.FollowVideosResponse(ended=map(video_message, found["ended"]), missing=found["missing"])
     finally:
-        if coming is not None:
-            coming.cancel()
+        if next_request is not None:
+            next_request.cancel()
 
 
 async def _wait_for_either(event: asyncio.Event, task: asyncio.Task[Any] | None) -> None:

@@ -11,9 +11,10 @@ from deployments.service.upload_budget import SILENT_SECONDS, CountBytes
 
 
 async def receive_media(pieces: AsyncIterator[UploadMediaRequest], file: IO[bytes], count: CountBytes) -> UploadMediaRequest:
-    """Write the pieces into a file, and return the first, which describes it. Raises InvalidRequestError.
+    """Write the streamed pieces into `file`, and return the first piece, which states the file's size and other properties.
 
-    Only the stated size tells that the file is whole: Serve ends a broken stream like any other.
+    `count` is called with that size, to charge the upload budget. Raises InvalidRequestError if the size is out of range
+    or differs from the bytes received. Only this comparison detects a broken stream, which Serve ends without an error.
     """
     piece = first = await _next_piece(pieces) or UploadMediaRequest()
     if not 1 <= first.size <= MAX_BYTES:

@@ -20,9 +20,13 @@ from deployments.service.videos import VideoService
 class Access:
     """Authorizes requests.
 
-    A server without keys answers only clients on this machine, whatever address the proxy listens
-    on. Except for signed links and metrics, they must also be programs of the server's own user.
-    A browser's page must be the server's own, or of `allowed_origins`, unless it has a signed link.
+    A server without API keys applies three checks instead:
+
+    - The client must be on this machine, whatever address the proxy listens on.
+    - A request from a browser must come from the server's own page, or from one of `allowed_origins`.
+    - The client must run as the same user as the server, unless it reads the metrics.
+
+    A request with a signed link needs to pass only the first check.
     """
 
     service: VideoService
@@ -33,7 +37,10 @@ class Access:
         return self.service.authenticator.are_needed
 
     async def authorize(self, request: Request, scope: str, *, is_poll: bool) -> Caller:
-        """Return the caller. Raises UnauthenticatedError, ForbiddenError or RateLimitedError."""
+        """Return the caller, who needs the permission `scope`. Raises UnauthenticatedError, ForbiddenError or RateLimitedError.
+
+        `is_poll` says that the request only reads the caller's own jobs or files, which has a separate rate limit.
+        """
         key = bearer_key(request.headers.get("authorization"))
         is_keyless = not await self.service.authenticator.needs_keys(key)
         if is_keyless:
@@ -48,7 +55,7 @@ class Access:
 
 
 def _check_machine(request: Request) -> None:
-    """Refuse clients on other machines, and pages that have rebound their name to this one."""
+    """Refuse clients on other machines. Refuse foreign host names too, which protects against DNS rebinding."""
     peer = request.client.host if request.client else ""
     host = request.url.hostname or ""
     is_local = is_loopback(peer) and is_local_host(host)
@@ -56,7 +63,7 @@ def _check_machine(request: Request) -> None:
 
 
 def _check_origin(request: Request, allowed_origins: Sequence[str]) -> None:
-    """Refuse pages of other sites: any page in the operator's browser has a local address."""
+    """Refuse requests from other sites' pages. They pass the address check, since the browser runs on this machine."""
     origin = request.headers.get("origin")
     own = f"{request.url.scheme}://{request.url.netloc}"
     if origin is not None and origin not in (own, *allowed_origins):

@@ -43,7 +43,7 @@ class QuietDisconnects:
         async def receive_until_gone() -> Message:
             try:
                 return await receive()
-            except TaskCancelledError:  # Serve has cancelled its read from the proxy with the request
+            except TaskCancelledError:  # when Serve cancels a request, it also cancels this read from the proxy
                 return {"type": "http.disconnect"}
 
         with suppress(ClientDisconnect):
@@ -52,9 +52,10 @@ class QuietDisconnects:
 
 def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatus) -> FastAPI:
     """Make the FastAPI application of a service."""
-    # FastAPI's own pages load scripts of another site, on the origin where the playground keeps an API key. `explorer` replaces them.
+    # Turn off FastAPI's documentation pages, which `explorer` replaces. They load scripts from another site, and those
+    # scripts could read the API key that the playground stores in the browser.
     pages: dict[str, Any] = {"docs_url": None, "redoc_url": None}
-    # FastAPI's root spans would split the trace that begins at Serve's proxy.
+    # Turn off FastAPI's tracing: its root spans would split the trace that begins at Serve's proxy.
     app = FastAPI(title="AIPROD", version=RELEASE, description="Video generation.", telemetry={"tracing": False}, **pages)
     app.add_middleware(QuietDisconnects)
     app.add_middleware(TracedRequests)
@@ -81,7 +82,7 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
     for page in (playground, explorer):
         page.mount(app, video_origins=service.content_origins)
     app.router.redirect_slashes = False
-    # Each wraps those before it, so other sites can read errors and redirects too.
+    # Each middleware wraps those added before it. So OtherSites adds its CORS headers to errors and redirects too.
     app.add_middleware(SlashRedirects)
     app.add_middleware(OtherSites, origins=cluster.allowed_origins)
     app.add_middleware(UnderPrefix, public_url=cluster.public_url)

@@ -27,7 +27,7 @@ from deployments.service.upload_budget import CountBytes
 from deployments.storage.file_names import describe_name
 
 FORM = "multipart/form-data"
-FORM_BYTES = 10_000  # allowance for the rest of an upload's form, beside the file
+FORM_BYTES = 10_000  # bytes that an upload's form may have in addition to the file
 
 FileId = Annotated[str, Path(description="The file's id.")]
 BatchId = Annotated[str, Path(description="The batch's id.")]
@@ -42,6 +42,7 @@ class BatchRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
+        # For the OpenAPI document: `answers` describes a route's responses and error statuses, and `takes` its body.
         file = {JSON: ref("File")}
         batch = {JSON: ref("Batch")}
         form = {"requestBody": {"required": True, "content": {FORM: {"schema": ref("FileForm")}}}}

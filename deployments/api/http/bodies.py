@@ -15,12 +15,17 @@ from deployments.service.parsing.body import MAX_BYTES, MAX_WITH_FILES, Body, pa
 from deployments.service.temporary_space import temporary_space
 from deployments.service.upload_budget import SILENT_SECONDS, CountBytes, UploadBudget
 
-PARSED_AT_ONCE = 100_000  # max bytes parsed on the event loop; larger bodies are parsed in a thread, so that other requests need not wait
+# Max bytes of JSON that are parsed on the event loop. Larger bodies are parsed in a thread, so that other requests need not wait.
+PARSED_AT_ONCE = 100_000
+# A multipart part whose content type starts with one of these is a file.
 FILE_KINDS = (b"image/", b"video/", b"audio/", b"application/octet-stream")
 
 
 async def receive_body(request: Request, budget: UploadBudget, caller: Caller, *, may_be_empty: bool = False) -> Body:
-    """Read a body that may contain large files. Once it is complete, the service takes over accounting for its bytes."""
+    """Read a body that may contain large files, and charge its bytes to the tenant's upload budget while it arrives.
+
+    The charge ends on return. The service then charges the complete body itself.
+    """
     with budget.hold(caller.tenant) as count:
         return await read_body(request, may_be_empty=may_be_empty, count=count)
 
@@ -28,8 +33,9 @@ async def receive_body(request: Request, budget: UploadBudget, caller: Caller, *
 async def read_body(request: Request, *, may_be_empty: bool = False, count: CountBytes | None = None) -> Body:
     """Read a request's body. Raises InvalidRequestError, or HTTPException 408, 413 or 415.
 
-    JSON is recognized by its first byte under any other content type than multipart: `curl -d` calls it a form. Only a
-    form whose bytes are counted may have large files.
+    A body that is not multipart and starts with `{` is read as JSON whatever its content type, because `curl -d` labels
+    JSON as a form. `count` charges the received bytes to an upload budget. The higher size limit for files applies only
+    to multipart bodies, and only if `count` is given.
     """
     kind, charset = _media_type(request)
     if charset not in ("utf-8", "us-ascii"):

@@ -23,6 +23,7 @@ from deployments.service.parsing.body import drop_blanks
 from deployments.service.videos import VideoService
 
 EVENTS = "text/event-stream"
+# The OpenAPI schema of one server-sent event.
 EVENT = {
     "type": "object",
     "description": (
@@ -41,6 +42,7 @@ class ContentRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
+        # For the OpenAPI document: `answers` describes a route's responses and error statuses, and `takes` its body.
         whole = answers(FILES, 404, 409, 416)
         content = {
             **whole,

@@ -31,11 +31,11 @@ from deployments.service.stored_requests import StoredRequest
 
 JSON = "application/json"
 PROBLEM = "application/problem+json"
-REF = "#/components/schemas/"
-TEXT = {"type": "string", "minLength": 1}
-BINARY = {"type": "string", "format": "binary"}
+REF = "#/components/schemas/"  # prefix of a reference to a named schema
+TEXT = {"type": "string", "minLength": 1}  # schema of a non-empty string
+BINARY = {"type": "string", "format": "binary"}  # schema of a file's bytes
 FILE_TYPES = ("video/mp4", "image/png", "image/webp", "image/jpeg", *AUDIO_TYPES.values())
-FILES = dict.fromkeys(FILE_TYPES, BINARY)
+FILES = dict.fromkeys(FILE_TYPES, BINARY)  # content of a response that is a file: a schema for each media type
 
 
 class VideoIds(BaseModel, extra="forbid"):
@@ -63,7 +63,7 @@ class Readiness(TypedDict):
 
 
 ANALYTICS = TypeAdapter(Analytics)
-# The types of request and response bodies, by their names in the document. Nested types have their own.
+# The types of request and response bodies, by their schema names in the document. Nested types are added automatically.
 SCHEMAS: Mapping[str, Any] = {
     "VideoPage": Page[Video],
     "VideoIds": VideoIds,

@@ -15,14 +15,17 @@ RANGE = re.compile(r"bytes=(\d{0,18})-(\d{0,18})", re.ASCII | re.IGNORECASE)
 
 
 class ContentResponse(StreamingResponse):
-    """Sends a file's bytes from `start` up to `end` (excluded), or leaves the sending to the front in Serve's proxy."""
+    """Sends a file's bytes from `start` up to `end` (excluded).
+
+    For a large range, it sends only the file's key and range, and the front (our layer in Serve's proxy) sends the bytes.
+    """
 
     def __init__(self, content: Content, headers: Mapping[str, str], *, start: int = 0, end: int, status: int = 200) -> None:
         super().__init__(content.read(start, end), status, headers, media_type=content.media_type)
-        self._file = content.large_range(start, end)
+        self._file = content.large_range(start, end)  # None if the range is small
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if self._file is None or FRONT not in scope:
+        if self._file is None or FRONT not in scope:  # the front sets FRONT in the requests that pass through it
             await super().__call__(scope, receive, send)
             return
         await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
@@ -31,11 +34,12 @@ class ContentResponse(StreamingResponse):
 
 
 def cache_headers(tag: str) -> dict[str, str]:
-    """Return the headers that let a client cache the file, and revalidate it each time."""
+    """Return the headers that let a client cache the file under the ETag `tag`, and make it revalidate each time."""
     return {"etag": tag, "cache-control": "private, max-age=0, must-revalidate"}
 
 
 def file_response(content: Content, wanted: str | None, *, tag: str, is_head: bool = False) -> Response:
+    """Respond with a file, or with a part of it. `wanted` is the request's Range header, and `tag` the file's ETag."""
     headers = {**cache_headers(tag), "accept-ranges": "bytes", "content-disposition": describe_name(content.name)}
     part = parse_range(wanted, size=content.size)
     start, end = part or (0, content.size)
@@ -46,15 +50,15 @@ def file_response(content: Content, wanted: str | None, *, tag: str, is_head: bo
 
 
 def parse_range(header: str | None, *, size: int) -> tuple[int, int] | None:
-    """Return the start and end (not included) of a Range header. None: the whole file, also for several ranges or an invalid header.
+    """Return the start and end (excluded) of a Range header. Raises UnsatisfiableRangeError.
 
-    Raises UnsatisfiableRangeError.
+    Return None, which means the whole file, if the header is missing or invalid, or names several ranges.
     """
     match = RANGE.fullmatch(header or "")
     if match is None or match.group() == "bytes=-":
         return None
     first, last = match.groups()
-    if not first:
+    if not first:  # `bytes=-N` means the last N bytes
         start, end = max(size - int(last), 0), size
     else:
         start, end = int(first), min(int(last) + 1 if last else size, size)

@@ -22,6 +22,7 @@ from deployments.api.proxies import own_path
 from deployments.jobs.records import Job
 from deployments.service.problems import Problem, problem_of_job
 
+# The error code for each status that FastAPI or a route raises as a plain HTTPException.
 CODES = {
     404: "not_found",
     405: "method_not_allowed",
@@ -29,6 +30,7 @@ CODES = {
     413: "body_too_large",
     415: "unsupported_media_type",
 }
+# Advice that several entries of UNSUPPORTED share.
 LORAS = "each request names its own LoRAs in `loras`, and GET /v1/models lists them"
 IMAGES = "no served model changes a given picture; POST /v1/images/generations makes new ones"
 # Routes of OpenAI, SGLang and vLLM-Omni that this server lacks, each with advice on what to do instead.

@@ -2,10 +2,13 @@
 
 import re
 
-TAG = re.compile(r'"[^"]*"')
+TAG = re.compile(r'"[^"]*"')  # one quoted ETag; a weak tag's `W/` stays outside the match
 
 
 def is_known(tag: str, *, if_none_match: str | None) -> bool:
-    """Return whether the client has this version. The header lists tags, weak ones too, or is `*` for any."""
+    """Return whether the client already has the version with the ETag `tag`.
+
+    The header is a list of ETags, of which weak ones match too, or `*`, which matches any version.
+    """
     named = (if_none_match or "").strip()
     return named == "*" or tag in TAG.findall(named)

@@ -29,6 +29,7 @@ class ImageRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
+        # For the OpenAPI document: `answers` describes a route's responses and error statuses, and `takes` its body.
         made = answers({JSON: ref("Images")}, *REFUSED)
         file = answers(FILES, 404, 409)
         return [
@@ -49,6 +50,6 @@ class ImageRoutes:
         return JSONResponse(await images_object(self._service, jobs, options, url_of=url_of))
 
     async def download_image(self, request: Request, caller: Authorized, image_id: ImageId) -> Response:
-        """Download an image at SGLang's path. The content route of videos sends it too."""
+        """Download an image, at the path that SGLang's clients use. `GET /v1/videos/{video_id}/content` returns the same file."""
         content = await self._service.content(image_id, caller=caller)
         return file_response(content, None, tag=f'"{content.etag}"', is_head=request.method == "HEAD")

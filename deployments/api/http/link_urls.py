@@ -8,7 +8,8 @@ from starlette.requests import HTTPConnection
 from deployments.api.bearer import bearer_key
 from deployments.api.proxies import own_path
 
-LINKED_PATH = re.compile(r"/v1/videos/([^/]+)/(content|stream|events)")
+LINKED_PATH = re.compile(r"/v1/videos/([^/]+)/(content|stream|events)")  # the routes that accept a signed link
+# The OpenAPI description of the query parameter `token`.
 TOKEN_PARAMETER = {
     "name": "token",
     "in": "query",
@@ -19,15 +20,15 @@ TOKEN_PARAMETER = {
 
 @dataclass(frozen=True)
 class SentLink:
-    """Holds what a request by link asks for, and its token, which is not verified yet."""
+    """Holds a signed link as a client sent it. The token has not been verified yet."""
 
     video_id: str
-    target: str
+    target: str  # what the link opens: `stream`, `events`, or a variant of the content such as `video` or `thumbnail`
     token: str
 
 
 def read_link(request: HTTPConnection) -> SentLink | None:
-    """Return the link of a request, or None if it has none. An API key takes precedence."""
+    """Return the signed link that a request uses. Return None if it has no token, or has an API key too."""
     path = LINKED_PATH.fullmatch(own_path(request.scope))
     if path is None or "token" not in request.query_params:
         return None
@@ -35,6 +36,6 @@ def read_link(request: HTTPConnection) -> SentLink | None:
         return None
     video_id, route = path.groups()
     target = request.query_params.get("variant", "video") if route == "content" else route
-    # Some mailers append their parameters with a second question mark, or have a `token` too.
+    # Some email services append their own parameters after a second question mark, or add a second `token`. Ignore both.
     token = request.query_params.getlist("token")[0].partition("?")[0]
     return SentLink(video_id, target, token)

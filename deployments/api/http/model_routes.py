@@ -23,6 +23,7 @@ class ModelRoutes:
         self._reader = reader
 
     def routes(self) -> list[Route]:
+        # For the OpenAPI document: `answers` describes a route's responses and error statuses.
         models = answers({JSON: ref("ModelList")})
         model = answers({JSON: ref("Model")}, 404)
         info = answers({JSON: ref("ModelInfo")})

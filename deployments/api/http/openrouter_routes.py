@@ -29,6 +29,7 @@ class OpenRouterRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
+        # For the OpenAPI document: `answers` describes a route's responses, with 200 for success. Here 202 and 307 replace it.
         video = {JSON: ref("OpenRouterVideo")}
         accepted = answers(video, *REFUSED)
         accepted = {202: accepted.pop(200), **accepted}

@@ -29,13 +29,14 @@ class OperatorRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
+        # For the OpenAPI document: `answers` describes a route's responses and error statuses, and `takes` its body.
         page = answers({JSON: ref("OperatorJobPage")}, 404)
         job = answers({JSON: ref("OperatorJob")}, 404)
         selects = takes("BulkFields")
         changed = answers({JSON: ref("BulkResult")}, *BODY_ERRORS, 404, 507)
         status = answers({JSON: ref("OperatorStatus")})
         switched = answers({JSON: ref("OperatorStatus")}, *BODY_ERRORS)
-        acts = answers({JSON: ref("OperatorActPage")}, 404)
+        acts = answers({JSON: ref("OperatorActPage")}, 404)  # a page of the audit log
         return [
             Route("GET", f"{ROOT}/status", self.get_operator_status, OPERATOR, status),
             Route("GET", f"{ROOT}/jobs", self.list_jobs, OPERATOR, page),

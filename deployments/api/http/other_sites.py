@@ -17,10 +17,10 @@ PREFLIGHT_SECONDS = 600  # how long a browser may cache the response to a prefli
 
 
 class OtherSites:
-    """Lets pages of `origins` call the API, and any page open a signed link (ASGI middleware).
+    """Lets pages from `origins` call the API, and lets any page open a signed link (ASGI middleware).
 
-    Pages send an API key in `authorization`, so cookies are never needed. They may send and read all headers: clients
-    such as OpenAI's have many of their own.
+    Cookies are not allowed: pages send an API key in `authorization` instead. Pages may send and read any header,
+    because clients such as OpenAI's use many custom headers.
     """
 
     def __init__(self, app: ASGIApp, origins: Sequence[str]) -> None:
@@ -29,7 +29,7 @@ class OtherSites:
             app,
             allow_headers=("*",),
             expose_headers=("*",),
-            allow_private_network=True,  # for public pages that call into the browser's network
+            allow_private_network=True,  # lets a public page call a server in the browser's private network
             max_age=PREFLIGHT_SECONDS,
         )
         self._calls = allow(allow_origins=origins, allow_methods=("GET", "HEAD", "POST", "DELETE"))

@@ -2,13 +2,15 @@
 
 from deployments.service.documents.videos import Video
 
-SHORTEST, LONGEST = 0.5, 30.0  # bounds of the suggestion, in seconds
-FRACTION = 0.1  # the suggestion is this fraction of the expected wait; a client may learn of the end that much too late
-POSITION_SECONDS = 0.1  # assumed wait per position in the queue, until the video's age suggests more
+MIN_SECONDS, MAX_SECONDS = 0.5, 30.0  # bounds of the suggestion, in seconds
+FRACTION = 0.1  # poll after this fraction of the expected remaining time, which bounds how late a client sees the end
+POSITION_SECONDS = 0.1  # assumed wait for each position in the queue
 
 
 def poll_after(video: Video, *, now: float) -> float:
-    """Return the seconds to wait. A video is expected to need as long again as it has taken so far, and less once half done."""
+    """Return the seconds that a client should wait before its next poll."""
+    # Extrapolate the remaining time from the video's age and its progress in percent. Progress counts as at least 50, so
+    # a video is never expected to need longer than it has taken so far, unless its queue position suggests that.
     age, percent = now - video["created_at"], max(video["progress"], 50)
     expected = max(age * (100 - percent) / percent, (video["queue_position"] or 0) * POSITION_SECONDS)
-    return min(max(FRACTION * expected, SHORTEST), LONGEST)
+    return min(max(FRACTION * expected, MIN_SECONDS), MAX_SECONDS)

@@ -12,16 +12,17 @@ from starlette.datastructures import QueryParams
 
 from aiprod_components.errors import InvalidRequestError, shown
 
-LISTED = ("Video", "File", "Batch")  # clients expect to filter a list by the fields of its items
-OWNERS = ("tenant", "key", "user", "model", "batch")  # likely filters, also written with `_id` or `_name`
-CREDENTIAL = "token"  # never taken for a filter: signed links and many gateways use it
+LISTED = ("Video", "File", "Batch")  # schemas of listed items: clients may try to filter a list by their fields
+OWNERS = ("tenant", "key", "user", "model", "batch")  # names that clients may try as filters, also with `_id` or `_name`
+CREDENTIAL = "token"  # this parameter is always allowed: signed links and many gateways use it
 
 
 def check_query(query: QueryParams, *, known: Mapping[str, Any], of_body: Collection[str], of_api: Callable[[], Collection[str]]) -> None:
-    """Raise InvalidRequestError for a parameter that is misspelt, has two values, or belongs elsewhere.
+    """Raise InvalidRequestError for a query parameter that is misspelt, has two values, or belongs elsewhere.
 
-    `known` has the schema of each of the route's parameters, and `of_body` the filters in its body.
-    `of_api` returns the result of `collect_field_names`.
+    `known` maps the route's query parameters to their schemas.
+    `of_body` names the filters that the route takes in its JSON body.
+    `of_api` returns the names of all fields and filters in the whole API (see `collect_field_names`).
     """
     absent = [name for name in known if name not in query]
     for name in query:

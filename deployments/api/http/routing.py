@@ -19,32 +19,33 @@ from deployments.service.auth import OPERATOR, READ, Caller
 from deployments.service.documents.operator import BulkFields
 from deployments.service.idempotency import LONGEST_KEY
 
+# Reads under these paths count as polls, which have their own rate limit, `read_rate`.
 POLLED_PATHS = ("/v1/videos", "/v1/images", "/v1/batches", "/v1/files", "/v1/openrouter")
 
 
 @dataclass(frozen=True)
 class Route:
-    """Declares a route. The signature of `act` declares its parameters, and the docstring describes it.
-
-    `scope` is what a key needs; None opens the route to everyone. `responses` come from `documents.answers`. `extra` is
-    added to its OpenAPI operation: mostly a body, from `documents.takes`.
-    """
+    """Declares an HTTP route."""
 
     method: str
     path: str
-    act: Callable[..., Awaitable[Response]]
-    scope: str | None
-    responses: dict[int | str, dict[str, Any]]
+    act: Callable[..., Awaitable[Response]]  # the handler: its signature and docstring go into the OpenAPI document
+    scope: str | None  # the scope that an API key needs; None opens the route to everyone
+    responses: dict[int | str, dict[str, Any]]  # OpenAPI responses by status, from `documents.answers`
+    # More fields of the OpenAPI operation: usually the request body, from `documents.takes`.
     extra: Mapping[str, Any] = field(default_factory=dict[str, Any])
 
     @property
     def is_poll(self) -> bool:
-        """Return whether the route only reads the caller's own work, and so counts towards `read_rate`."""
+        """Return whether the route only reads the caller's own jobs or files, and so counts towards `read_rate`."""
         return self.scope == READ and self.path.startswith(POLLED_PATHS)
 
     @property
     def body_filters(self) -> Collection[str]:
-        """Return the body's filters, which narrow an operator's action. Ignoring one in the query would widen the action."""
+        """Return the names of the filters in the route's body. Only an operator's actions, such as cancelling jobs, have any.
+
+        Such a filter is refused in the query string: if it were ignored there, the action would hit more jobs than intended.
+        """
         is_act = self.scope == OPERATOR and self.method != "GET"
         return BulkFields.model_fields if is_act else ()
 
@@ -53,6 +54,7 @@ async def _authorized(request: Request) -> Caller:
     return request.state.caller
 
 
+# Types for the handlers' parameters. `Authorized` is the caller, whom `add_route` authorizes before the handler runs.
 Authorized = Annotated[Caller, Depends(_authorized)]
 VideoId = Annotated[str, Path(description="The video's id.")]
 IdempotencyKey = Annotated[
@@ -62,7 +64,7 @@ IdempotencyKey = Annotated[
 
 
 def add_route(app: FastAPI, route: Route, access: Access) -> None:
-    """Add a route, and HEAD beside a GET. OpenAPI shows its scope as `x-scope`."""
+    """Add a route to the application, and a HEAD route for each GET. OpenAPI shows the required scope as `x-scope`."""
 
     @cache
     def query_schemas() -> dict[str, Any]:
@@ -79,7 +81,7 @@ def add_route(app: FastAPI, route: Route, access: Access) -> None:
             return
         caller = await access.authorize(request, route.scope, is_poll=route.is_poll)
         request.state.caller = caller
-        if request.query_params and caller.link is None:  # a viewer cannot mend what a mailer adds
+        if request.query_params and caller.link is None:  # email services add parameters to signed links, so allow any there
             check_query(request.query_params, known=query_schemas(), of_body=route.body_filters, of_api=field_names)
 
     extra = dict(route.extra)

@@ -19,26 +19,21 @@ from deployments.service.reports.live_graph import Graph, TenantGraph
 from deployments.service.reports.timelines import FindSteps
 from deployments.service.videos import VideoService
 
-PROMETHEUS = "text/plain"
-USUAL_DAYS = 30
+PROMETHEUS = "text/plain"  # the media type of the metrics
+DEFAULT_DAYS = 30  # the default period of the analytics
 
 
 @dataclass(frozen=True)
 class ClusterStatus:
-    """Holds the functions by which routes query the cluster: readiness, the graph, the metrics, and the steps of live
-    jobs.
+    """Holds what the routes need from the ingress: functions that query the cluster, and three settings."""
 
-    `allowed_origins` says which sites may call the API (`access.py`), and `public_url` where clients reach it
-    (`proxies.py`).
-    """
-
-    readiness: Callable[[], Awaitable[dict[str, Any]]]
-    graph: Callable[[], Awaitable[Graph]]
-    metrics: Callable[[], Awaitable[bytes]]
-    sent_steps: FindSteps
-    allowed_origins: Sequence[str] = ()
-    public_url: str | None = None
-    cancelled_as: str = "cancelled"  # as in `ApiArgs`
+    readiness: Callable[[], Awaitable[dict[str, Any]]]  # returns the body of GET /readyz
+    graph: Callable[[], Awaitable[Graph]]  # returns the body of GET /v1/graph
+    metrics: Callable[[], Awaitable[bytes]]  # returns the body of GET /metrics
+    sent_steps: FindSteps  # returns the steps that the dispatchers have sent to stages, for the given job ids
+    allowed_origins: Sequence[str] = ()  # other sites whose pages may call the API (see `access.py`)
+    public_url: str | None = None  # the URL at which clients reach the server (see `proxies.py`)
+    cancelled_as: str = "cancelled"  # the status that responses show for a cancelled job
 
 
 class ServerRoutes:
@@ -49,6 +44,7 @@ class ServerRoutes:
         self._cluster = cluster
 
     def routes(self) -> list[Route]:
+        # For the OpenAPI document: `answers` describes a route's responses and error statuses.
         graph = answers({JSON: ref("Graph")})
         timelines = answers({JSON: ref("TimelineList")})
         timeline = answers({JSON: ref("Timeline")}, 404)
@@ -90,7 +86,7 @@ class ServerRoutes:
         self,
         caller: Authorized,
         request: Request,
-        days: Annotated[int, Query(ge=1, le=MAX_DAYS, description="Days to look back, the last one included.")] = USUAL_DAYS,
+        days: Annotated[int, Query(ge=1, le=MAX_DAYS, description="Days to look back, the last one included.")] = DEFAULT_DAYS,
         since: Annotated[date | None, Query(description="The first day (UTC), in place of `days`.")] = None,
         until: Annotated[date | None, Query(description="The last day (UTC); today if absent.")] = None,
     ) -> Response:
@@ -123,7 +119,7 @@ def _count_days(days: int | None, since: date | None, until: date | None) -> int
     if until < EPOCH:
         raise InvalidRequestError(f"until must be {EPOCH} or later, got {until}", field="until")
     if since is None:
-        return days or USUAL_DAYS
+        return days or DEFAULT_DAYS
     if days is not None:
         message = f"days ({days}) and since ({since}) both set the first day; leave one out"
         raise InvalidRequestError(message, field="days")

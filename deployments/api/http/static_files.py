@@ -12,7 +12,7 @@ from starlette.exceptions import HTTPException
 from deployments.api.http.etags import is_known
 
 PAGE = "index.html"
-# Fixed here, since the operating system's table may call a JavaScript module text/plain.
+# Media types by suffix. The operating system's table is not used, since it may list JavaScript as text/plain.
 MEDIA_TYPES = {
     ".html": "text/html; charset=utf-8",
     ".css": "text/css; charset=utf-8",
@@ -23,6 +23,7 @@ MEDIA_TYPES = {
     ".LICENSE": "text/plain; charset=utf-8",
     ".md": "text/plain; charset=utf-8",
 }
+# Sent with every file.
 HEADERS = {
     "x-content-type-options": "nosniff",
     "referrer-policy": "no-referrer",

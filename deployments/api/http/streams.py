@@ -18,7 +18,10 @@ from deployments.service.videos import Event, VideoEvent
 
 
 class StreamResponse(StreamingResponse):
-    """Streams a body. If its source fails, the response is left unterminated, so that any client sees that the video is cut off."""
+    """Streams a video's pieces: `first`, which the caller has read already to learn the media type, and then `rest`.
+
+    If reading a piece fails, the response is left unterminated, so that every client notices that the video is cut off.
+    """
 
     def __init__(self, first: Piece, rest: AsyncGenerator[Piece, None]) -> None:
         super().__init__((), media_type=first.media_type, headers={"cache-control": "no-store", "x-accel-buffering": "no"})
@@ -29,11 +32,12 @@ class StreamResponse(StreamingResponse):
             await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
             piece: Piece | None = self._first
             while piece is not None:
+                # A large piece names a file instead of holding bytes. The front, our layer in Serve's proxy, sends that file.
                 named = {} if piece.file is None else {FILE: piece.file}
                 await send({"type": "http.response.body", "body": piece.data, "more_body": True, **named})
                 try:
                     piece = await anext(rest, None)
-                except AiprodError:  # a client that retries gets the error
+                except AiprodError:  # too late to send the error; the client gets it when it retries
                     return
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 
@@ -44,13 +48,14 @@ async def event_stream(
     *,
     is_linked: bool,
 ) -> AsyncIterator[bytes]:
-    """Format server-sent events, with a comment for each heartbeat.
+    """Yield `first` and then `events` as server-sent events, with a comment as heartbeat while there are none.
 
+    `is_linked` says that the client uses a signed link, and so sees fewer fields of the video.
     FastAPI's EventSourceResponse has heartbeats too, but under Ray Serve it can raise when a client hangs up.
     """
     async with aclosing(events), aclosing(with_heartbeats(events)) as rest:
         yield _format_event(first, is_linked=is_linked)
-        with suppress(AiprodError):  # a client that retries gets the error
+        with suppress(AiprodError):  # too late to send the error; the client gets it when it retries
             async for event in rest:
                 yield _format_event(event, is_linked=is_linked)
 

@@ -1,4 +1,4 @@
-"""Define the HTTP routes that report usage, and that look up the names by which it is filtered."""
+"""Define the HTTP routes that report usage, and that check the names which a client wants to use as filters."""
 
 import asyncio
 import json
@@ -24,6 +24,7 @@ class UsageRoutes:
         self._names = names
 
     def routes(self) -> list[Route]:
+        # For the OpenAPI document: `answers` describes a route's responses and error statuses.
         report = answers({JSON: ref("UsageReport"), CSV: {"type": "string"}})
         return [
             Route("GET", "/v1/usage", self.get_usage, READ, report),
@@ -35,9 +36,9 @@ class UsageRoutes:
         caller: Authorized,
         query: Annotated[NameFields, Query()],
     ) -> Response:
-        """Check the names for a filter, which would take an unknown one for an empty selection.
+        """Check that names exist before you filter by them. A filter with an unknown name would just select nothing.
 
-        Answers 404 if one is unknown: in your own records, or with scope `admin` in all tenants'.
+        Responds with 404 if a name does not occur in your own records, or with scope `admin` in any tenant's records.
         """
         return JSONResponse(await self._names.resolve(query, caller=caller))
 

@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 from deployments.service.documents.videos import StageLine, Video
 
-# The headers of a video file that `POST /v1/videos/sync` returns.
+# The headers that `POST /v1/videos/sync` sends with a video file, each with its description for the OpenAPI document.
 FILE_HEADERS = {
     "x-aiprod-video-id": "The video's id.",
     "x-aiprod-seed": "Its seed.",
@@ -22,7 +22,7 @@ MAX_WARNINGS = 2000  # max characters of the warnings header: proxies refuse a r
 
 
 def video_headers(video: Video, *, seconds: float) -> dict[str, str]:
-    """Return the values of FILE_HEADERS."""
+    """Return the headers of FILE_HEADERS for a video. `seconds` is how long the whole request took."""
     warnings = {"x-aiprod-warnings": _as_header(video["warnings"])} if video["warnings"] else {}
     return {
         **warnings,
@@ -38,7 +38,7 @@ def video_headers(video: Video, *, seconds: float) -> dict[str, str]:
 
 
 def _as_header(texts: Sequence[str]) -> str:
-    """Return texts as JSON, whose escapes are ASCII; the longest are cut until it fits."""
+    """Return the texts as an ASCII JSON list of at most MAX_WARNINGS characters. Long texts are truncated to fit."""
     header = json.dumps(texts)
     length = MAX_WARNINGS
     while len(header) > MAX_WARNINGS and length:
@@ -47,12 +47,13 @@ def _as_header(texts: Sequence[str]) -> str:
     return header
 
 
-def _worked(receipt: StageLine) -> float:
+def _compute_seconds(receipt: StageLine) -> float:
+    """Return the seconds that a step computed, in the GPU thread and on the host."""
     return receipt["run_seconds"] + receipt.get("host_seconds", 0.0)
 
 
 def _server_timing(receipts: Sequence[StageLine], *, seconds: float) -> str:
     """Return a `server-timing` header in milliseconds: each step, the time that steps waited for a replica, and the whole request."""
-    steps = [f'{receipt["step"]};dur={_worked(receipt) * 1000:.1f};desc="{receipt["stage"]}"' for receipt in receipts]
+    steps = [f'{receipt["step"]};dur={_compute_seconds(receipt) * 1000:.1f};desc="{receipt["stage"]}"' for receipt in receipts]
     queue = sum(receipt["queued_seconds"] for receipt in receipts)
     return ", ".join([*steps, f"queue;dur={queue * 1000:.1f}", f"total;dur={seconds * 1000:.1f}"])

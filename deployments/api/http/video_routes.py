@@ -26,17 +26,20 @@ from deployments.service.videos import Created, VideoService
 from deployments.storage.file_names import describe_name
 
 MAX_WAIT = 300.0  # max seconds that a GET may wait for its video
+# The response of OpenAI's routes for characters, which this server does not implement.
 NO_CHARACTERS = Problem(404, "characters are not supported; describe them in the prompt, or use a LoRA", code="not_supported")
 
 
 class VideoRoutes:
-    """Handles the routes for videos, one method each. Fixed paths come before those with an id in the same position."""
+    """Handles the routes for videos, one method each. `cancelled_as` is the status that responses show for a cancelled job."""
 
     def __init__(self, service: VideoService, *, cancelled_as: str) -> None:
         self._service = service
         self._cancelled_as = cancelled_as
 
     def routes(self) -> list[Route]:
+        """Return the routes. Order matters: a fixed path such as /v1/videos/sync precedes /v1/videos/{video_id}."""
+        # For the OpenAPI document: `answers` describes a route's responses and error statuses, and `takes` its body.
         video = {JSON: ref("Video")}
         created = answers(video, *REFUSED)
         made = answers(FILES, *REFUSED, headers=FILE_HEADERS)
@@ -50,7 +53,7 @@ class VideoRoutes:
         extension = takes("ExtensionRequest", "ExtensionRequest")
         remix = takes("RemixFields", "RemixFields")
         finish = takes("FinishFields", required=False)
-        one = "/v1/videos/{video_id}"
+        video_path = "/v1/videos/{video_id}"
         return [
             Route("POST", "/v1/videos", self.create_video, WRITE, created, request),
             Route("GET", "/v1/videos", self.list_videos, READ, page),
@@ -60,12 +63,12 @@ class VideoRoutes:
             Route("POST", "/v1/videos/wait", self.wait_for_videos, READ, ended, takes("VideoIds")),
             Route("POST", "/v1/videos/characters", self.create_character, READ, absent),
             Route("GET", "/v1/videos/characters/{character_id}", self.get_character, READ, absent),
-            Route("GET", one, self.get_video, READ, answers(video, 404)),
-            Route("GET", f"{one}/request", self.get_request, READ, answers({JSON: ref("StoredRequest")}, 404)),
-            Route("DELETE", one, self.delete_video, WRITE, deleted),
-            Route("POST", f"{one}/cancel", self.cancel_video, WRITE, answers(video, 404, 409)),
-            Route("POST", f"{one}/remix", self.remix_video, WRITE, created, remix),
-            Route("POST", f"{one}/finish", self.finish_video, WRITE, created, finish),
+            Route("GET", video_path, self.get_video, READ, answers(video, 404)),
+            Route("GET", f"{video_path}/request", self.get_request, READ, answers({JSON: ref("StoredRequest")}, 404)),
+            Route("DELETE", video_path, self.delete_video, WRITE, deleted),
+            Route("POST", f"{video_path}/cancel", self.cancel_video, WRITE, answers(video, 404, 409)),
+            Route("POST", f"{video_path}/remix", self.remix_video, WRITE, created, remix),
+            Route("POST", f"{video_path}/finish", self.finish_video, WRITE, created, finish),
             Route("POST", "/v1/plans", self.plan_video, READ, planned, request),
         ]
 
@@ -82,7 +85,10 @@ class VideoRoutes:
     async def finish_video(
         self, request: Request, caller: Authorized, video_id: VideoId, idempotency_key: IdempotencyKey = None
     ) -> Response:
-        """Create the video of a completed draft. It goes on where that stopped, and has the frames of the same request made at once."""
+        """Create the full video from a completed draft.
+
+        The job continues where the draft stopped. Its frames equal those of the same request without a draft.
+        """
         return await self._create(partial(self._service.finish, video_id), request, caller, idempotency_key, may_be_empty=True)
 
     async def edit_video(self, request: Request, caller: Authorized, idempotency_key: IdempotencyKey = None) -> Response:

@@ -20,6 +20,7 @@ def mount(app: FastAPI, *, video_origins: Sequence[str] = ()) -> None:
     `video_origins`: other origins that videos are redirected to, such as a bucket's (`https://bucket.example`). The page may connect to no
     others.
     """
+    # The page's Content-Security-Policy header, by directive.
     policy = {
         "default-src": "'none'",
         "script-src": "'self'",

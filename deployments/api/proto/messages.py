@@ -38,12 +38,15 @@ def read_status(number: int) -> str | None:
 
 
 def read_lifetime(request: Message, name: str) -> dict[str, Any]:
-    """Return a field of seconds as OpenAI's `expires_after` object, or nothing if it is not set."""
+    """Convert the message's field `name`, a number of seconds, to OpenAI's `expires_after` format. Return {} if it is not set."""
     return {name: {"seconds": getattr(request, name)}} if request.HasField(name) else {}
 
 
 def read_body(request: Message) -> Body:
-    """Collect a message's fields, `settings` and `files` in one body. Raises InvalidRequestError."""
+    """Convert a request message to the body of the equivalent HTTP request. Raises InvalidRequestError.
+
+    The body merges the message's typed fields, its free-form `settings` and its `files`. No name may occur twice.
+    """
     if request.ByteSize() > MAX_BYTES:
         raise InvalidRequestError(f"the request must be at most {MAX_BYTES} bytes; send large files by UploadMedia")
     typed = [field.name for field in request.DESCRIPTOR.fields if field.has_presence and field.name != "settings"]
@@ -65,6 +68,7 @@ def read_body(request: Message) -> Body:
 
 def _check_size(settings: Struct) -> None:
     """Raise InvalidRequestError for too many values, before they are converted: millions would block the event loop."""
+    # Motion tracks have many points, so they have their own, separate limit.
     tracks = _nested(settings.fields[TRACKS]) if TRACKS in settings.fields else None
     of_tracks = 0 if tracks is None else _count(tracks, max_count=MAX_TRACK_VALUES)
     if of_tracks > MAX_TRACK_VALUES:

@@ -1,8 +1,8 @@
 """Announce committed job changes with PostgreSQL's NOTIFY, for the listeners in `notifications.py`.
 
-A transaction that notifies holds a server-wide lock until it commits. So writing transactions never notify.
-A background thread does so afterwards, with a commit that does not wait for the disk.
-If the process dies in between, listeners see the change with their next poll.
+A transaction that notifies holds a server-wide lock until it commits. So the transactions that change jobs never notify.
+A background thread sends the notifications afterwards, with a commit that does not wait for the disk.
+If the process dies before that, listeners see the change at their next poll.
 """
 
 import threading
@@ -18,9 +18,10 @@ from aiprod_components.errors import UnavailableError
 from deployments.jobs.db.database import Database
 from deployments.jobs.db.notifications import CHANGED, QUEUED
 
+# Send one notification for each of several payloads.
 NOTIFY = text("SELECT pg_notify(:channel, payload) FROM unnest(CAST(:payloads AS text[])) AS payload")
-# The pause after each notification, so that a busy server batches its changes into the next one. Clients wait for changes, but a
-# dispatcher that is notified of a queued job acts only at its next poll.
+# The pause after each send, by channel, so that a busy server collects its changes into the next send. CHANGED has a short
+# pause because clients wait for it. QUEUED can have a longer one, because a dispatcher acts on it only at its next poll.
 PAUSE_SECONDS = {CHANGED: 0.02, QUEUED: 0.25}
 
 

@@ -8,7 +8,7 @@ from sqlalchemy.sql.functions import FunctionElement
 
 
 class Clock(FunctionElement[float]):
-    """Gives the statement's current time. The transaction's start time could be stale, after a wait for a lock."""
+    """The current time when a statement runs. The transaction's start time is not used: it may be stale after a wait for a lock."""
 
     inherit_cache = True
     name = "clock"
@@ -17,6 +17,7 @@ class Clock(FunctionElement[float]):
 
 @compiles(Clock, "sqlite")
 def _sqlite(element: Clock, compiler: Any, **options: Any) -> str:
+    # 2440587.5 is the Julian day of 1970-01-01, and a day has 86400 seconds.
     return "((julianday('now') - 2440587.5) * 86400.0)"
 
 
@@ -26,5 +27,5 @@ def _postgresql(element: Clock, compiler: Any, **options: Any) -> str:
 
 
 def later(one: ColumnElement[float], other: ColumnElement[float]) -> ColumnElement[float]:
-    """Return the later of two times; the `other` if `one` is null."""
+    """Return an SQL expression for the later of two times. If `one` is null, the result is `other`."""
     return case((one > other, one), else_=other)

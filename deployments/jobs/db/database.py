@@ -33,30 +33,32 @@ log = logger(__name__)
 
 T = TypeVar("T")
 
-CONNECTION_SECONDS = 30.0  # max wait for one of this process's connections
+CONNECTION_SECONDS = 30.0  # max wait for a free connection in this process's pool
 LOG_SECONDS = 60.0  # min interval between log messages about database errors
 FULL = f"the disk of the server's job database is full; {WAY_OUT}"
 UNREACHABLE = "the job database cannot be reached or is too busy; try again in a few seconds"
-# The commit deadline, by `time.monotonic`. A caller who got "database unavailable" must be sure that nothing was written.
+# The deadline, on the monotonic clock, after which the current call must not commit. Its caller has been told "database
+# unavailable" by then, and relies on nothing having been written.
 COMMIT_BY = ContextVar("commit_by", default=math.inf)
-IDENTITY = select(database_identity.c.name)
-_migrating = threading.Lock()  # alembic has the current migration in a global variable
+IDENTITY = select(database_identity.c.name)  # the id that pairs this database with its artifact store
+_migrating = threading.Lock()  # one migration at a time: Alembic keeps its state in a global variable
 
 
 class Database:
-    """Runs transactions on one database. Only SQLite has `space` and `backups`: a PostgreSQL server's disk is not visible from here.
+    """Runs transactions on one database.
 
-    `identity` is the database's id when the server started. A database that `is_outdated` awaits its migration, and is only read.
+    `space`, `backups` and `writer_queue` are None for PostgreSQL, whose server manages its own disk and writers.
     """
 
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
         self.name = show_url(engine.url)
-        self.identity: str | None = None
-        self.is_outdated = False
+        self.identity: str | None = None  # the database's id when the server started
+        self.is_outdated = False  # if set, the tables still need a migration, and writes are refused
+        # By `lasts`: see `write`.
         self._writers = {lasts: engine.execution_options(writes=True, lasts=lasts) for lasts in (True, False)}
-        self._open = threading.local()
-        self.notifies: bool = engine.get_execution_options().get("notifies", False)
+        self._open = threading.local()  # the write transaction that each thread has open
+        self.notifies: bool = engine.get_execution_options().get("notifies", False)  # whether LISTEN works
         self._connections = threading.Semaphore(engine.get_execution_options().get("connections", CONNECTIONS))
         self._logged_at = -math.inf
         self.space = SqliteSpace(Path(str(engine.url.database))) if engine.name == "sqlite" else None
@@ -67,8 +69,8 @@ class Database:
     def read(self) -> Iterator[Connection]:
         """Run a transaction that only reads. Raises UnavailableError if the database cannot be reached.
 
-        Inside a write of the same thread it joins that transaction: threads that each hold a connection and wait for a second one could
-        exhaust the pool.
+        Inside a write of the same thread, the read joins that transaction. Otherwise threads that each hold one connection
+        and wait for a second could exhaust the pool.
         """
         if (outer := getattr(self._open, "connection", None)) is not None:
             yield outer
@@ -78,11 +80,10 @@ class Database:
 
     @contextmanager
     def write(self, *, lasts: bool = True) -> Iterator[Connection]:
-        """Run a transaction that writes. Inside another one of this thread it is a part of that, so writes can share a commit.
+        """Run a transaction that writes. Inside another write of the same thread, it joins that transaction and shares its commit.
 
-        Without `lasts` SQLite does not wait for the disk. A power cut may then undo the transaction; a process that is killed does not.
-
-        Raises UnavailableError. Nothing was written then, except if only the answer to the commit was lost.
+        With `lasts=False`, SQLite commits without waiting for the disk. Such a commit survives a killed process, but a power
+        cut may undo it. Raises UnavailableError; nothing was written then, unless only the response to the commit was lost.
         """
         if (outer := getattr(self._open, "connection", None)) is not None:
             yield outer

@@ -16,7 +16,7 @@ REPLACED = (
     "the job database was removed or replaced while the server was running, so no job is accepted; "
     "the server's operator must put the database in its place, and restart the server"
 )
-POSTGRESQL_FULL = "53100"
+POSTGRESQL_FULL = "53100"  # SQLSTATE for a full disk
 # PostgreSQL's SQLSTATE codes for an outage. Two characters stand for a whole class of codes.
 POSTGRESQL_OUTAGES = (
     "08",  # no connection
@@ -24,27 +24,31 @@ POSTGRESQL_OUTAGES = (
     "25P03",  # a transaction was idle for too long
     "25P04",  # a transaction took too long
     "26000",  # a pooler has changed the connection between two statements
-    "42P05",  # the same
+    "42P05",  # likewise
     "40",  # a conflict with another transaction
     "53",  # no memory, or too many connections
     "55P03",  # another process holds a lock
     "57",  # a time limit, or a restart
     "58",  # an I/O error on the server's disk
 )
-# A connection that fails has no code.
+# A failed connection has no SQLSTATE, so its message is matched. A message that matches POSTGRESQL_REFUSALS means wrong
+# credentials or settings, unless it matches POSTGRESQL_NOT_YET too: the server is then starting, stopping or full.
 POSTGRESQL_REFUSALS = re.compile(r"FATAL|no password|pg_hba\.conf|invalid |certificate|does not support SSL")
 POSTGRESQL_NOT_YET = re.compile(r"the database system is|too many|connection slots|no more connections|terminating connection")
+# SQLite's result codes for an outage.
 SQLITE_LOCKS = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_PROTOCOL)
 SQLITE_DISK_ERRORS = (sqlite3.SQLITE_IOERR, sqlite3.SQLITE_CANTOPEN)
 SQLITE_OUTAGES = (*SQLITE_LOCKS, *SQLITE_DISK_ERRORS, sqlite3.SQLITE_READONLY)
 POSTGRESQL_MISSING = ("42P01", "42703")  # undefined table; undefined column
 SQLITE_MISSING = re.compile("no such (table|column)")
 POSTGRESQL_DROPPED = re.compile(r'database ".*" does not exist')
-POSTGRESQL_QUOTING = ("22", "P0")  # errors that may quote data: an invalid value; a trigger's own message
+# Errors whose messages may quote users' data.
+POSTGRESQL_QUOTING = ("22", "P0")  # SQLSTATE classes: an invalid value; a trigger's own message
 SQLITE_QUOTING = " with text "  # follows the name of a column that cannot be decoded
 
 
 def is_full(error: DBAPIError, space: SqliteSpace | None) -> bool:
+    """Return whether the error means a full disk. `space` is None for PostgreSQL."""
     if space is None:
         return getattr(error.orig, "sqlstate", None) == POSTGRESQL_FULL
     code = sqlite_code(error.orig)
@@ -64,7 +68,7 @@ def is_outage(error: DBAPIError) -> bool:
 
 
 def is_away(error: DBAPIError) -> bool:
-    """Return whether a database that cannot be opened may come without a change of its URL or its rights."""
+    """Return whether a failure to open the database is temporary, so that waiting helps. A wrong URL or password is not."""
     if isinstance(error.orig, sqlite3.Error):
         return sqlite_code(error.orig) in SQLITE_LOCKS
     said = str(error.orig)

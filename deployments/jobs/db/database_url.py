@@ -1,7 +1,7 @@
 """Convert a job database URL, as a hosting provider or another driver writes it, into a SQLAlchemy URL.
 
-libpq reads the hosts and checks the options. Password and query are cut off before,
-since libpq refuses characters there that people leave unescaped.
+PostgreSQL's client library, libpq, parses the hosts and checks the options. The password and the query string are
+parsed here, because libpq refuses special characters that people often leave unescaped in them.
 No error quotes the URL, which may contain a password.
 """
 
@@ -15,12 +15,13 @@ from sqlalchemy.exc import ArgumentError
 from aiprod_components.errors import ConfigError
 from aiprod_components.extras import install_command
 
-KNOWN = "use sqlite:///FILE or postgresql://USER:PASSWORD@HOST/NAME"
-INVALID = f"the job database's URL is invalid; {KNOWN}"
+URL_HINT = "use sqlite:///FILE or postgresql://USER:PASSWORD@HOST/NAME"  # the advice in error messages
+INVALID = f"the job database's URL is invalid; {URL_HINT}"
 POOLED = "pgbouncer"  # Prisma's option, which says that the URL leads to a pooler
 
 SCHEME = re.compile(r"(?:jdbc:)?(?P<backend>\w+)(?:\+\w+)?://")
 KEYWORDS = re.compile(r"\w+\s*=")  # libpq's other form: host=db user=aiprod
+# Splits what follows the scheme: USER:PASSWORD@HOSTS/DBNAME?QUERY. The password may contain an unescaped @.
 PARTS = re.compile(
     r"""
     (?:
@@ -46,8 +47,9 @@ NAMES = {
     "channelBinding": "channel_binding",
     "currentSchema": "schema",
 }
+# Other drivers' SSL settings, with libpq's `sslmode` for each.
 SSL_MODES = {"true": "require", "false": "disable", "no-verify": "require"}
-# These tune another driver's pool and caches, or say who has handed out the URL.
+# Options that are dropped: they tune another driver's pool and caches, or only identify the hosting provider.
 IGNORED = (
     "connection_limit",
     "pool_timeout",
@@ -58,6 +60,7 @@ IGNORED = (
     "supa",
     "uselibpqcompat",
 )
+# Options that are left out when the URL is shown.
 SECRETS = ("sslpassword", "oauth_client_secret", "scram_client_key", "scram_server_key")
 
 
@@ -75,7 +78,7 @@ def parse_url(text: str) -> URL:
         case "postgres" | "postgresql":
             return _postgresql_url(_read_options(rest))
         case other:
-            raise ConfigError(f"the job database cannot be {other}; {KNOWN}")
+            raise ConfigError(f"the job database cannot be {other}; {URL_HINT}")
 
 
 def show_url(url: URL) -> str:

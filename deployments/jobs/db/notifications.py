@@ -14,11 +14,16 @@ log = logger(__name__)
 
 QUEUED, CHANGED = "aiprod_queued", "aiprod_changed"  # channels: a job was queued; a job changed visibly (payload: its id)
 RECONNECT_SECONDS = 1.0
-SURE_SECONDS = 5.0  # a listener still polls at this interval: a link can be dead this long before its connection notices
+# While listening, a process still polls at this interval, since a broken connection can go unnoticed for this long.
+SURE_SECONDS = 5.0
 
 
 class Listener:
-    """Listens to one channel, on a connection of its own. `hear` gets each payload, and None when some may have been missed."""
+    """Listens to one channel, on a separate connection.
+
+    The callback `hear` is called with each notification's payload. After each (re)connect it is called with None, since
+    notifications may have been missed.
+    """
 
     def __init__(self, database: Database, channel: str, hear: Callable[[str | None], None]) -> None:
         self._database, self._channel, self._hear = database, channel, hear
@@ -26,7 +31,7 @@ class Listener:
         self.is_listening = False
 
     def start(self) -> None:
-        """Listen in this event loop, unless that is under way."""
+        """Start listening in this event loop, unless already started or the database has no notifications."""
         if self._database.notifies and (self._task is None or self._task.done()):
             self._task = asyncio.create_task(self._listen(), context=Context())  # it outlives the request that starts it
 
@@ -35,7 +40,7 @@ class Listener:
             self._task.cancel()
 
     async def _listen(self) -> None:
-        import psycopg  # it comes with an extra
+        import psycopg  # an optional dependency
         from psycopg import sql
 
         engine = self._database.engine

@@ -6,20 +6,20 @@ from weakref import WeakSet
 
 from sqlalchemy import Engine, event
 
-CONNECTIONS = 15
-# All stay open: SQLAlchemy's default closes those beyond the fifth, and a busy server would connect again every few jobs. The one that was
-# used last is taken first, since it has the statements prepared.
+CONNECTIONS = 15  # per process, when it connects directly
+# SQLAlchemy's pool options. All connections stay open: by default those beyond the fifth are closed, and a busy server would
+# reconnect every few jobs. The most recently used connection is reused first, since it has the statements prepared.
 POOL: dict[str, Any] = {"pool_size": CONNECTIONS, "max_overflow": 0, "pool_use_lifo": True}
 
-# By default PgBouncer admits 100 clients, and has 20 connections to the server. In session mode a
-# client keeps one of these until it disconnects. A client cannot ask for the mode.
+# Behind a pooler, a process holds fewer connections, and closes them soon. By default PgBouncer admits 100 clients but has
+# only 20 server connections, and in session mode each client occupies one until it disconnects. A client cannot find out the mode.
 POOLER_CONNECTIONS = 8
-HOLD_SECONDS = 0.5
+HOLD_SECONDS = 0.5  # behind a pooler, an idle connection is closed after this time
 POOL_BEHIND_POOLER: dict[str, Any] = {
     "pool_size": POOLER_CONNECTIONS,
     "pool_use_lifo": True,
     "pool_recycle": HOLD_SECONDS,
-    # The pool loses count when its idle connections are closed, so `Database` keeps the limit.
+    # No limit here: the pool miscounts after `close_idle_connections` has emptied it, so `Database` enforces the limit instead.
     "max_overflow": -1,
     "execution_options": {"connections": POOLER_CONNECTIONS},
 }

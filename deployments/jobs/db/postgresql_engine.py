@@ -12,44 +12,50 @@ from sqlalchemy.exc import OperationalError
 from deployments.jobs.db.database_url import POOLED
 from deployments.jobs.db.pool import POOL, POOL_BEHIND_POOLER, close_idle_connections
 
+# PostgreSQL settings for each session.
 SETTINGS = {
     # A process that hangs in a transaction must not hold its locks for long.
     "lock_timeout": "30s",
     "statement_timeout": "60s",
-    "idle_in_transaction_session_timeout": "5s",  # a host that vanishes while it claims or creates a job holds up that tenant this long
-    # Every query over many rows has an index in its order. But the planner's statistics are older than a queue that fills quickly: it takes
-    # the table for empty, and reads and sorts all of it. With 100,000 jobs a claim read 199,012 rows instead of 6.
+    # If a host vanishes while it claims or creates a job, it holds that tenant's lock for this long.
+    "idle_in_transaction_session_timeout": "5s",
+    # Force index scans: every query over many rows has a matching index. When the queue fills quickly, the planner's statistics
+    # still show an empty table, so it would read and sort all rows. With 100,000 jobs, a claim read 199,012 rows instead of 6.
     "enable_bitmapscan": "off",
     "enable_seqscan": "off",
     "enable_sort": "off",
     "jit": "off",
 }
-# By default a call waits for two hours for a machine that has vanished, and so would a failover. These also bound how long calls stay
-# stuck after a broken link has healed.
-TIMES = {
+# The client's TCP timeouts, in seconds unless noted. By default a call waits two hours for a server that has vanished, which
+# would delay a failover as long. These timeouts also limit how long calls stay stuck after a network outage has ended.
+CLIENT_TIMEOUTS = {
     "connect_timeout": "5",
     "keepalives_idle": "3",
     "keepalives_interval": "1",
     "keepalives_count": "3",
     "tcp_user_timeout": "5000",  # milliseconds
 }
-# The server would likewise keep the connections of a vanished host for two hours, and three lost API hosts would use up its default of 100.
-# With these it closes them after 25 s. Behind a pooler they would only watch the pooler.
-SERVER_TIMES = {
+# The server's TCP timeouts, which close a vanished client's connections after 25 s. By default they stay for two hours, so three
+# lost API hosts would use up PostgreSQL's default of 100 connections. Behind a pooler they are not set: they would only watch the pooler.
+SERVER_TIMEOUTS = {
     "tcp_keepalives_idle": "10",
     "tcp_keepalives_interval": "5",
     "tcp_keepalives_count": "3",
     "tcp_user_timeout": "25000",  # milliseconds; no keepalive is sent while a notification is unacknowledged
 }
-MARK = "aiprod.direct"  # a setting of our own, which a connection has if it leads to the server itself
+MARK = "aiprod.direct"  # a custom setting: if a connection still has it, no pooler is in between
+# One `-c NAME=VALUE` or `--NAME=VALUE` in the URL's `options`.
 OPTION = re.compile(r"(?<!\S)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)+)")  # a backslash escapes a space
 NO_SETTINGS = re.compile("startup parameter|command-line options")  # how PgBouncer and Amazon's RDS Proxy refuse a connection with settings
-READ_ONLY = "25006"
+READ_ONLY = "25006"  # SQLSTATE for a write to a read-only server
 
 
 def make_postgresql_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
-    """Connect once, to find out whether connections keep their settings. A pooler's do not, so there each transaction begins with them."""
-    asked = {"application_name": "aiprod", **TIMES, **url.query}
+    """Create the engine, and connect once to find out whether the URL leads to a pooler.
+
+    A pooler's connections do not keep session settings, so there each transaction begins by setting them.
+    """
+    asked = {"application_name": "aiprod", **CLIENT_TIMEOUTS, **url.query}
     own = str(asked.pop("options", ""))
     is_pooled = asked.pop(POOLED, None) == "true"
     url = url.set(query=asked)
@@ -62,12 +68,12 @@ def make_postgresql_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
 
 def _direct_engine(url: URL, own_options: str, to_json: Callable[[Any], str]) -> Engine | None:
     """Return an engine whose connections keep their settings, or None if the URL leads to a pooler."""
-    settings = [f"-c {name}={value}" for name, value in {**SETTINGS, **SERVER_TIMES, MARK: "on"}.items()]
+    settings = [f"-c {name}={value}" for name, value in {**SETTINGS, **SERVER_TIMEOUTS, MARK: "on"}.items()]
     engine = _create(url, " ".join([*settings, own_options]), to_json, **POOL)
     if not _is_direct(engine):
         engine.dispose()
         return None
-    engine.update_execution_options(notifies=True)  # a pooler hands a listening connection to others
+    engine.update_execution_options(notifies=True)  # LISTEN works only here: a pooler shares its connections among clients
     return engine
 
 

@@ -14,25 +14,31 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 RETENTION_DAYS = 7
-UNFINISHED = ".part"
-WAIT_SECONDS = 5.0
+UNFINISHED = ".part"  # suffix of a backup that is still being written
+WAIT_SECONDS = 5.0  # max wait for SQLite's lock
+# Repeat deletions in a backup. `main` is the backup, and `live` the database in use.
 DELETIONS = (
-    # Not every job that the database lacks: it may have replaced a lost one, of which this copy is all that is left.
+    # Delete only jobs whose deletion was recorded. The live database may have replaced a lost one, and the backup
+    # is then the only copy of the jobs that the live database lacks.
     "DELETE FROM main.jobs WHERE id IN (SELECT id FROM live.deleted_rows)",
-    "DELETE FROM main.kept_steps WHERE location NOT IN (SELECT location FROM live.kept_steps)",  # has enhanced prompts
+    # May contain enhanced prompts.
+    "DELETE FROM main.kept_steps WHERE location NOT IN (SELECT location FROM live.kept_steps)",
     "DELETE FROM main.outbox WHERE id NOT IN (SELECT id FROM live.outbox)",
 )
 
 
 class SqliteBackups:
-    """Manages the backups beside one database. No user's backup has a name like `jobs.sqlite-premigration-2027-01-05-rev0011`."""
+    """Manages the backups in a database's folder.
+
+    Their names look like `jobs.sqlite-premigration-2027-01-05-rev0011`, so that a user's own backup is never mistaken for one.
+    """
 
     def __init__(self, file: Path) -> None:
         self._file = file.resolve()
         self._name = re.compile(rf"{re.escape(self._file.name)}-premigration-(\d{{4}}-\d\d-\d\d)-rev\d{{4}}({re.escape(UNFINISHED)})?")
 
     def make(self, revision: str) -> None:
-        """Copy the database, with what is in its log. Hold its lock for writing meanwhile. Raises ConfigError."""
+        """Copy the database, including its write-ahead log. The caller must hold the write lock. Raises ConfigError."""
         backup = Path(f"{self._file}-premigration-{_today()}-rev{revision}")
         part = Path(f"{backup}{UNFINISHED}")
         try:

@@ -22,32 +22,34 @@ from deployments.jobs.db.sqlite_files import OpenFiles
 from deployments.jobs.db.sqlite_writers import Turnstile
 
 BUSY_SECONDS = 30.0  # how long a writer waits for another one
-SQLITE_NEEDED = (3, 35)  # has RETURNING
-PAGE_BYTES = 4096
-CACHED_PAGES = 64
-# Prepared statements cached per connection. Each length of a list of ids makes another one of about 20 kB, so with the default of 128,
-# memory would grow for hours.
+SQLITE_NEEDED = (3, 35)  # the first version with RETURNING
+PAGE_BYTES = 4096  # SQLite's default page size
+CACHED_PAGES = 64  # page cache of each connection
+# Prepared statements cached per connection. A query with a list of ids is a new statement, of about 20 kB, for each length of
+# the list. So with the default of 128, memory would grow for hours.
 CACHED_STATEMENTS = 32
 LOG_PAGES = 1000  # SQLite's default size of the write-ahead log, after which it reuses the log
-LOG_FRACTION = 0.05  # on a disk too small for that, the log gets this fraction of the disk
+LOG_FRACTION = 0.05  # on a small disk, the write-ahead log is limited to this fraction of the disk
 MOUNTS = Path("/proc/self/mounts")
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 NETWORK = re.compile(r"(nfs|cifs|smb|ceph|lustre|gpfs|beegfs|afs|fuse\.)")  # prefixes of the names of network file systems
 
 
 def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
-    """Create the file if it is missing. Raises ConfigError."""
+    """Create the engine, and the database file if it is missing. Raises ConfigError."""
     if sqlite3.sqlite_version_info < SQLITE_NEEDED:
         raise ConfigError(f"SQLite {sqlite3.sqlite_version} is older than 3.35; use a newer Python, or PostgreSQL as the job database")
     file = Path(str(url.database))
     try:
         make_private_folder(file.parent)
-        # Closing a file ends all locks that this process has on it, also SQLite's: another process would then delete the log.
+        # Open the file only if it is missing or unusable. Closing any descriptor releases all of this process's locks on the
+        # file, including SQLite's, and another process could then delete the write-ahead log.
         if not (file.is_file() and os.access(file, os.R_OK | os.W_OK)):
             os.close(os.open(file, os.O_CREAT | os.O_RDWR, mode=0o600))  # it contains prompts, which other users must not read
     except OSError as error:
         raise ConfigError(f"the job database {file} cannot be written: {error.strerror}") from error
-    for suffix in ("", "-wal", "-shm", "-turn", "-spare"):  # a backup that was restored has the rights of whoever copied it
+    # Restrict the database and its helper files to this user: a restored backup may have wider permissions.
+    for suffix in ("", "-wal", "-shm", "-turn", "-spare"):
         make_private(Path(f"{file.resolve()}{suffix}"))
     # Without an isolation level the driver starts no transactions by itself; `_begin` does.
     options = {"isolation_level": None, "timeout": BUSY_SECONDS, "cached_statements": CACHED_STATEMENTS}
@@ -62,11 +64,11 @@ def make_sqlite_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
 
 
 def _hold_for_this_machine(file: Path, kind: str) -> IO[bytes]:
-    """Keep other machines from a database on a network file system, until the returned file is closed. Raises ConfigError.
+    """Lock a database on a network file system against other machines, until the returned file is closed. Raises ConfigError.
 
-    SQLite cannot tell: its write-ahead log works there, until a process on another machine opens the file and damages it.
+    SQLite does not detect this danger: it works there, until a process on another machine opens the file and damages it.
     """
-    machine = BOOT_ID.read_bytes()  # containers have names of their own, but share this
+    machine = BOOT_ID.read_bytes()  # identifies the machine: its containers have different host names, but the same boot id
     way_out = "set `data` or AIPROD_DATA to a folder on a local disk, or use PostgreSQL"
     with ExitStack() as undo:
         try:

@@ -1,6 +1,6 @@
 """Notice when SQLite's files are removed or replaced under a running process.
 
-Its open connections would go on writing to files that nobody can open again, and a new one would create an empty database.
+Otherwise the process's open connections would keep writing to deleted files, and a new connection would create an empty database.
 """
 
 import sqlite3
@@ -14,7 +14,7 @@ from deployments.jobs.db.database_errors import REPLACED
 
 
 class OpenFiles:
-    """The inodes of the database and its write-ahead log, as an engine has opened them."""
+    """Remembers the inodes of the database file and its write-ahead log, and compares them before each use."""
 
     def __init__(self, file: Path) -> None:
         self._file = file.resolve()
@@ -23,7 +23,7 @@ class OpenFiles:
         self._connections: set[sqlite3.Connection] = set()
 
     def watch(self, engine: Engine) -> None:
-        """Make the engine raise DatabaseReplacedError instead of connecting or beginning a transaction."""
+        """Make the engine raise DatabaseReplacedError on a new connection or transaction, if the files have changed."""
         event.listen(engine, "do_connect", self._check_before_connecting)
         event.listen(engine, "connect", self._note_opened)
         event.listen(engine, "close", self._note_closed)
@@ -40,7 +40,7 @@ class OpenFiles:
 
     def _note_closed(self, connection: sqlite3.Connection, record: object) -> None:
         self._connections.discard(connection)
-        if not self._connections:  # the last one of all processes deletes the log
+        if not self._connections:  # SQLite deletes the log when the last connection of any process closes
             self._inodes.pop(self._log, None)
 
     def _check_before_connecting(self, *_: object) -> None:
@@ -49,7 +49,8 @@ class OpenFiles:
 
     def _check_before_beginning(self, connection: Connection) -> None:
         if self._have_changed():
-            # This completes a file that was only moved, or has lost its log. And the old log would damage a file that replaces it.
+            # Move the log's content into the open database file, and empty the log. This saves the latest commits if the file
+            # was only moved, or only the log was deleted. It also keeps the old log from damaging a replacement file.
             with suppress(sqlite3.Error):
                 connection.connection.cursor().execute("PRAGMA wal_checkpoint(TRUNCATE)")
             raise DatabaseReplacedError(REPLACED)

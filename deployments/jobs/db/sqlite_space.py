@@ -1,8 +1,9 @@
-"""Keep SQLite able to delete on a full disk, and clear deleted texts from its files.
+"""Keep SQLite able to delete rows on a full disk, and remove the remains of deleted rows from its files.
 
-Deleting a row is a write, which SQLite appends to its log. So a spare file beside the database
-holds some space. A deletion first reuses the space that the log has already. If that is too little,
-it borrows from the spare file in small steps, since whatever has filled the disk may take what is free.
+Deleting a row needs disk space, because SQLite appends the change to its write-ahead log ("the log"). So a spare file
+beside the database reserves some space. On a full disk, a deletion first reuses the space that the log already has.
+If that is too little, it borrows space by shrinking the spare file. It does so in small steps, since the program that
+has filled the disk could take the freed space first.
 """
 
 import fcntl
@@ -25,14 +26,14 @@ from deployments.jobs.db.sqlite_writers import Turnstile
 T = TypeVar("T")
 
 MIB = 1 << 20
-LARGEST_SPARE = 64 * MIB
+LARGEST_SPARE = 64 * MIB  # max bytes of the spare file
 SPARE_FRACTION = 0.1  # max fraction of the disk for the spare file
-COPIES = 3  # a deletion may log a page this many times: once for each of its transactions
+COPIES = 3  # a deletion has several transactions, so it may write each page to the log this many times
 LOAN_FRACTION = 0.8  # max fraction of the spare file to borrow; the rest is for moving the log into the database
-PIECE_BYTES = 1 << 16
+PIECE_BYTES = 1 << 16  # the step by which the spare file grows or shrinks
 WAIT_SECONDS = 5.0  # max wait for another user of the spare file, and for readers of the log
 BRIEF_SECONDS = 0.1  # max wait for readers when emptying the log, which blocks writers
-REWRITE_SECONDS = 60.0  # max wait of a rewrite for a writer, and then for readers
+REWRITE_SECONDS = 60.0  # when the whole file is rewritten: max wait for a writer, and then for readers
 
 
 class SqliteSpace:
@@ -42,12 +43,13 @@ class SqliteSpace:
         self._file = file.resolve()
         self._log = Path(f"{self._file}-wal")
         self._spare = Path(f"{self._file}-spare")
-        self._threads = threading.Lock()  # they queue here: one that polls the file's lock could starve
+        # Threads queue on this lock first, since polling the file lock could starve one of them.
+        self._threads = threading.Lock()
 
     def measure(self, reserve_bytes: int | None) -> Space | None:
-        """Return the space of the disk.
+        """Return the total, free and reserved space of the database's disk.
 
-        The file never shrinks. So once the reserve is reached, the pages of deleted rows count as free.
+        The database file never shrinks. So once free space is below the reserve, the pages of deleted rows count as free.
         """
         space = measure_space(self._file.parent, reserve_bytes)
         if space is None or space.free >= space.reserve:

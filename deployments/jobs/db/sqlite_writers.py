@@ -1,6 +1,7 @@
 """Queue SQLite's writers fairly. SQLite's own waiters sleep and poll, so newcomers overtake them, and under load some starve.
 
-The writers of one process queue in the order of their arrival. Between processes, the first of each queue passes a turnstile.
+Within a process, writers queue in the order of their arrival (`WriterQueue`). Between processes, a file lock called
+the turnstile decides which process writes next (`Turnstile`).
 """
 
 import threading
@@ -11,7 +12,7 @@ from pathlib import Path
 
 from filelock import FileLock
 
-POLL_SECONDS = 0.002
+POLL_SECONDS = 0.002  # interval at which a writer tries to lock the turnstile
 # After this long a writer bypasses the turnstile, since a frozen process may hold it.
 TURNSTILE_SECONDS = 0.5
 
@@ -21,7 +22,7 @@ class WriterQueue:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._writers = deque[threading.Event]()  # the first one writes
+        self._writers = deque[threading.Event]()  # one event for each writer; the first writer has the lock
 
     @contextmanager
     def turn(self, seconds: float) -> Iterator[bool]:
@@ -40,7 +41,10 @@ class WriterQueue:
 
 
 class Turnstile:
-    """Locks a file while a writer waits for SQLite's lock, so that the process with that lock cannot pass it to its own next writer."""
+    """A file lock that a writer holds only while it waits for SQLite's write lock.
+
+    The current writer's process cannot start another write without the turnstile, so the waiting process goes next.
+    """
 
     def __init__(self, database: Path) -> None:
         self._lock = FileLock(f"{database.resolve()}-turn", timeout=TURNSTILE_SECONDS, mode=0o600)

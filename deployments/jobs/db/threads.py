@@ -12,10 +12,10 @@ from typing import TypeVar
 from aiprod_components.errors import DatabaseUnavailableError
 from deployments.jobs.db.database import COMMIT_BY, UNREACHABLE, Database
 
-THREADS = 12  # fewer than the connections of the pool: heartbeats and the artifact store's threads need some too
+THREADS = 12  # fewer than the pool's connections, since heartbeats and the artifact store's threads need connections too
 WRITING_THREADS = 2  # for SQLite: one writes, and the next waits
-WAIT_SECONDS = 10.0
-COMMIT_SECONDS = 1.0  # the part of that limit which is reserved for the commit's response
+WAIT_SECONDS = 10.0  # default timeout of a call
+COMMIT_SECONDS = 1.0  # a call may not start its commit this close to the timeout, so that the commit can finish in time
 
 T = TypeVar("T")
 
@@ -24,12 +24,15 @@ _writing_threads = ThreadPoolExecutor(WRITING_THREADS, "database-writer")
 
 
 async def in_database_thread(call: Callable[..., T], /, *arguments: object, seconds: float | None = None) -> T:
-    """Like `asyncio.to_thread`. Raises DatabaseUnavailableError after `seconds`; the call then commits nothing more."""
+    """Run `call` in a database thread. After `seconds`, raise DatabaseUnavailableError; the call can then no longer commit."""
     return await _run(_threads, partial(call, *arguments), seconds or WAIT_SECONDS)
 
 
 async def in_writing_thread(database: Database, call: Callable[..., T], /, *arguments: object) -> T:
-    """Like `in_database_thread`, for writes that many clients ask for at once. On SQLite they would fill the threads of the readers."""
+    """Like `in_database_thread`, for writes that many clients request at once.
+
+    SQLite runs one write at a time, so these writes get separate threads there. Otherwise they would block all reads.
+    """
     return await _run(_threads if database.writer_queue is None else _writing_threads, partial(call, *arguments), WAIT_SECONDS)
 
 

@@ -1,10 +1,13 @@
 """Migrate the tables of the job database. Processes that start together do so one at a time.
 
-PostgreSQL gets a transaction for each revision. SQLite gets one for all, so that its file is copied once, and as the older release left it.
+Each revision is a file in `versions`. A test compares their result with `tables.py`, and prints any difference.
+There are no downgrades: to roll back, restore a backup.
 
-Each revision is a file in `versions`; a test compares them with `tables.py` and prints the difference. The server's older version works on
-meanwhile. So a revision either changes tables that are in use, which takes a moment, or fills new ones, which may take minutes. There are
-no downgrades: restore a copy of the database instead.
+An older release of the server may keep running during a migration. So a revision does only one of two things: it alters
+tables that are in use, which must be quick, or it fills new tables, which may take minutes.
+
+On PostgreSQL, each revision has its own transaction. On SQLite, all revisions share one transaction, so that the file
+is backed up only once, in the state that the older release left.
 """
 
 import time
@@ -27,14 +30,14 @@ log = logger(__name__)
 LOCK = 0x61697072  # id of PostgreSQL's advisory lock: arbitrary, but no other program in the same database should use it
 TABLE_SECONDS = 2  # max wait of a revision for a table lock; short, since later queries queue behind it
 PAUSE_SECONDS = 1.0  # pause between tries, in which those queries run
-TRIES = 100
+TRIES = 100  # max tries to get the table locks
 IN_USE = ("55P03", "40P01")  # SQLSTATE codes: lock timeout; deadlock
 
 
 def migrate(engine: Engine, *, shown: str, before: Callable[[str], None] | None = None) -> None:
-    """Create or change the tables. `shown` is the database's name in errors.
+    """Create the tables, or migrate them to the newest revision. `shown` is the database's name in error messages.
 
-    `before` is called with the revision that is about to be left, while no other process migrates.
+    `before` is called with the current revision before each migrating transaction, while no other process can migrate.
     Raises ConfigError if a newer version of the server has changed the tables.
     """
     tries = 1

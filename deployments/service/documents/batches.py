@@ -12,8 +12,9 @@ from deployments.jobs.files import MONTH
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, IN_PROGRESS, Holds
 from deployments.service.documents.videos import whole_seconds
 
-MAX_HOURS = 168
-NO_HOLDS = Holds()
+MAX_HOURS = 168  # the longest completion window of a batch: a week
+NO_HOLDS = Holds()  # the queue is not paused, and no tenant is stopped
+# The error that a failed batch shows.
 LOST = {"code": "batch_failed", "message": "the server has lost the input file; send the lines without a result again"}
 
 Purpose = Literal["batch", "batch_output", "vision", "user_data"]
@@ -44,6 +45,7 @@ def _check_window(text: str) -> str:
     return text
 
 
+# A client's `metadata`: up to 16 pairs of strings, with OpenAI's limits on their lengths.
 Labels = Annotated[dict[Annotated[str, Field(max_length=64)], Annotated[str, Field(max_length=512)]], Field(max_length=16)]
 
 

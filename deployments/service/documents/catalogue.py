@@ -16,7 +16,7 @@ class ModelPipeline(TypedDict):
 
 
 class Abilities(TypedDict):
-    """The optional fields that a model supports, some with their values."""
+    """The optional request fields that a model supports. A list has the field's allowed values."""
 
     upscale: list[float]
     control: list[str]
@@ -27,7 +27,7 @@ class Abilities(TypedDict):
 
 
 class ModelLora(TypedDict):
-    """A LoRA that requests can name."""
+    """A LoRA that requests can name. `control` is the kind of control input that it takes, if any."""
 
     name: str
     component: Annotated[str, Field(description="The first network that it changes.")]

@@ -21,7 +21,7 @@ class Image(TypedDict):
 
 
 class Images(TypedDict):
-    """The images of one request."""
+    """The images of one request. `id` is the id of the first image, and `warnings` collects the warnings of all images."""
 
     id: Annotated[str, Field(description="That of the first image.")]
     created: int
@@ -32,14 +32,14 @@ class Images(TypedDict):
 
 
 def describe_image(job: Job) -> Image:
-    """Describe a job's image. The caller adds its content or its URL."""
+    """Describe the image of a completed job, without `b64_json` and `url`. The caller adds one of them."""
     texts = (each.get("text") for each in job.receipts if each["stage"] == "prompt_enhancer")
     made = video_object(job, position=None)
     return Image(revised_prompt=next(texts, None), id=job.id, seed=made["seed"], warnings=made["warnings"])
 
 
 def describe_images(first: Job, images: list[Image]) -> Images:
-    """Describe the images of one request by the `first` of their jobs."""
+    """Build the response for one request. The shared fields, such as the size, come from `first`, the first image's job."""
     requested = requested_of(first)
     assert requested["size"] is not None, "only a sound has no size"
     return {

@@ -14,7 +14,7 @@ from deployments.service.documents.videos import Status, Video, video_object, wh
 from deployments.service.filters import FORMS, KeyId, Name
 from deployments.service.pages import MAX_LISTED, USUAL_LIMIT
 
-Id = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,80}$")]
+Id = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,80}$")]  # a job's id, or an error code
 
 
 class Filters(BaseModel, extra="forbid"):
@@ -45,7 +45,7 @@ class Filters(BaseModel, extra="forbid"):
 
 
 class ListFields(Filters, extra="ignore"):
-    """The query of a list of jobs."""
+    """The query parameters for listing jobs: the filters, and the page."""
 
     after: Id | None = Field(default=None, description="The previous page's `last_id`.")
     limit: int = Field(default=USUAL_LIMIT, ge=1, le=MAX_LISTED, description="Jobs per page.")

@@ -1,6 +1,7 @@
 """Describe a job as the `Video` object that its client gets: OpenAI's object, with more fields.
 
-The API's reference is generated from these types. They are typed dictionaries, so that polls cost no validation.
+The API's reference is generated from these types. They are TypedDicts and not pydantic models, so that answering a poll
+needs no validation. A type named `...Line` is a part of an entry in a video's `stages`, its list of finished steps.
 """
 
 import math
@@ -19,7 +20,7 @@ from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
 from deployments.jobs.records import COMPLETED, IN_PROGRESS, IS_PARTIAL, QUEUED, Hold, Job
 
-RATE_SLACK = 0.0005  # tolerance between frame rates: a file stores 23.976 as 24000/1001
+RATE_SLACK = 0.0005  # frame rates this close count as equal: a file stores 23.976 as 24000/1001
 
 
 class JobError(TypedDict):
@@ -52,7 +53,7 @@ class VerdictLine(TypedDict):
 
 
 class LoraLine(TypedDict):
-    """A LoRA that acted in a step."""
+    """A LoRA that a step applied. For a model with two transformers, `transformer` says which one the LoRA changed."""
 
     name: str
     scale: float

@@ -14,36 +14,37 @@ from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.media.readers import video_probe
 from aiprod_components.pipelines.request.tracks import MAX_POINTS, MAX_TRACKS
 
-MAX_BYTES = 35_000_000  # max size of JSON, a gRPC message or a form's texts, all of which are copied many times
-MAX_WITH_FILES = MAX_BYTES + video_probe.MAX_BYTES
-MAX_VALUES = 2000  # max values in a body at any depth, not counting its tracks; real requests have far fewer
-TRACKS, MAX_TRACK_VALUES = "tracks", MAX_TRACKS * (1 + 4 * MAX_POINTS)  # a point is a list of three numbers
-MAX_MARKS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1  # strings, commas and opening brackets that JSON with this many values can have
+MAX_BYTES = 35_000_000  # max size of a JSON body, a gRPC message or a form's text fields; these are copied many times
+MAX_WITH_FILES = MAX_BYTES + video_probe.MAX_BYTES  # max size of a multipart body, which may also have a video file
+MAX_VALUES = 2000  # max values in a body at any depth, apart from motion tracks; real requests have far fewer
+# The field of motion tracks has its own limit. A track counts as 1 value, and each point as 4: a list and its three numbers.
+TRACKS, MAX_TRACK_VALUES = "tracks", MAX_TRACKS * (1 + 4 * MAX_POINTS)
+# JSON with too many values is refused before it is parsed, by counting its "marks": strings, commas and opening brackets.
+# A value has up to 3 marks: its key, itself and a comma.
+MAX_MARKS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1
 MARK = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[,\[{]', re.DOTALL)
 EXACT = 2**53  # above this, a double cannot hold every integer
-BRACKETED = re.compile(r"[^\[\]]+(\[[^\[\]]*\]){1,4}")
-JSON_BEGINS = ("[", "{")
+BRACKETED = re.compile(r"[^\[\]]+(\[[^\[\]]*\]){1,4}")  # the name of a nested form field, such as loras[0][name]
+JSON_BEGINS = ("[", "{")  # a form's value that starts with one of these may be JSON
 JSON_NUMBER = re.compile(r"-?(0|[1-9]\d{0,30})(\.\d{1,30})?([eE][+-]?\d{1,4})?", re.ASCII)
 BOOLEANS = {"true": True, "false": False, "True": True, "False": False}  # as JSON and Python spell them
-# Fields where an empty value differs from leaving them out: it means no negative prompt instead of the model's, or
-# guidance with its default settings.
+# Fields whose empty value has a meaning, and so is not treated as missing. An empty `negative_prompt` turns the model's
+# default one off, and an empty guidance object turns that guidance on with its default settings.
 EMPTY_VALUES: Mapping[str, object] = {"negative_prompt": "", "projected_guidance": {}, "audio_guidance": {}}
 
 
 @dataclass(frozen=True)
 class Body:
-    """Holds the fields and files that a client sent. A form's values are strings.
-
-    `sent_as` has the client's names of the fields that were translated (`other_clients.py`).
-    """
+    """Holds the fields and files that a client sent. If the body was a form and not JSON, all values are strings."""
 
     fields: dict[str, Any]
     files: dict[str, bytes] = field(default_factory=dict)
     is_json: bool = False
+    # The client's name for each field that `other_clients.py` renamed.
     sent_as: Mapping[str, str] = field(default_factory=dict[str, str])
-    is_edit: bool = False  # whether its reference video gives the default length
+    is_edit: bool = False  # the request edits its reference video, whose length is then the default
     ends_with_keyframe: bool = False  # whether its only keyframe is meant for the last frame, whatever the length
-    hashed_fields: Mapping[str, Any] | None = None  # what an idempotency key compares; None: fields
+    hashed_fields: Mapping[str, Any] | None = None  # the fields to hash for an idempotency key, if not `fields`
 
     def with_files(self, files: Mapping[str, bytes]) -> "Body":
         """Return the body with these files in place of the fields of their names. Raises InvalidRequestError."""

@@ -18,8 +18,8 @@ from deployments.service.parsing.other_clients import MAY_HOLD_MEDIA
 from deployments.service.parsing.uploads import MEDIA_NAMES
 
 TEXT_THREADS, MEDIA_THREADS = 2, 3
-MEDIA_PER_TENANT = 2  # a tenant's bodies with media that are parsed at once: one thread is always left for other tenants
-WAITING_PER_TENANT = 128  # a tenant's bodies with media that are being parsed or wait; `UploadBudget` bounds their bytes
+MEDIA_PER_TENANT = 2  # max bodies with media that one tenant has parsed at once, so that a thread is left for others
+WAITING_PER_TENANT = 128  # max bodies with media per tenant, being parsed or waiting
 
 T = TypeVar("T")
 
@@ -39,7 +39,7 @@ class _MediaQueue:
 
 
 class BodyThreads:
-    """Holds the threads for bodies, separate from the database's, so that slow uploads hold up nobody else's requests."""
+    """Holds the threads that parse bodies. They are separate from the database's threads, so slow uploads delay no other requests."""
 
     def __init__(self) -> None:
         self._text = ThreadPoolExecutor(TEXT_THREADS, "text-reader")
@@ -48,7 +48,10 @@ class BodyThreads:
 
     @asynccontextmanager
     async def reserve(self, tenant: str, *, media: bool) -> AsyncGenerator[RunInThread, None]:
-        """Wait for a slot of the tenant, and yield a function that runs others in a thread. Raises RateLimitedError when too many wait."""
+        """Yield a function that runs a call in a parsing thread. With `media`, first wait for one of the tenant's slots.
+
+        Raises RateLimitedError if too many of the tenant's bodies are waiting.
+        """
         if not media:
             yield partial(_run, self._text)
             return

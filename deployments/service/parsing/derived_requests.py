@@ -38,8 +38,9 @@ from deployments.service.upload_budget import CountBytes
 from deployments.storage.artifacts import file_key
 from deployments.storage.stores import Storage
 
-REFERENCE = "reference_video"
-# An edit inherits each of these fields from its source, unless its body has that field or one of those listed with it.
+REFERENCE = "reference_video"  # the request field for the video that an edit changes
+# The fields that an edit inherits from its source video. A field is not inherited if the body sets it, or sets any of the
+# related fields that are listed for it.
 INHERITED = {"size": ("width", "height", *SHAPE_FIELDS), "num_frames": ("seconds", "fps", "model"), "fps": ()}
 
 Changed = tuple[VideoRequest, list[str]]  # a new request, and warnings for its client
@@ -64,7 +65,10 @@ class ExtensionFields(RemixFields):
 
 
 def split_source(body: Body) -> tuple[str | None, Body]:
-    """Return the id that the field `video` names, and the body without it. An uploaded `video` has none, and becomes the reference."""
+    """Take the field `video`, the source of an edit or extension, out of a body. Return the source's id and the rest of the body.
+
+    If `video` is a file or a URL instead of an id, the id is None, and the video moves to the field `reference_video`.
+    """
     body = translate(body)
     fields, files = dict(body.fields), dict(body.files)
     video = unwrap_medium(fields.pop("video", None), "video_url")
@@ -80,7 +84,7 @@ def split_source(body: Body) -> tuple[str | None, Body]:
 
 
 class DerivedRequests:
-    """Plans requests from the job of a finished video. Every method blocks, and counts the files that it reads."""
+    """Plans requests that derive from a finished job. Every method blocks, and charges the files that it reads to `count`."""
 
     def __init__(self, reader: RequestReader, storage: Storage, count: CountBytes) -> None:
         self._reader = reader
@@ -93,7 +97,7 @@ class DerivedRequests:
         return self._plan(source, fields, lambda request, family: (remix_request(request, prompt=fields.prompt), []))
 
     def finish(self, draft: Job, body: Body) -> PlannedRequest:
-        """Plan the draft's request as if it had asked for the video at once."""
+        """Plan the full video of a draft: the draft's request with `draft` turned off."""
         fields = _validate(FinishFields, body)
         planned = self._plan(draft, fields, lambda request, family: (request.model_copy(update={"draft": False}), []))
         begun = plan_video(planned.request.model_copy(update={"draft": True}), family=planned.family, families=self._reader.families)

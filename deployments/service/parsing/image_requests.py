@@ -26,7 +26,7 @@ def _read_format(value: object) -> object:
 
 
 class ImageFields(BaseModel, extra="allow", hide_input_in_errors=True):
-    """The body of a request for images. It also takes the fields of a video request, but for its length."""
+    """The body of a request for images. It also accepts the fields of a video request, except `num_frames` and `seconds`."""
 
     prompt: str = Field(min_length=1, description="What the images show.")
     model: str | None = Field(default=None, description="A model family, or FAMILY/PIPELINE.")
@@ -52,10 +52,10 @@ def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
     with errors_as_sent(body):
         options = validated(ImageFields, body.fields)
     passed = _job_fields(body, options)
-    # Stored hashes cover the untranslated fields, without `user`.
+    # For idempotency keys, hash the fields as they were sent and without `user`, as the hashes already stored were.
     hashed = _job_fields(sent, options)
     if options.user is not None:
-        passed["user"] = options.user[:LONGEST_USER]  # cut, not refused: this route was released without a limit
+        passed["user"] = options.user[:LONGEST_USER]  # truncated, not refused: this route was released without a limit
 
     def body_of(number: int) -> Body:
         own = {"num_frames": 1} | ({} if options.seed < 0 else {"seed": (options.seed + number) % (MAX_SEED + 1)})
@@ -77,7 +77,7 @@ def _job_fields(body: Body, options: ImageFields) -> dict[str, Any]:
 
 @contextmanager
 def image_errors() -> Iterator[None]:
-    """Let errors about the fields that `read_images` has set name the model instead."""
+    """Turn an error about a field that `read_images` has set into an error about `model`, which the client can change."""
     try:
         yield
     except InvalidRequestError as error:

@@ -10,11 +10,11 @@ from deployments.jobs.records import Job
 from deployments.service.documents.batches import Labels
 from deployments.service.parsing.body import parse_text
 
-LONGEST_USER = 256
+LONGEST_USER = 256  # max characters of an end user's name
 
 
 class JobFields(BaseModel):
-    """The fields of a body that are about its job, whatever that makes."""
+    """The fields of a body that say how the job is run and reported, and not what it generates."""
 
     model_config = ConfigDict(extra="forbid", frozen=True, hide_input_in_errors=True)
 
@@ -40,7 +40,7 @@ class JobFields(BaseModel):
 FROM_SOURCE: Mapping[str, Callable[[Job], Any] | None] = {
     "priority": None,  # urgency belongs to one request
     "deadline_seconds": None,
-    "webhook_url": None,  # its receiver expects one event
+    "webhook_url": None,  # the receiver of a webhook expects only one event
     "stream": lambda job: job.is_streamed,
     "user": lambda job: job.end_user,
     "metadata": lambda job: job.metadata,
@@ -49,6 +49,6 @@ FROM_SOURCE: Mapping[str, Callable[[Job], Any] | None] = {
 
 def inherited_options(source: Job) -> dict[str, Any]:
     """Return the options that a job made from `source` has, unless its request gives them."""
-    # A field that the table lacks fails here, so that no new option is lost in silence.
+    # A field of JobFields that FROM_SOURCE lacks raises KeyError here, so that no new option is forgotten.
     readers = {name: FROM_SOURCE[name] for name in JobFields.model_fields}
     return {name: value for name, read in readers.items() if read and (value := read(source))}

@@ -16,16 +16,20 @@ from deployments.service.parsing.uploads import LISTS, URL_KEYS, large_media, me
 from deployments.service.upload_budget import CountBytes
 
 WEB_URL = re.compile("https?://", re.IGNORECASE)
-MAX_DOWNLOADS, AT_ONCE = 3 + MAX_KEYFRAMES, 4  # URLs per body, and how many are fetched at once
+MAX_DOWNLOADS, AT_ONCE = 3 + MAX_KEYFRAMES, 4  # max URLs per body, and how many are fetched at once
 
 
 async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> Body:
-    """Return the body with files and data URLs in place of web URLs. Raises InvalidRequestError where the server may not fetch them."""
+    """Download the body's web URLs, and return the body with their contents: videos and audio as files, images as data URLs.
+
+    `count` charges the bytes to the upload budget. Raises InvalidRequestError if the server may not fetch a URL.
+    """
     urls = {url: field for field, url in web_urls(body.fields)}
     if len(urls) > MAX_DOWNLOADS:
         raise InvalidRequestError(f"the body names {len(urls)} addresses, and at most {MAX_DOWNLOADS} are fetched; send files")
     if not urls:
         return body
+    # `large` has the URLs of videos and audio by field. `small` has the URLs of images.
     large = {name: url for name, url in large_media(body.fields).items() if isinstance(url, str) and url in urls}
     small = {url for field, url in web_urls(body.fields) if field.rpartition(".")[0] not in large}
     slots = asyncio.Semaphore(AT_ONCE)

@@ -18,18 +18,20 @@ from deployments.service.parsing.body import Body
 from deployments.service.parsing.shapes import Change
 
 SAME_RATE = 0.002  # relative tolerance within which frame rates count as equal, such as 29.97 and 30
-SMALL_MOVE = 0.2  # seconds by which a retake's span may grow without a warning
-CUT_IT = "cut it, or set seconds to use its beginning"
+SMALL_MOVE = 0.2  # a retake regenerates a time span of a video; the span may grow by this many seconds without a warning
+TOO_LONG_HINT = "cut it, or set seconds to use its beginning"  # advice in warnings about a clip that is too long
 
 
 def large_crops(request: VideoRequest, family: Family) -> Iterator[tuple[str, str]]:
-    """Yield a field and a warning for each image or video of which much is cropped."""
+    """Yield (field, warning) for each image or video that loses a large part when it is cropped to the output's aspect ratio."""
+    # `video` is the output's shape. `framed` has the input media that are cropped to that shape, by field.
     video, framed = request.video, request.framed_media()
     if isinstance(request, Native) and family.crops_references:
         framed |= _reference_images(request)
     for field, medium in framed.items():
         if medium.aspect is None:
             continue
+        # The input's aspect ratio relative to the output's, and the fraction of the input that is cropped away.
         wider = medium.aspect * video.height / video.width
         lost = 1 - min(wider, 1 / wider)
         if lost > LARGE_CROP:
@@ -53,7 +55,7 @@ def _reference_images(request: VideoRequest) -> dict[str, InputImage]:
 
 
 def is_edit(body: Body, record: Mapping[str, Any]) -> bool:
-    """Return whether a request changes its reference video, and so has its rate. Others only follow it."""
+    """Return whether a request edits its reference video, and so inherits its frame rate. Other requests use it only as a guide."""
     return body.is_edit or record["pipeline"] == "retake" or "mask" in record or "mask_video" in record
 
 
@@ -63,7 +65,7 @@ def clip_rate(clip: Footage) -> float:
 
 
 def rate_warnings(request: VideoRequest, clip: Footage) -> list[str]:
-    """Warn if the request does not have the frame rate of its reference video, or that has no steady one."""
+    """Return a warning if the request's frame rate differs from its reference video's, or if that video has a variable frame rate."""
     shape = probe_footage(clip)
     own, rate = shape.frame_rate, request.frame_rate
     if abs(rate / own - 1) < SAME_RATE:
@@ -99,7 +101,7 @@ def at_clip_length(request: VideoRequest, clip: Footage, *, family: Family) -> t
         return request, []
     reason = f"{family.name} makes no longer video" if frames == lengths[-1] else "mask_video is too short for more"
     used = f"only the first {frames / rate:.2f} s of its {own / rate:.2f} s are used, {frames} of {own} frames"
-    return request, [Loss(f"reference_video: {used}, since {reason}; {CUT_IT}", field="reference_video")]
+    return request, [Loss(f"reference_video: {used}, since {reason}; {TOO_LONG_HINT}", field="reference_video")]
 
 
 def cut_media(request: VideoRequest, *, family: Family, has_length: bool, strict: bool) -> Iterator[str]:
@@ -113,7 +115,7 @@ def cut_media(request: VideoRequest, *, family: Family, has_length: bool, strict
         used = f"{field}: only the first {seconds:.2f} s of its {own:.2f} s are used"
         can_grow = is_listed and request.num_frames < request.lengths(family)[-1]
         if not has_length:
-            yield Loss(f"{used}; {'set seconds for more, or for that part' if can_grow else CUT_IT}", field=name)
+            yield Loss(f"{used}; {'set seconds for more, or for that part' if can_grow else TOO_LONG_HINT}", field=name)
         elif is_listed:  # the video does not play along with these, so its length may not be meant for them
             warning = f"{used}; {'set seconds for more' if can_grow else 'cut it to the part that counts'}"
             yield Loss(warning, field=name) if strict else warning

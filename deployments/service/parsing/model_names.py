@@ -10,10 +10,10 @@ DEFAULT = "default"  # the model name that the benchmarks of SGLang and vLLM-Omn
 
 
 class ModelNames:
-    """Knows each model by its own name, by the operator's `aliases`, and by its name on the hub.
+    """Resolves a model's names: its own name, the operator's `aliases`, and its Hugging Face name.
 
-    Case does not matter. A name that fits several models means the first of them.
-    `unavailable` are the names of families that could not be loaded.
+    Letter case is ignored. If several models have the same name, it means the first of them.
+    `unavailable` has the names of families that could not be loaded.
     """
 
     def __init__(
@@ -26,6 +26,7 @@ class ModelNames:
     ) -> None:
         own = [*families, *unavailable]
         self._own = own
+        # Pairs of (a name that clients may use, the served name that it means).
         named = [(name, name) for name in own]
         named += aliases.items()
         for name, family in families.items():
@@ -34,7 +35,7 @@ class ModelNames:
         named += [(CATALOGUE[name].repository, name) for name in own if name in CATALOGUE]
         self._spellings = list(dict.fromkeys(spelling for spelling, _ in named))
         self._models = _first_of_each([*named, (DEFAULT, default)])
-        # A downloaded copy keeps the NAME of ORG/NAME, and other servers call it by its path.
+        # A local model is also known by its folder's name, since other servers name such a model by its path.
         self._folders = _first_of_each(
             (family.weights.name, name) for name, family in families.items() if family.weights is not None and family.hub_name is None
         )

@@ -1,7 +1,7 @@
 """Translate a request body that was written for SGLang, vLLM-Omni, LiteLLM, OpenRouter or OpenAI into this API's fields.
 
-`FIELDS` has a rule for each of their fields that is not ours. Other fields pass unchanged, so a misspelt one is refused
-later, by its name. docs/moving.md shows the table to users.
+The table `FIELDS` below has a rule for each field of those APIs that this API lacks. Other fields pass unchanged, so a
+misspelt field is refused later, under the name that was sent. docs/moving.md shows the table to users.
 """
 
 from collections.abc import Callable, Container, Iterator, Mapping
@@ -23,9 +23,11 @@ LORA_NAMES = ("name", "lora_name", "adapter")
 LORA_PATHS = ("path", "local_path", "lora_path", "lora_local_path")
 LORA_SCALES = ("scale", "lora_scale")
 LORA_KEYS = (*LORA_NAMES, *LORA_PATHS, *LORA_SCALES, "target", "int_id", "lora_int_id")
+# Their `target` for a LoRA of the high-noise or the low-noise transformer.
 LORA_TARGETS = {"high": "transformer", "low": "transformer_2"}
+# Our fields that can provide the image for image-to-video.
 IMAGES = ("input_reference", "first_frame_model", "last_frame", "keyframes", "reference_images")
-# For each `task_type`: the fields of which it needs one, and the fields that contradict it.
+# For each of their values of `task_type`: our fields of which the body needs at least one, and our fields that it must not have.
 TASKS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "T2V": ((), ("input_reference", "reference_video", "sound")),
     "I2V": (IMAGES, ()),
@@ -34,9 +36,9 @@ TASKS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "V2V": (("reference_video", "reference_videos"), ()),
     "T2I": ((), ("input_reference", "reference_video", "sound", "seconds")),
 }
-# Our field for each type of OpenRouter's references, other than images.
+# Our field for each type in OpenRouter's list of references, other than images.
 REFERENCE_TYPES = {"video_url": "reference_video", "audio_url": "sound"}
-# Our fields for one video or audio file, and their counterparts for several.
+# Our fields that take one video or audio file, each with the field that takes a list of them.
 SEVERAL = {"reference_video": "reference_videos", "sound": "reference_sounds"}
 
 Quality = Literal[
@@ -53,7 +55,7 @@ Quality = Literal[
     "exact",
     "extra-high",
 ]
-# The `acceleration` that each `quality` means. The other levels have the model's default.
+# Our `acceleration` for each of their `quality` levels. The levels not listed use the model's default.
 QUALITIES = {
     **dict.fromkeys(("low", "medium"), FAST),
     **dict.fromkeys(("high", "xhigh", "extra-high", "max", "hd", "lossless", "exact"), EXACT),
@@ -62,7 +64,7 @@ QUALITIES = {
 
 @dataclass(frozen=True)
 class Wrapper:
-    """An object whose fields count as the body's own."""
+    """A rule for a field that wraps other fields: they are moved to the top level of the body."""
 
     def apply(self, name: str, value: Any, rest: Body) -> Body:
         for field, inner in drop_blanks(Body(_read_object(value, field=name))).fields.items():
@@ -73,7 +75,7 @@ class Wrapper:
 
 @dataclass(frozen=True)
 class Synonym:
-    """Another name of the field `ours`. Beside that field it must agree, unless it `yields`."""
+    """A rule for another name of our field `ours`. If the body has both, they must agree; with `yields`, ours simply wins."""
 
     ours: str
     yields: bool = False

@@ -1,9 +1,14 @@
 """Validate a request's body, and turn it into a pipeline's request and its plan.
 
-A body is validated by `body_model`: a pydantic model of the request's own fields and OpenAI's. OpenAI's clients send
-`seconds`, `size`, `input_reference` and `fps` where a request has num_frames, height and width, image and frame_rate.
-Media come as data URLs or files (`uploads.py`). All other fields have the same names in both, so a new pipeline needs
-no change here.
+Clients use OpenAI's field names, and a pipeline's request has its own:
+
+    seconds          num_frames
+    size             width and height
+    input_reference  image
+    fps              frame_rate
+
+All other fields have the same name in both, so a new pipeline needs no change here. `body_model` builds the pydantic
+model that validates a body for one pipeline. Media come as data URLs or files (`uploads.py`).
 """
 
 import json
@@ -77,10 +82,11 @@ from deployments.service.parsing.uploads import MEDIA, MEDIA_NAMES, Uploads, unw
 
 # The client's names for a request's fields, where they differ.
 RENAMED = {"frame_rate": "fps", "image": "input_reference", "extends": "video"}
-PART_OF = {"height": "size", "width": "size"}
+PART_OF = {"height": "size", "width": "size"}  # request fields that clients set through another field
 INTERNAL = ("extends",)  # request fields that only extensions set, and clients cannot
 AUTO = "auto"  # a `size` that means the same as leaving it out
 SIZE_HELP = "WIDTHxHEIGHT in pixels. Left out or `auto`: the shape of a given image or video, at the default's area."
+# WIDTHxHEIGHT, also with spaces, another multiplication sign, or numbers such as 512.0.
 SIZE = re.compile(r"\s*(\d{1,5})(?:\.0+)?\s*[xX×*]\s*(\d{1,5})(?:\.0+)?\s*")
 
 
@@ -126,9 +132,10 @@ class VideoFields(JobFields):
 
 @dataclass(frozen=True)
 class PlannedRequest:
-    """A validated request with its plan, the options of its job, and what its client should know.
+    """A validated request with its plan, the options of its job, and the warnings for its client.
 
-    `finishes` are the id and the plan of the draft that it goes on from. `losses` are those `warnings` that tell of unused input.
+    If the request finishes a draft, `finishes` has the draft's id and plan.
+    `losses` has the warnings that say that a part of the input was not used.
     """
 
     family: Family

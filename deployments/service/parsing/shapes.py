@@ -9,23 +9,23 @@ from aiprod_components.pipelines.request.nearest_sizes import SAME_SHAPE, Size, 
 from deployments.service.parsing.body import Body
 
 SHAPE_FIELDS = ("aspect_ratio", "resolution")
-RATIO = re.compile(r"(\d{1,5}(?:\.\d{1,5})?) ?: ?(\d{1,5}(?:\.\d{1,5})?)", re.ASCII)
-LINES = re.compile(r"([1-9]\d{1,3})p", re.ASCII)
+RATIO = re.compile(r"(\d{1,5}(?:\.\d{1,5})?) ?: ?(\d{1,5}(?:\.\d{1,5})?)", re.ASCII)  # an aspect ratio, such as 16:9
+LINES = re.compile(r"([1-9]\d{1,3})p", re.ASCII)  # a resolution such as 720p; "lines" are the pixels of the shorter side
 NAMED_LINES = {"1k": 1024, "2k": 1440, "4k": 2160}
 
-Change = tuple[str, str, str]  # a field, what was asked for, and the nearest that the family can make
+Change = tuple[str, str, str]  # a field, the value that was asked for, and the size that is used instead
 
 
 @dataclass(frozen=True)
 class Shape:
-    """Holds the shape that a body asks for: `aspect` is width over height, and `lines` the pixels of the shorter side."""
+    """Holds the shape that a body asks for. A part that it does not ask for is None."""
 
-    aspect: float | None
-    lines: int | None
-    sent: dict[str, str]
+    aspect: float | None  # width divided by height
+    lines: int | None  # pixels of the shorter side
+    sent: dict[str, str]  # both fields as the client wrote them, for messages
 
     def size_among(self, sizes: Sizes, *, usual: Size) -> Size:
-        """Return the nearest size. What was not asked for is as in the `usual` one."""
+        """Return the nearest of the possible `sizes`. The default size, `usual`, supplies the aspect or area if the body gives none."""
         aspect = self.aspect or usual[0] / usual[1]
         if self.lines is None:
             return sizes.shaped(aspect, area=math.prod(usual))
@@ -36,7 +36,7 @@ class Shape:
         return on_grid if is_possible else sizes.nearest(width, height)
 
     def changes(self, size: Size, *, slack: float = 0.0) -> list[Change]:
-        """Return the fields that a size does not meet. Its shorter side may differ by the fraction `slack`."""
+        """Return the requested fields that `size` does not satisfy. Its shorter side may differ by the fraction `slack`."""
         width, height = size
         missed: list[str] = []
         if self.aspect and not math.isclose(width, self.aspect * height, rel_tol=SAME_SHAPE):

@@ -28,7 +28,7 @@ def _names_file(medium: Any) -> bool:
 
 
 class _StoredMedia:
-    """Reads the files of one body. Together they may be as large as a body."""
+    """Reads the stored files that one body names. Their total size has the same limit as a body."""
 
     def __init__(self, storage: Storage, tenant: str, count: CountBytes) -> None:
         self._storage = storage
@@ -37,8 +37,8 @@ class _StoredMedia:
         self._bytes = 0
 
     def put_into(self, body: Body) -> Body:
-        """Turn images into data URLs, then videos and audio into files."""
-        large = large_media(body.fields, key=FILE_ID)
+        """Return the body with the files' contents: images as data URLs in their fields, videos and audio as attached files."""
+        large = large_media(body.fields, key=FILE_ID)  # the file ids of videos and audio, by field
         fields = body.fields
         media = {name: self._with_url(fields[name], key, at=name) for name, key in URL_KEYS.items() if name in fields and name not in large}
         for name, key in LISTS.items():
@@ -49,6 +49,7 @@ class _StoredMedia:
         return with_large_files(replace(body, fields={**fields, **media}), files)
 
     def _with_url(self, medium: Any, key: str, *, at: str) -> Any:
+        """Replace the `file_id` of one media object by a data URL under `key`. `at` is the field's path, for errors."""
         if not _names_file(medium):
             return medium
         if key in medium:

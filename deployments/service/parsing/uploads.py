@@ -1,7 +1,7 @@
 """Decode and check the images, videos and audio of a request body.
 
-They come as files of a multipart body or as data URLs. Media behind web URLs or file ids have become one of these
-(`media_downloads.py`, `stored_media.py`).
+Each such input is called a medium. It arrives as a file of a multipart body, or as a data URL. Web URLs and file ids have
+already been converted to one of these two forms, by `media_downloads.py` and `stored_media.py`.
 """
 
 import base64
@@ -28,21 +28,22 @@ URL_KEYS = {
 }
 # For each field that is a list of media: the key that holds its items' URLs.
 LISTS = {"keyframes": "image_url", "reference_images": "image_url", "reference_videos": "video_url", "reference_sounds": "audio_url"}
-# video and audio fields, which may be too large for a data URL
+# The video and audio fields, whose content may be too large for a data URL.
 LARGE_MEDIA = tuple(name for name, key in (URL_KEYS | LISTS).items() if key != "image_url")
 URL = re.compile(r"(data|https?):", re.IGNORECASE)
-# Magic bytes of the accepted file formats. Some follow four bytes of length.
-BEGINNINGS = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF|....ftyp|\x1a\x45\xdf\xa3|ID3|\xff[\xe2-\xff]|fLaC|OggS", re.DOTALL)
+# The magic bytes of the accepted formats: PNG, JPEG, WebP or WAV, MP4, WebM, MP3 (two forms), FLAC and Ogg.
+MAGIC_BYTES = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF|....ftyp|\x1a\x45\xdf\xa3|ID3|\xff[\xe2-\xff]|fLaC|OggS", re.DOTALL)
 
 
 def _is_file_in_base64(value: str) -> bool:
     try:
-        return BEGINNINGS.match(base64.b64decode(value[:16], validate=True)) is not None
+        return MAGIC_BYTES.match(base64.b64decode(value[:16], validate=True)) is not None
     except ValueError:
         return False
 
 
 def _read_data_url(value: str) -> str:
+    """Validate a data URL. A file in bare Base64 is accepted too, and turned into a data URL."""
     if _is_file_in_base64(value):
         return f"data:application/octet-stream;base64,{value}"
     if not re.match(r"data:[^,]*;base64,", value):
@@ -53,7 +54,7 @@ def _read_data_url(value: str) -> str:
 def unwrap_media(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Return a body's fields with each medium as an object with its URL, such as {"image_url": URL}.
 
-    Other servers' clients also send the URL alone, or a part of a chat: {"type": "image_url", "image_url": {"url": URL}}.
+    Clients of other servers may send the URL alone, or a chat message part: {"type": "image_url", "image_url": {"url": URL}}.
     """
     media = {name: unwrap_medium(fields[name], key) for name, key in URL_KEYS.items() if name in fields}
     for name, key in LISTS.items():

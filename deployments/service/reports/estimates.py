@@ -1,7 +1,8 @@
 """Estimate a plan's time and price from the measured steps of recently completed jobs.
 
-The time of attention grows faster than a step's work units. So a step is compared with steps of the nearest size, and
-not with the mean rate of its stage, which is enough for autoscaling.
+A step's size is measured in work units (`jobs/work.py`), but the time of attention grows faster than these units.
+So a step's time is scaled from measured steps of the nearest size. The mean rate of its stage would be too inexact here,
+although it is good enough for autoscaling.
 """
 
 import math
@@ -21,7 +22,7 @@ from deployments.jobs.work import Task, from_text, graph_of
 from deployments.service.documents.catalogue import Expected
 
 READ_JOBS = 200  # recent jobs that are read per query
-READ_SECONDS = 2.0
+READ_SECONDS = 2.0  # timeout for that query
 MAX_SAMPLES = 50  # measured steps that are remembered per stage
 
 
@@ -40,14 +41,15 @@ class Estimator:
         self._jobs = jobs
         self._price = gpu_hour_price
         self._samples: dict[str, deque[Sample]] = defaultdict(lambda: deque(maxlen=MAX_SAMPLES))
-        self._learned_at = 0.0
+        self._learned_at = 0.0  # the end time of the newest job that was read
 
     async def expect(self, plan: Plan) -> Expected | None:
         """Estimate a plan. Return None until the stages that take most of its time have been measured."""
         read = partial(self._jobs.completed_since, self._learned_at, limit=READ_JOBS)
-        with suppress(DatabaseUnavailableError):  # a plan needs no database
+        with suppress(DatabaseUnavailableError):  # planning works without the database
             self._learn(await in_database_thread(read, seconds=READ_SECONDS))
         tasks = graph_of(plan).tasks
+        # The steps that dominate the time: those that run a sampler, and the largest one.
         heavy = [task for task in tasks if task.stage in SAMPLING]
         heavy.append(max(tasks, key=lambda task: task.units))
         if any(task.deployment not in self._samples for task in heavy):

@@ -1,6 +1,7 @@
 """Build the response to GET /v1/graph: each model's stages with their replicas, load and bottleneck.
 
-It is computed from the cluster's state, the dispatchers' activity and the job queue.
+The graph is computed from the cluster's state, the dispatchers' activity and the job queue.
+A pool is a deployment: a set of replicas that serve one or more stages.
 """
 
 from collections import defaultdict
@@ -19,9 +20,11 @@ from deployments.messages.weights import StageWeights
 
 ABSENT = "ABSENT"  # the status of an application that Serve does not know
 DIGITS = 12  # digits of a weights fingerprint that are shown
+# The reason that is shown for a model that has jobs, but is not in the config.
 UNSERVED = "this server's config has no such model; its queued jobs will fail"
-WITHOUT_DEVICE = (MODERATOR, "engine")  # these take many calls at once, so they have no utilization
-# A pool counts as delaying jobs from this utilization on, or from this mean wait.
+# Stages that have no utilization figure, since they take many calls at once. `engine` forwards requests to another server.
+WITHOUT_DEVICE = (MODERATOR, "engine")
+# A pool counts as delaying jobs once its utilization reaches SATURATED, or its mean wait reaches LONG_WAIT_SECONDS.
 SATURATED = 0.85
 LONG_WAIT_SECONDS = 1.0
 
@@ -29,7 +32,7 @@ PoolState = Literal["serving", "asleep", "loading", "down"]
 
 
 class Load(TypedDict):
-    """The load of a stage or a pool."""
+    """The load of a stage or a pool. `busy` is its utilization: the fraction of the last minute that its replicas computed."""
 
     replicas: int
     running: Annotated[int, Field(description="Steps that have begun.")]
@@ -45,7 +48,7 @@ class Load(TypedDict):
 
 
 class GraphStage(Load):
-    """A stage of a model. `replicas` are those of its pool; the other figures are its own."""
+    """A stage of a model. `replicas` counts the replicas of its pool; the other figures are for this stage alone."""
 
     name: str
     pool: str

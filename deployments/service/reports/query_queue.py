@@ -13,9 +13,10 @@ T = TypeVar("T")
 
 
 class ReportQueue:
-    """Queues queries, so that each waits for at most one query of each other tenant, however many those have sent."""
+    """Runs one query at a time. A tenant's next query waits for at most one query of each other tenant, however many they sent."""
 
     def __init__(self) -> None:
+        # A query first takes its tenant's lock, so each tenant has at most one query waiting for `_running`.
         self._of_tenant = defaultdict[str, asyncio.Lock](asyncio.Lock)
         self._running = asyncio.Lock()
 

@@ -21,14 +21,14 @@ from deployments.service.auth import OPERATOR, Caller
 from deployments.service.documents.videos import Status
 from deployments.storage.stores import Storage
 
-SHORT_ID = re.compile(r"video_[0-9a-f]{1,31}")
+SHORT_ID = re.compile(r"video_[0-9a-f]{1,31}")  # a prefix of a job's id
 
 # Asks the dispatchers for the steps of jobs, by the jobs' ids.
 FindSteps = Callable[[Sequence[str]], Awaitable[Mapping[str, Sequence[SentStep]]]]
 
 
 class TimelineStep(TypedDict):
-    """A step of a job."""
+    """One step of a job: when its inputs were ready, how long it then waited for a replica, and how long it ran."""
 
     step: str
     stage: str
@@ -41,7 +41,7 @@ class TimelineStep(TypedDict):
 
 
 class Timeline(TypedDict):
-    """Where a job's time went. It has nothing of the job's prompt or media."""
+    """How a job spent its time. It contains neither the job's prompt nor its media. Durations count from `queued_at`."""
 
     id: str
     tenant: str
@@ -56,7 +56,7 @@ class Timeline(TypedDict):
 
 
 class TimelineList(TypedDict):
-    """The jobs that dispatchers work on, oldest first, then the latest that have ended."""
+    """The timelines of running jobs, oldest first, followed by those of the jobs that ended most recently."""
 
     object: Literal["list"]
     tenant: Annotated[str | None, Field(description="Whose jobs these are; null: all tenants'.")]

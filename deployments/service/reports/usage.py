@@ -18,8 +18,8 @@ from deployments.service.filters import FORMS, KeyId, Name, read_period, stored_
 from deployments.service.parsing.model_names import ModelNames
 from deployments.service.reports.query_queue import ReportQueue
 
-USUAL_DAYS = 30
-FORMULA_STARTS = ("=", "+", "-", "@")
+USUAL_DAYS = 30  # the default length of a report's period
+FORMULA_STARTS = ("=", "+", "-", "@")  # spreadsheets run a CSV cell that starts with one of these as a formula
 
 
 class UsageFields(BaseModel):
@@ -45,7 +45,7 @@ class UsageFields(BaseModel):
 
 
 class UsageReport(TypedDict):
-    """What the jobs have used that ended from `since` to before `until`, in seconds since 1970."""
+    """The usage of the jobs that ended from `since` up to `until` (excluded). Both are in seconds since 1970."""
 
     object: Literal["usage"]
     since: float
@@ -66,7 +66,7 @@ class UsageService:
         self._queue = ReportQueue()
 
     async def report(self, options: UsageFields, *, caller: Caller) -> UsageReport:
-        """Report on all tenants to an admin, and else on the caller's own."""
+        """Return the usage of the caller's tenant, or for an admin that of all tenants."""
         tomorrow = (time.time() // DAY + 1) * DAY
         since, until = read_period(options.since, options.until)
         if until is None:

@@ -1,4 +1,7 @@
-"""Create the tables of jobs, queue, tenants, spending, API keys, webhooks and kept steps."""
+"""Create the first tables: jobs, the queue's fairness, tenants, spending, API keys, webhooks and the result cache.
+
+`jobs/tables.py` explains the columns that still exist.
+"""
 
 import sqlalchemy as sa
 from alembic import op
@@ -6,6 +9,7 @@ from alembic import op
 revision = "0001"
 down_revision = None
 
+# A text column that PostgreSQL sorts by bytes, as SQLite does, so that the storage keys with one prefix form a range.
 _PATH = sa.Text().with_variant(sa.Text(collation="C"), "postgresql")
 
 

@@ -1,4 +1,4 @@
-"""Add traces to jobs and webhooks, and the status to the index of claimed jobs."""
+"""Add the W3C trace context (`traceparent`) to jobs and webhooks, and add the status to the index of claimed jobs."""
 
 import sqlalchemy as sa
 from alembic import op

@@ -1,4 +1,4 @@
-"""Add the work of each job, and an index of the time of its end."""
+"""Add the column `jobs.work`, which lists a job's steps with their compute, and an index on the time at which a job ended."""
 
 import sqlalchemy as sa
 from alembic import op

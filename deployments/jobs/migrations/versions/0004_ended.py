@@ -1,4 +1,4 @@
-"""Create the tables for analytics, which outlive the jobs."""
+"""Create the tables for analytics, whose rows remain after a job is deleted, and fill them from the existing jobs."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -9,10 +9,13 @@ from alembic import op
 revision = "0004"
 down_revision = "0003"
 
-DAY = 86_400
-AT_ONCE = 500  # jobs
+DAY = 86_400  # seconds
+AT_ONCE = 500  # jobs that are copied per statement
+# The plain columns that are read from `jobs`.
 COPIED = ("id", "tenant", "family", "pipeline", "status", "created_at", "started_at", "completed_at", "attempt", "cost")
+# The fields that are copied from a step's receipt, each with its default.
 LINE: dict[str, Any] = {"stage": "", "queued_seconds": 0.0, "run_seconds": 0.0, "cache_hit": False}
+# The table `jobs`, as far as this revision reads it. Its column `stages` has the receipts.
 KNOWN = sa.table("jobs", *map(sa.column, COPIED), sa.column("stages", sa.JSON), sa.column("error", sa.JSON(none_as_null=True)))
 
 

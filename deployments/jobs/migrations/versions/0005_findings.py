@@ -1,4 +1,4 @@
-"""Create the table for what the technical check noticed. Videos that were made before have no findings."""
+"""Create the table of findings: what the technical check noticed in a finished video. Earlier videos get no findings."""
 
 import sqlalchemy as sa
 from alembic import op

@@ -1,4 +1,7 @@
-"""Add whether a job is watched, and bounds of the numbers of live jobs. PostgreSQL announces changes of jobs (`notifications.py`)."""
+"""Add `jobs.watched`, set when a client asks for previews, and `live_bound`, an upper bound on the number of live jobs.
+
+On PostgreSQL, also add a trigger that announces job changes to the listeners in `db/notifications.py`.
+"""
 
 import sqlalchemy as sa
 from alembic import op
@@ -6,7 +9,8 @@ from alembic import op
 revision = "0006"
 down_revision = "0005"
 
-# A trigger, so that changes by an older version and through a pooler are announced too. Clients see nothing of a claim or a heartbeat.
+# Notify one channel when a job is queued, and the other when a job changes visibly or is deleted. Claims and heartbeats are
+# not visible to clients. A trigger is used so that changes by an older release, or through a pooler, are announced too.
 ANNOUNCE = """
 CREATE FUNCTION announce_job() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
@@ -23,7 +27,7 @@ TRIGGER = "CREATE TRIGGER announce_job AFTER INSERT OR DELETE OR UPDATE OF versi
 
 
 def upgrade() -> None:
-    # In the order in which a creation locks them.
+    # Alter the tables in the order in which creating a job locks them, to avoid a deadlock.
     op.add_column("fairness", sa.Column("live_bound", sa.BigInteger))
     op.add_column("tenants", sa.Column("live_bound", sa.BigInteger))
     op.add_column("jobs", sa.Column("watched", sa.Boolean, nullable=False, server_default=sa.false()))

@@ -1,4 +1,7 @@
-"""Create the tables of files and batches, and add a job's deadline. An older version runs the jobs of a batch like any others."""
+"""Create the tables of files and batches, and add `jobs.deadline`, the deadline of a job's batch.
+
+An older release ignores that column, and runs the jobs of a batch like any others.
+"""
 
 import sqlalchemy as sa
 from alembic import op

@@ -1,4 +1,7 @@
-"""Create the table of results' owners. An older version's results get none, and are removed when they are unused."""
+"""Create the table that records which jobs own each cached result.
+
+Results that an older release has cached get no owner. They are removed once they go unused.
+"""
 
 import sqlalchemy as sa
 from alembic import op

@@ -1,6 +1,7 @@
-"""Give each tenant rows of its own to lock, and keep the cursors of deleted rows.
+"""Replace the queue's global lock by locks per tenant, and record deleted rows so that their ids still work as page cursors.
 
-An older version goes on with `fairness` and `tenants.finish_tag`, and is fair among its own claims.
+The state of fair queueing moves into the new table `accounts`, which has a row for each tenant and job class.
+An older release that is still running keeps using `fairness` and `tenants.finish_tag`, which stays fair among its own claims.
 """
 
 import sqlalchemy as sa
@@ -9,11 +10,13 @@ from alembic import op
 revision = "0009"
 down_revision = "0008"
 
-LISTED = ("jobs", "files", "batches")
+LISTED = ("jobs", "files", "batches")  # the tables that clients list page by page
+# Copy each tenant's fair-queueing state into its account for job class 0, the interactive jobs.
 COPY_ACCOUNTS = """
 INSERT INTO accounts (tenant, job_class, finish_tag, virtual_time)
 SELECT tenant, 0, finish_tag, virtual_time FROM tenants, fairness
 """
+# Triggers that record each deleted row in `deleted_rows`, with the current Unix time: for SQLite, then for PostgreSQL.
 NOTE_IN_SQLITE = """
 CREATE TRIGGER note_deleted_{table} AFTER DELETE ON {table} BEGIN
     INSERT OR REPLACE INTO deleted_rows
@@ -30,7 +33,8 @@ BEGIN
 END $$
 """
 NOTE_IN_POSTGRESQL = "CREATE TRIGGER note_deleted AFTER DELETE ON {table} FOR EACH ROW EXECUTE FUNCTION note_deleted()"
-# An older version takes a job's time before it locks the tenant. A later job may be listed by then.
+# An older release chooses a job's creation time before it locks the tenant, so a client may already have listed a later job.
+# This trigger function moves the time after that of the tenant's previous job.
 ORDER_JOB = """
 CREATE FUNCTION order_job() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
@@ -40,6 +44,7 @@ BEGIN
     RETURN NEW;
 END $$
 """
+# A trigger that fires only for older releases, whose connections lack the setting `aiprod.tenant_locks`.
 FOR_OLDER_VERSIONS = """
 CREATE TRIGGER {name} {event} ON jobs FOR EACH ROW
 WHEN (current_setting('aiprod.tenant_locks', true) IS DISTINCT FROM 'on') EXECUTE FUNCTION {name}()
@@ -48,7 +53,7 @@ WHEN (current_setting('aiprod.tenant_locks', true) IS DISTINCT FROM 'on') EXECUT
 
 def upgrade() -> None:
     _create_tables()
-    # In the order in which a creation locks them.
+    # Alter the tables in the order in which creating a job locks them, to avoid a deadlock.
     op.add_column("tenants", sa.Column("last_created_at", sa.Double))
     op.execute(COPY_ACCOUNTS)
     if op.get_bind().dialect.name == "postgresql":

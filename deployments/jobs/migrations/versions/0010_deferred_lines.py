@@ -1,4 +1,7 @@
-"""Add what a batch and its lines need to wait out a transient obstacle."""
+"""Add the columns with which a batch, or one of its lines, waits and retries after a transient error.
+
+`obstacle` is that error, as clients see it. `hosts` and `host` name the media hosts that are down.
+"""
 
 import sqlalchemy as sa
 from alembic import op

@@ -1,7 +1,7 @@
-"""Record each job's key and end user, and add what operators need: a pause, a log, and indexes.
+"""Record each job's API key and end user, and each batch's key and endpoint. Add tables and indexes for operators.
 
-A batch also gets its endpoint.
-An older version leaves the new columns empty, and does not know the pause.
+The table `pause` has a row while the queue is paused, and `operator_acts` is the audit log.
+An older release leaves the new columns empty, and ignores a pause.
 """
 
 import sqlalchemy as sa
@@ -12,7 +12,7 @@ down_revision = "0010"
 
 
 def upgrade() -> None:
-    # In the order in which the server's transactions lock them.
+    # Alter the tables in the order in which the server's transactions lock them, to avoid a deadlock.
     op.add_column("batches", sa.Column("key_id", sa.Text))
     op.add_column("batches", sa.Column("endpoint", sa.Text, nullable=False, server_default="/v1/videos"))
     for table in ("jobs", "ended_jobs"):

@@ -1,6 +1,9 @@
-"""Add the database's identity, and its notes of files that a crash may leave.
+"""Create two tables: `database_identity` and `leftovers`.
 
-An older version ignores both tables. They remain after a rollback that only resets the revision.
+`database_identity` has the id that pairs the database with its artifact store. `leftovers` lists the locations in that
+store where a crash may have left orphaned files.
+
+An older release ignores both tables. So a rollback may just reset the revision number, and the tables then exist already.
 """
 
 import sqlalchemy as sa

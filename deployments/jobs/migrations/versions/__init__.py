@@ -1,1 +1,1 @@
-"""One file for each change of the tables, oldest first."""
+"""Hold the Alembic revisions: one file for each change of the tables, numbered from the oldest."""
