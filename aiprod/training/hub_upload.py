@@ -21,16 +21,20 @@ MANIFEST = ".aiprod-published.json"  # a file in the repository with the SHA-256
 
 @dataclass(frozen=True)
 class Upload:
-    """Describes a commit, and whether somebody else's model card in the repository was left as it is."""
+    """Describes the commit that an upload made."""
 
     commit_url: str
-    files: list[str]
+    files: list[str]  # paths of the uploaded files in the repository
     is_private: bool
-    has_foreign_model_card: bool
+    has_foreign_model_card: bool  # the repository has a model card that AIPROD did not write, which was kept
 
 
 def upload(api: HfApi, repository: str, files: Mapping[str, Path | bytes], *, public: bool, replace: bool) -> Upload:
-    """Commit files by their names. Raises InvalidRequestError for a public repository unless `public`, and for files in the way."""
+    """Upload `files`, keyed by their path in the repository, in one commit.
+
+    Raises InvalidRequestError if the repository is public but `public` is False. Unless `replace` is set, it also
+    raises if a file would overwrite one that AIPROD did not upload; such a model card is just kept.
+    """
     api.create_repo(repository, private=not public, exist_ok=True)
     info = api.model_info(repository, files_metadata=True)
     if not public and not info.private:
@@ -42,6 +46,8 @@ def upload(api: HfApi, repository: str, files: Mapping[str, Path | bytes], *, pu
     with TemporaryDirectory() as folder:
         remote = _Remote(api, info, Path(folder))
         written = remote.read_manifest()
+        # A remote file is foreign if its content is neither what is uploaded now nor what the manifest says was
+        # uploaded before.
         foreign = [] if replace else [name for name in files if remote.digest_of(name) not in (None, digests[name], written.get(name))]
     if others := [name for name in foreign if name != MODEL_CARD_FILE]:
         raise InvalidRequestError(
@@ -52,7 +58,7 @@ def upload(api: HfApi, repository: str, files: Mapping[str, Path | bytes], *, pu
     names = [name for name in files if name not in foreign]
     manifest = json.dumps(written | {name: digests[name] for name in names}, indent=2, sort_keys=True)
     operations = [*(CommitOperationAdd(name, files[name]) for name in names), CommitOperationAdd(MANIFEST, manifest.encode())]
-    # With its parent, the commit fails if somebody has edited the repository meanwhile.
+    # Naming the parent commit makes the upload fail if somebody has changed the repository meanwhile.
     commit = api.create_commit(repository, operations, commit_message="Add weights that were trained with AIPROD", parent_commit=info.sha)
     return Upload(commit.commit_url, names, bool(info.private), MODEL_CARD_FILE in foreign)
 

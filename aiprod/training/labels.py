@@ -1,6 +1,7 @@
 """Explain why some networks cannot be trained on real footage: they need labels that only synthetic scenes have."""
 
-# For each such part: the labels that it needs, and what to do instead.
+# For each such network or LoRA (a "part" of a model): the labels that it needs, and what to do instead. Each text
+# continues the sentence in `lack_of_labels`.
 NEEDED_LABELS = {
     "raft": "the true motion of every pixel; the shipped network serves every model, and so do torchvision's (flow_estimator)",
     "reward": "a verdict on each draft; without it the denoiser's own error chooses between drafts",

@@ -5,7 +5,8 @@ from collections.abc import Mapping, Sequence
 
 import yaml
 
-# Characters that must be escaped for Markdown or the hub's formulas, anywhere or at the start of a line.
+# Matches what Markdown or the Hugging Face Hub's math syntax would interpret: special characters anywhere, a list or
+# heading marker at the start, and the "." or ")" after a list's number.
 SIGNS = re.compile(r"[\\`*_\[\]<>&~|#$]|^[-+=]|(?<=\d)[.)](?= |$)")
 
 

@@ -1,4 +1,4 @@
-"""Train one of the miniature's networks by a recipe file.
+"""Train one network of the miniature (the small bundled model), as a recipe file describes.
 
 Usage: python -m aiprod.training.miniature RECIPE.yaml [--folder runs/NAME] [--output FOLDER] [key=value ...]
 """
@@ -15,7 +15,7 @@ from aiprod_components.extras import explain_import
 from aiprod_components.families.architecture import Lazy
 from aiprod_components.files.user_files import sync
 
-# imported late, so that a missing extra gets a clear message
+# Imported only inside `main`, so that a missing optional dependency gives a clear message and no traceback.
 READ_RECIPE = Lazy[Any]("aiprod.training.miniature.recipe_files:read_recipe")
 
 

@@ -19,17 +19,18 @@ from aiprod_components.values import Track, VideoShape
 
 
 def track_of(clip: Clip, thing: int = 0) -> Track:
-    """Return the path of an object's centre, in pixels."""
+    """Return the path of an object's centre as (frame, x, y) points in pixels. `thing` is the object's index in the scene."""
     return tuple((frame, x, y) for frame, (x, y) in enumerate(clip.positions[0, :, thing].tolist()))
 
 
 def _flow(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
-    """Draw the flow as the pipeline `optical_flow` does: the last frame repeats the one before."""
+    """Draw the optical flow as the stage `optical_flow` does. T frames have T - 1 flow fields, so the last image is repeated."""
     images = draw_flow(clip.flow, frame_rate=frame_rate)
     return CONTROLS["flow"](torch.cat([images, images[:, -1:]], dim=1))
 
 
 def _tracks(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
+    """Draw the path of each object's centre."""
     _, count, height, width, _ = clip.frames.shape
     tracks = [track_of(clip, thing) for thing in range(clip.positions.shape[2])]
     return draw_tracks(tracks, video=VideoShape(count, height, width, frame_rate))

@@ -10,16 +10,18 @@ from torch import Tensor
 from aiprod.training.miniature.world.render import positions_of, render_frames, render_stills
 from aiprod.training.miniature.world.scenes import Scene, SceneMix, sample_scene
 
-FRAME_RATE = 16.0
-# Training uses seeds below this one, evaluation this one and above, so no clip is in both.
+FRAME_RATE = 16.0  # frames per second
+# Training uses the seeds below this value, and evaluation uses the others, so no clip is in both.
 FIRST_HELD_OUT_SEED = 1_000_000_000
 
 
 def scenes_of(seeds: Sequence[int], *, mix: SceneMix) -> list[Scene]:
+    """Return the scene of each seed. `mix` gives the probabilities of the kinds of scene."""
     return [sample_scene(random.Random(seed), mix=mix) for seed in seeds]
 
 
 def draw_seeds(rng: random.Random, count: int) -> list[int]:
+    """Return random seeds of training scenes."""
     return [rng.randrange(FIRST_HELD_OUT_SEED) for _ in range(count)]
 
 
@@ -34,8 +36,9 @@ def stills_of(scenes: Sequence[Scene], *, frames: Sequence[int], size: int) -> U
 
 
 def crops_of(scenes: Sequence[Scene], *, num_frames: int, size: int, crop: int) -> UInt8[Tensor, "B T crop crop 3"]:
-    """Render windows of crop x crop pixels around each clip's last thing; most of the frame is background."""
+    """Render each clip, and cut a square of `crop` pixels around its last object, since most of a frame is background."""
     clips = clips_of(scenes, num_frames=num_frames, size=size)
+    # Each object's mean position over the clip, and the top left corner of a crop that is centred there.
     centres = positions_of(scenes, num_frames=num_frames, height=size, width=size, frame_rate=FRAME_RATE).mean(dim=1)
     corners = (centres - crop / 2).round().clamp(0, size - crop).int().tolist()
     places = [corner[len(scene.things) - 1] for scene, corner in zip(scenes, corners, strict=True)]

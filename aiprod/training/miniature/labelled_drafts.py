@@ -26,28 +26,29 @@ from aiprod_components.media.frames import to_bytes
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 
-BATCH = 8
+BATCH = 8  # drafts that are generated together, and cached in one file
 
 
 @dataclass(frozen=True)
 class LabelledDrafts:
-    """Holds drafts, the judge's measures of each frame (`measure_frames`), and the fraction of each caption that is `right`."""
+    """Holds drafts with the judge's labels."""
 
     frames: UInt8[Tensor, "N T H W 3"]
-    cover: UInt8[Tensor, "N T H W"]
-    faults: Float[Tensor, "N T F"]
-    right: Float[Tensor, " N"]
+    cover: UInt8[Tensor, "N T H W"]  # how much of each pixel the main object covers, from 0 to 255
+    faults: Float[Tensor, "N T F"]  # each frame's F defects, from 0 to 1; see `measure_frames`
+    right: Float[Tensor, " N"]  # fraction of the caption's attributes that each draft shows correctly
 
 
 @dataclass(frozen=True)
 class DraftSet:
-    """Selects `each` guided drafts per scene, from seed `first` on. Its `repr` is part of the cache's name."""
+    """Specifies a series of drafts. Its `repr` is hashed into the names of the cache files."""
 
-    first: int
-    each: int
-    steps: int
+    first: int  # seed of the first scene
+    each: int  # drafts per scene
+    steps: int  # sampler steps per draft
 
     def caption(self, row: int) -> Caption:
+        """Return the caption of the draft with the index `row`."""
         seed = self.first + row // self.each
         return write_caption(scenes_of([seed], mix=SceneMix())[0], language="en", rng=step_rng(13, seed))
 

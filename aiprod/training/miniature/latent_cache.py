@@ -23,18 +23,18 @@ from aiprod_components.miniature import palette, vocabulary
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
 
-CHUNK = 8
+CHUNK = 8  # clips that are rendered and encoded at a time
 
 
 @dataclass(frozen=True)
 class ClipSet:
-    """Selects `count` square clips, or their `control` videos. Clip k has seed k, so sets of two sizes show the same scenes."""
+    """Specifies `count` square clips. Clip k shows the scene with seed k, so sets of different sizes show the same scenes."""
 
-    size: int
+    size: int  # height and width, in pixels
     num_frames: int
     count: int
-    mix: SceneMix
-    control: str | None = None
+    mix: SceneMix  # the probabilities of the kinds of scene
+    control: str | None = None  # if set, the clips are this control's videos, such as depth maps
     frame_rate: float = FRAME_RATE
 
     def render(self, seeds: Sequence[int]) -> UInt8[Tensor, "B T H W 3"]:
@@ -45,7 +45,7 @@ class ClipSet:
 
     @property
     def name(self) -> str:
-        """The part of the file name that distinguishes caches of the same scenes and encoder."""
+        """The start of the cache's file name: the control, the size, the length, the frame rate and the count."""
         rate = "" if self.frame_rate == FRAME_RATE else f"@{self.frame_rate:g}"
         return f"{self.control or 'latents'}_{self.size}x{self.num_frames}{rate}x{self.count}"
 

@@ -1,8 +1,9 @@
-"""Generate the playground's greeting and example prompts, in each language of the miniature (the small bundled model).
+"""Generate the playground's greeting and example prompts ("ideas"), in each language of the miniature (the small
+bundled model).
 
-Run `python -m aiprod.training.miniature.playground_greetings`. The output is stored with the page's scripts, since the
-API's process does not import the training code that finds the examples. The first example of each language is also the
-one that warnings recommend.
+Run `python -m aiprod.training.miniature.playground_greetings`. The output is stored with the playground's scripts,
+because the API's process does not import the training code that has the ideas. Each language's first idea is also the
+example that warnings about a prompt recommend.
 """
 
 import json
@@ -16,12 +17,14 @@ from aiprod_components.miniature import advice
 from deployments.api.playground import STATIC
 
 FOLDER = STATIC / "greetings"
+# The greeting's texts by language code. IDEAS has the example prompts by language code, and then by the idea that
+# they express.
 GREETINGS: dict[str, dict[str, str]] = tomllib.loads(Path(__file__).with_suffix(".toml").read_text(encoding="utf-8"))
 IDEAS = read_ideas()
 
 
 def aligned_ideas(language: str) -> list[str | None]:
-    """Return a language's text for each English idea, None where it has none, and then those that English lacks."""
+    """Return a language's ideas in the order of the English ones, with None for each that it lacks. Its other ideas follow."""
     return list((dict.fromkeys(IDEAS["en"]) | IDEAS[language]).values())
 
 
@@ -31,13 +34,15 @@ def write_ideas(language: str) -> list[str]:
 
 
 def make_files() -> dict[str, str]:
-    """Return the text of every file by its name: the list of languages, and a module for each."""
+    """Return the JavaScript files by name: the list of languages, and one module for each language."""
     modules = {f"{language}.js": f"export default {_json(_texts(language))};\n" for language in LANGUAGES}
     return {"languages.js": f"export const LANGUAGES = {json.dumps(LANGUAGES)};\n", **modules}
 
 
 def make_examples() -> str:
-    """Return the text of the file that warnings take their example from, with the sentence that says in its language what they mean."""
+    """Return the JSON that warnings about a prompt use: for each language an example prompt and, except for English,
+    an introduction.
+    """
     intros = {language: {"intro": texts["intro"]} for language, texts in GREETINGS.items() if language != "en"}
     return f"{_json({language: intros.get(language, {}) | {'idea': write_ideas(language)[0]} for language in LANGUAGES})}\n"
 

@@ -15,20 +15,22 @@ from aiprod_components.tensors import Waveform
 from deployments.api.playground import STATIC
 
 FOLDER = STATIC / "samples"
-FRAMES, RATE, SAMPLE_RATE = 33, 16.0, 48_000
-IMAGE_SIDE, CLIP_SIDE = 512, 256
-RETAKE_SIDE = 96  # a retake has the size of its input clip, and the miniature's outlines are cleanest at this size
+FRAMES, RATE, SAMPLE_RATE = 33, 16.0, 48_000  # frames per clip, frames per second, and audio samples per second
+IMAGE_SIDE, CLIP_SIDE = 512, 256  # height and width, in pixels
+# Size of the retake task's input: its output has the same size, and the miniature draws most cleanly at this one.
+RETAKE_SIDE = 96
 
 
 class Sample(TypedDict):
-    """Holds the inputs for a task's first example: files by their request fields, and tracks in fractions of the frame."""
+    """Holds the inputs of the example for one of the playground's tasks, such as image-to-video."""
 
-    files: NotRequired[dict[str, str]]
-    keyframes: NotRequired[list[str]]
-    tracks: NotRequired[list[list[tuple[float, float]]]]
+    files: NotRequired[dict[str, str]]  # file names, by the request's field that takes the file
+    keyframes: NotRequired[list[str]]  # file names
+    tracks: NotRequired[list[list[tuple[float, float]]]]  # paths of (x, y) points, in fractions of the frame
 
 
-# The sample of each task in tasks.js. tests/ci/deployments/playground/test_ideas.py checks their results.
+# The sample of each task, by the task's name. tests/ci/deployments/playground/test_ideas.py checks the videos that
+# they give.
 SAMPLES: dict[str, Sample] = {
     "image": {"files": {"input_reference": "ball-left.png"}},
     "keyframes": {"keyframes": ["ball-left.png", "ball-right.png"]},
@@ -38,7 +40,7 @@ SAMPLES: dict[str, Sample] = {
     "motion": {"files": {"reference_video": "orange-ball.mp4"}},
     "hear": {"files": {"sound": "orange-ball.mp4"}},
 }
-TABLE = f"export default {json.dumps(SAMPLES)};\n"
+TABLE = f"export default {json.dumps(SAMPLES)};\n"  # the content of tasks.js, by which the playground reads SAMPLES
 
 
 def make_files() -> dict[str, bytes]:

@@ -15,31 +15,31 @@ from aiprod.training.miniature.world.render import PATTERN_DISTANCES, PATTERN_PE
 from aiprod.training.miniature.world.scenes import BACKGROUNDS, CAMERAS, PATTERNS
 from aiprod_components.miniature.palette import lighter
 
-NEAR = 22.0  # max colour distance between a background pixel and the line between the two tones
-OFF_TONE = 20.0  # max error of a measured tone; a half-and-half blend of two backgrounds is off by 32
+NEAR = 22.0  # a pixel is background if its colour is within this distance of some blend of the two tones
+MAX_TONE_ERROR = 20.0  # max distance of a measured tone from the palette's; an even blend of two backgrounds is off by 32
 PACES = (0.5, 0.75, 1.0, 1.25, 1.5)  # camera speeds to try, relative to the renderer's: a generated camera may differ
-_MATCH = 0.5  # min correlation with one of the known patterns
+_MIN_CORRELATION = 0.5  # min correlation between the pixels and the best of the known patterns
 
-Cameras = tuple[tuple[str, float], ...]
+Cameras = tuple[tuple[str, float], ...]  # (camera move, speed from PACES) pairs
 
 
 @dataclass(frozen=True)
 class BackgroundReading:
-    """Describes the background, and the camera moves (each with its speed) that explain how it moves.
+    """Describes a clip's background, and all camera moves that explain how the background moves.
 
-    A plain background fits every move, and diagonal stripes move alike under "jib up" and "dolly left"; then the objects' motion
-    decides.
+    Several moves may fit: a plain background fits every move, and diagonal stripes move alike under "jib up" and
+    "dolly left". `reader.py` then chooses among them by the objects' motion.
     """
 
-    name: str
+    name: str  # the background's colour, a key of BACKGROUNDS
     pattern: str
     cameras: Cameras
-    tones: Float[Tensor, "2 3"]  # dark and light as measured; equal for a plain background
-    defect: str | None
+    tones: Float[Tensor, "2 3"]  # the measured dark and light colours; equal for a plain background
+    defect: str | None  # why the background is not one that the renderer draws, or None
 
 
 def distance_to_tones(pixels: Float[Tensor, "... 3"], tones: Float[Tensor, "2 3"]) -> tuple[Tensor, Float[Tensor, "... 3"]]:
-    """Return the colour distance to the line between two tones, and the nearest point on it."""
+    """Return each pixel's distance from the nearest blend of the two tones, and that blend's colour."""
     line = tones[1] - tones[0]
     fraction = (((pixels - tones[0]) @ line) / (line @ line).clamp(min=1e-6)).clamp(0, 1)
     base = tones[0] + fraction[..., None] * line
@@ -47,7 +47,10 @@ def distance_to_tones(pixels: Float[Tensor, "... 3"], tones: Float[Tensor, "2 3"
 
 
 def camera_path(camera: str, t: Float[Tensor, " T"], *, pace: float) -> tuple[Float[Tensor, "2 T"], Float[Tensor, " T"]]:
-    """Return a camera's shift and zoom over time at `pace` times the world's speed; world to screen is (x + shift) * zoom."""
+    """Return a camera move's shift and zoom at the times `t`. A point x of the world appears at (x + shift) * zoom.
+
+    `pace` is the camera's speed relative to the renderer's.
+    """
     across, down, zoom = CAMERAS[camera]
     return torch.stack([across * t, down * t]) * pace, torch.exp(zoom * pace * t)
 
@@ -58,25 +61,27 @@ def read_background(pixels: Float[Tensor, "T H W 3"], *, t: Float[Tensor, " T"])
     sample = pixels[:: max(len(pixels) // 8, 1)]
     fractions = {name: (distance_to_tones(sample, tones)[0] < NEAR).float().mean().item() for name, tones in palettes.items()}
     name = max(fractions, key=lambda key: fractions[key])
-    away, base = distance_to_tones(pixels, palettes[name])
-    behind = away < NEAR
+    distance, base = distance_to_tones(pixels, palettes[name])
+    is_background = distance < NEAR
     dark, light = palettes[name]
     fraction = ((base - dark) @ (light - dark)) / ((light - dark) @ (light - dark))
-    patterned = (fraction[behind] > 0.5).float().mean().item() > 0.1
-    tones = torch.stack([_middle(pixels[behind & (fraction < 0.35)], dark), _middle(pixels[behind & (fraction > 0.65)], light)])
+    patterned = (fraction[is_background] > 0.5).float().mean().item() > 0.1
+    tones = torch.stack(
+        [_middle(pixels[is_background & (fraction < 0.35)], dark), _middle(pixels[is_background & (fraction > 0.65)], light)]
+    )
     if not patterned:
-        tones = torch.stack([_middle(pixels[behind], dark)] * 2)
+        tones = torch.stack([_middle(pixels[is_background], dark)] * 2)
     off = max((tones[0] - dark).norm().item(), (tones[1] - light).norm().item() if patterned else 0.0)
     anything = tuple((camera, 1.0) for camera in CAMERAS)
-    pattern, cameras, match = _read_pattern(fraction, behind, t=t) if patterned else ("plain", anything, 1.0)
+    pattern, cameras, match = _read_pattern(fraction, is_background, t=t) if patterned else ("plain", anything, 1.0)
     defect = None
     if fractions[name] < 0.35:
         defect = "no background of this world"
-    elif behind.float().mean(dim=(1, 2)).min() < 0.25:
+    elif is_background.float().mean(dim=(1, 2)).min() < 0.25:
         defect = f"a background that is not {name} throughout"
-    elif off > OFF_TONE:
+    elif off > MAX_TONE_ERROR:
         defect = f"a background {off:.0f} colour levels away from {name}"
-    elif match < _MATCH:
+    elif match < _MIN_CORRELATION:
         defect = f"a background that follows no pattern and camera (best match {match:.2f})"
     return BackgroundReading(name, pattern, cameras, tones, defect)
 

@@ -1,12 +1,14 @@
 """Recognize what a synthetic clip shows, and score that against its caption. No learned weights are used.
 
-The judge finds the background, tracks the objects ("things"), and fits the motions and the camera move that explain the tracks.
-In the audio it finds the clicks. It refuses clips that are not clean; in a refused clip every attribute counts as wrong.
+The judge finds the background, tracks the objects ("things"), and fits the motions and the camera move that explain
+the tracks. In the audio it finds the clicks of bounces. A clip is "clean" if it looks like the renderer's output,
+within the limits below. Other clips are refused, and all their attributes count as wrong.
 
-Invisible attributes are not judged. Over a plain background a moving camera looks like moving objects. `camera` is "static"
-there, unless only a moving camera explains the objects (one that "spins" and drifts). `score` ignores the stated camera, but
-reads the motions as they are under it. Diagonal stripes move alike under "jib up" and "dolly left" (and "jib down" and "dolly
-right"), so the objects' motion decides.
+Attributes that cannot be seen are not judged. Over a plain background, a moving camera looks like moving objects. The
+camera is then reported as "static", unless only a moving camera explains the objects, as when a spinning object
+drifts. In that case `score` does not judge the caption's camera move, but assumes it when it reads the objects'
+motions. Diagonal stripes move alike under "jib up" and "dolly left", and under "jib down" and "dolly right"; there
+the objects' motion decides.
 """
 
 import math
@@ -23,19 +25,24 @@ from aiprod.training.miniature.judge.tracker import BLURS, SYMMETRY, Track, draw
 from aiprod.training.miniature.world.scenes import MOTIONS, SIZES, SPEEDS
 
 # The max errors of a clean clip. Lengths are in frame heights, colours in 8-bit levels.
-OFF_COLOUR = 36.0  # an object half blended into the background is off by at least 47
-# RMS errors; angles are multiplied by the shape's symmetry, and random ones give 1.4
+OFF_COLOUR = 36.0  # distance of an object's colour from the palette's; an even blend with the background is off by at least 47
+# RMS errors of the fitted motion: in position, in the logarithm of the size, and in angle. Angles are multiplied by
+# the shape's order of symmetry; random angles give 1.4.
 OFF_PATH, OFF_SCALE, OFF_ANGLE = 0.06, 0.15, 0.9
-WORST_BLUR = 1.1  # standard deviation in pixels at 64 rows: 2.2 pixels at 128
-WORST_MISFIT, WORST_HIDDEN_MISFIT = 0.15, 0.25  # fraction of an object's pixels that are clearly wrong
-MAX_DOUBT = 0.2
-UNEXPLAINED, MAX_UNEXPLAINED = 35.0, 0.15  # colour distance from which a pixel is unexplained; max of those per object pixel
-_PHASES = 40
+WORST_BLUR = 1.1  # sigma of an object's blur, in pixels of a frame 64 pixels high
+# The fraction of an object's pixels that may be clearly wrong, in frames where it is unoccluded, and where it is
+# partly hidden.
+WORST_MISFIT, WORST_HIDDEN_MISFIT = 0.15, 0.25
+MAX_DOUBT = 0.2  # fraction of the frames in which an object looks more like another shape
+# A pixel is unexplained if its colour is further than UNEXPLAINED from every known colour and blend. MAX_UNEXPLAINED
+# limits the number of such pixels, relative to the objects' area.
+UNEXPLAINED, MAX_UNEXPLAINED = 35.0, 0.15
+_PHASES = 40  # number of starting phases that are tried for periodic motions
 
 
 @dataclass(frozen=True)
 class ThingReading:
-    """Describes one object of a clip. `track` is its centre (x, y) in pixels, like `Clip.positions`, and nan where it is lost."""
+    """Describes one object of a clip. `track` is its centre (x, y) in pixels per frame, and nan where the object was not found."""
 
     shape: str
     colour: str
@@ -47,19 +54,18 @@ class ThingReading:
 
 @dataclass(frozen=True)
 class Reading:
-    """Describes what a clip shows. `things[0]` is `relation` `things[1]`; only for "in front of" the farther thing comes first,
-    as in scenes.
-
-    `refused` is the reason why the clip is not clean, or None. `under` maps each camera that a plain background leaves open to
-    the things as they read under it.
-    """
+    """Describes what a clip shows."""
 
     things: tuple[ThingReading, ...]
     background: str
     pattern: str
     camera: str
+    # How `things[0]` lies relative to `things[1]`, such as "left of"; None for a single object. "in front of" is the
+    # other way round: as in a `Scene`, the farther object comes first.
     relation: str | None
-    refused: str | None
+    refused: str | None  # why the clip is not clean, or None
+    # For each camera move that is consistent with the clip: the objects with the motions that they have under that
+    # move.
     under: dict[str, tuple[ThingReading, ...]] = field(default_factory=dict)
 
 

@@ -17,18 +17,18 @@ from torch import Tensor
 from aiprod.training.miniature.judge.background import BackgroundReading, distance_to_tones
 from aiprod.training.miniature.world.scenes import COLOURS
 
-WORK_HEIGHT = 64
+WORK_HEIGHT = 64  # frames are analysed at this height, in pixels
 FOREGROUND = 30.0  # min colour distance of an object's pixel from the background, in 8-bit levels
-PURE = 60.0  # max colour distance of an object's pixel from a palette colour
+PURE = 60.0  # max distance of an object's pixel from the nearest of the renderer's colours (the palette)
 
 
 @dataclass(frozen=True)
 class ObjectMask:
-    """Holds the fraction of each pixel that one object covers, its palette colour, and its measured colour's distance from that."""
+    """Holds the pixels of one object."""
 
-    colour: str
-    colour_error: float
-    alpha: Float[Tensor, "T H W"]
+    colour: str  # name of the nearest palette colour
+    colour_error: float  # distance of the measured colour from that palette colour
+    alpha: Float[Tensor, "T H W"]  # fraction of each pixel that the object covers
 
 
 def pool(frames: UInt8[Tensor, "T H W 3"]) -> Float[Tensor, "T H W 3"]:
@@ -40,7 +40,10 @@ def pool(frames: UInt8[Tensor, "T H W 3"]) -> Float[Tensor, "T H W 3"]:
 
 
 def find_colours(pixels: Float[Tensor, "T H W 3"], away: Float[Tensor, "T H W"], tones: Tensor) -> list[tuple[str, Tensor, float]]:
-    """Find the palette colours that fill areas: (name, measured colour, its distance from the palette's)."""
+    """Return up to two palette colours that fill areas of the clip, each as (name, measured colour, distance from the palette).
+
+    `away` is each pixel's colour distance from the background, and `tones` are the background's two colours.
+    """
     palette = torch.tensor(list(COLOURS.values()), dtype=torch.float32)
     foreground = away > FOREGROUND
     candidates = pixels[foreground]

@@ -20,12 +20,16 @@ from aiprod.training.miniature.judge.segmentation import ObjectMask, grow, keep_
 from aiprod.training.miniature.world.render import SHAPE_DISTANCES
 from aiprod.training.miniature.world.scenes import SHAPES
 
-BLURS = (0.4, 0.7, 1.0, 1.4, 2.0, 2.8)  # Gaussian blurs to try, from as rendered to unusable: sigma in pixels at 64 rows
+# Gaussian blurs to try, from sharp as rendered to unusable; sigma in pixels of a frame 64 pixels high.
+BLURS = (0.4, 0.7, 1.0, 1.4, 2.0, 2.8)
 HIDDEN_RIM = 1  # pixels around an occluding object in which its colour mixes with others
 EDGE = 1.2  # width in pixels of a rendered edge
+# Order of each shape's rotational symmetry; 0 for round shapes.
 SYMMETRY = {"ball": 0, "square": 4, "triangle": 3, "star": 5, "ring": 0, "cross": 4}
+# Shapes are compared on a polar grid with this many angles and rings. The grid extends to _REACH times the radius of
+# a disc that has the shape's area.
 _ANGLES, _RINGS, _REACH = 72, 14, 1.75
-# blurs of the templates, relative to the radius of a disc of equal area
+# The blurs of the shape templates, as sigma relative to the radius of that disc.
 _RELATIVE_BLURS = tuple(0.03 * 1.25**step for step in range(14))
 
 
@@ -34,14 +38,14 @@ class Track:
     """Describes one object over time. Poses are (x, y, radius, angle), and nan where the object is not visible."""
 
     colour: str
-    colour_error: float
+    colour_error: float  # distance of the measured colour from the palette colour `colour`
     shape: str
     poses: Float[Tensor, "T 4"]
-    mass: Float[Tensor, " T"]  # covered pixels at 64 rows
+    mass: Float[Tensor, " T"]  # the object's visible area, in pixels of a frame 64 pixels high
     fraction: Float[Tensor, " T"]  # visible fraction of the object
-    hidden: Bool[Tensor, "T H W"]
-    misfit: Float[Tensor, " T"]  # wrongly covered pixels per covered pixel
-    blur: float  # standard deviation in pixels at 64 rows; 0 if it is never fully visible
+    hidden: Bool[Tensor, "T H W"]  # pixels where the other object may occlude this one
+    misfit: Float[Tensor, " T"]  # pixels that differ clearly from the ideal shape, relative to its area
+    blur: float  # sigma in pixels; 0 if the object is never fully visible
     doubt: float  # fraction of the frames that look more like another shape
 
 

@@ -19,50 +19,55 @@ from aiprod.training.objectives.audio import AudioVAEObjective, AudioVAERecipe, 
 from aiprod.training.objectives.sources import Samples
 from aiprod_components.files.written_values import Strict
 
-SOUNDING = ("bounces", "moves left", "moves right", "moves up", "moves down")
-QUIETEST = 0.25  # min random gain, so that the VAE learns to encode uploads of any loudness
+SOUNDING = ("bounces", "moves left", "moves right", "moves up", "moves down")  # the motions that make a sound
+MIN_GAIN = 0.25  # min random gain, so that the VAE learns to encode uploads of any loudness
 
 
 class AudioBatch(Strict):
-    """Configures a batch of audio clips, each `latents` latent frames long.
-
-    `sounding` is the fraction whose scene has an audible motion. `foreign` is the fraction of random noises and tones unlike any
-    scene's, since users upload such audio.
-    """
+    """Configures a batch of audio clips."""
 
     batch: PositiveInt
-    latents: PositiveInt
-    sounding: float = Field(ge=0, le=1)
-    foreign: float = Field(default=0.0, ge=0, le=1)
+    latents: PositiveInt  # length of each clip, in latent frames
+    sounding: float = Field(ge=0, le=1)  # fraction of the scenes that are forced to have an audible motion
+    foreign: float = Field(default=0.0, ge=0, le=1)  # fraction of random noises and tones unlike any scene's, as users upload
     mix: SceneMix = SceneMix()
 
     @property
     def foreign_rows(self) -> int:
+        """The number of clips in a batch that are random noises and tones."""
         return round(self.foreign * self.batch)
 
 
 class RenderedAudioVAERecipe(AudioVAERecipe):
+    """Adds the settings of the synthetic audio to the audio VAE's recipe."""
+
     sounds: AudioBatch
 
 
 class RenderedVocoderRecipe(VocoderRecipe):
+    """Adds the settings of the synthetic audio to the vocoder's recipe."""
+
     sounds: AudioBatch
-    compression: PositiveInt
+    compression: PositiveInt  # spectrogram frames per latent frame
 
 
 @dataclass(frozen=True)
 class AudioSource:
+    """Synthesizes batches of audio clips, each `seconds` long at the sample rate `rate`."""
+
     sounds: AudioBatch
     seconds: float
     rate: int
 
     def draw(self, number: int, rng: random.Random) -> Samples:
-        """Render audio clips, each at a random gain. Foreign ones come first."""
+        """Render the batch `number`. Each scene's audio gets a random gain, and the first `foreign_rows` clips are
+        random noises.
+        """
         settings = self.sounds
         heard = replace(settings.mix, motions=SOUNDING)
         mixes = [heard if rng.random() < settings.sounding else settings.mix for _ in range(settings.batch)]
         scenes = [scenes_of([drawn], mix=mix)[0] for drawn, mix in zip(draw_seeds(rng, settings.batch), mixes, strict=True)]
-        levels = torch.tensor([rng.uniform(QUIETEST, 1) for _ in scenes])
+        levels = torch.tensor([rng.uniform(MIN_GAIN, 1) for _ in scenes])
         rendered = render_waveforms(scenes, seconds=self.seconds, rate=self.rate) * levels[:, None, None]
         for row in range(settings.foreign_rows):
             rendered[row] = foreign_audio(rng, seconds=self.seconds, rate=self.rate)

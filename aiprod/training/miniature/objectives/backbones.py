@@ -19,12 +19,16 @@ from aiprod.training.objectives.prompts import FrozenPrompts
 from aiprod_components.architectures import make_family
 from aiprod_components.diffusion.schedulers import shifted_flow
 
-OTHER_HITS = 0.5  # fraction of input audio in which each click is replaced by another noise, since users clap
-ATTRIBUTE_DROP = 0.3  # max probability that a caption for the teacher omits an attribute
+# When the video learns to follow input audio: the fraction of clips in which another noise replaces the click of each
+# bounce, since users record their own sounds, such as claps.
+OTHER_HITS = 0.5
+ATTRIBUTE_DROP = 0.3  # in distillation, the max probability that a caption omits an attribute such as the colour
 
 
 class RenderedFlowRecipe(FlowRecipe):
-    cache: str
+    """Adds the synthetic clips and their captions to a flow-matching recipe."""
+
+    cache: str  # folder of the cached latents
     clips: list[CachedClips]
     captions: Captions
 
@@ -38,13 +42,15 @@ def flow_objective(recipe: RenderedFlowRecipe, *, output: Path) -> FlowObjective
 
 
 class RenderedDistillationRecipe(DistillationRecipe):
-    cache: str
-    size: PositiveInt
+    """Adds the synthetic clips to the recipe that distils the denoiser into a few-step student."""
+
+    cache: str  # folder of the cached latents and the teacher's trajectories
+    size: PositiveInt  # height and width of the clips, in pixels
     num_frames: PositiveInt
-    held_out: PositiveInt  # validation trajectories, of scenes that are not trained on
+    held_out: PositiveInt  # number of validation trajectories, from scenes that are not trained on
     student_steps: PositiveInt
     mix: SceneMix
-    english_share: float = Field(ge=0, le=1)
+    english_share: float = Field(ge=0, le=1)  # fraction of the batches whose captions are in English
 
 
 def distillation_objective(recipe: RenderedDistillationRecipe, *, output: Path) -> DistillationObjective:

@@ -1,7 +1,7 @@
-"""Train the miniature's camera LoRAs: a shared one per stage for patterned backgrounds, and a small one per camera move.
+"""Train the miniature's camera LoRAs: a small one for each camera move, and one per stage that all moves share.
 
-A camera move is only visible over a pattern. What the moves have in common is most of what there is to learn, so they are
-trained together, on the clips of all of them.
+A camera move is visible only over a patterned background, and drawing such backgrounds is most of what the LoRAs must
+learn. The shared LoRA learns that. So all these LoRAs are trained together, on the clips of all moves.
 """
 
 import random
@@ -28,18 +28,23 @@ from aiprod_components.diffusion.conditioning import GuideTokens
 from aiprod_components.families.cameras import usual_phrases
 from aiprod_components.miniature.vocabulary import phrases_for
 
-# objects get extra loss weight only below this noise level, where their position is clear; above it they would appear everywhere
-PLACED = 0.88
+# Tokens that show an object get extra loss weight only below this noise level, where the object's position is already
+# evident. With extra weight at higher noise, the model would draw objects everywhere.
+MAX_WEIGHTED_NOISE = 0.88
 
 
 class CameraRecipe(RenderedFlowRecipe):
+    """Configures the camera LoRAs of stage 1 (`patterns`) or of stage 2 (`patterns_refiner`)."""
+
     component: Literal["patterns", "patterns_refiner"]  # pyright: ignore[reportIncompatibleVariableOverride]
-    shared: Factors
+    shared: Factors  # rank and layers of the LoRA that all moves share
     moves: Factors | None = None  # rank and layers of each move's LoRA; stage 2 needs none, since its draft shows the move
-    things: PositiveFloat = 1  # loss weight of the tokens that show an object; a pattern has many more tokens
+    things: PositiveFloat = 1  # loss weight of the tokens that show an object, which are few beside the background's
 
 
 class CameraObjective(FlowObjective):
+    """Trains the shared LoRA and the moves' LoRAs together. Each clip of a batch uses the LoRA of its own move."""
+
     def __init__(self, recipe: CameraRecipe, *, output: Path) -> None:
         super().__init__(recipe, workspace_in(output), recipe.source(output), prompts_in(output, recipe.device))
         self._things = recipe.things
@@ -60,7 +65,7 @@ class CameraObjective(FlowObjective):
         rate = batch.video.frame_rate / GRID.time
         masks = render(cast(Batch, batch).scenes, num_frames=frames, height=4 * height, width=4 * width, frame_rate=rate).masks
         has_thing = max_pool2d(masks.any(dim=2).float(), 4)[:, None] > 0
-        return super().weigh_tokens(batch, levels) * torch.where(has_thing & (levels < PLACED), self._things, 1.0)
+        return super().weigh_tokens(batch, levels) * torch.where(has_thing & (levels < MAX_WEIGHTED_NOISE), self._things, 1.0)
 
     def finish(self) -> None:
         component = str(self.recipe.start_from)

@@ -24,47 +24,42 @@ from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfi
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import LatentGrid, VideoShape
 
-GRID = LatentGrid(time=4, space=16, channels=64)
-# motions that a caption can state of any shape; a ball's spin is invisible
+GRID = LatentGrid(time=4, space=16, channels=64)  # the compression of the miniature's VAE
+# The motions that are visible for every shape. A ball's spin is not.
 ANY_SHAPE = [motion for motion in MOTIONS if motion != "spins"]
 
 
 class CachedClips(Strict):
-    """Configures one kind of batch: `batch` clips of one size. A step draws a kind in proportion to its `weight`.
+    """Configures one kind of batch: `batch` clips of one size, drawn from `count` cached clips."""
 
-    With `shown`, only that many frames are used; the VAE is causal, so they are a valid shorter clip. `half` is the number of
-    clips that are also cached at half resolution, as the refiner's inputs.
-    """
-
-    size: PositiveInt
+    size: PositiveInt  # height and width, in pixels
     num_frames: PositiveInt
     count: PositiveInt
     batch: PositiveInt
-    weight: PositiveFloat
+    weight: PositiveFloat  # each step draws a kind of batch in proportion to this weight
     mix: SceneMix = SceneMix()
-    shown: PositiveInt | None = None
-    half: NonNegativeInt = 0
+    shown: PositiveInt | None = None  # train on only the first so many frames; the VAE is causal, so they form a valid clip
+    half: NonNegativeInt = 0  # number of clips that are also cached at half resolution, as the refiner's inputs
 
     @property
     def video(self) -> VideoShape:
         return VideoShape(self.shown or self.num_frames, self.size, self.size, FRAME_RATE)
 
     def cached(self, *, downscale: int = 1, control: str | None = None) -> ClipSet:
-        """Return the clips whose latents are cached, or the frames of a control."""
+        """Return the set of clips whose latents are cached. With `control`, the set holds that control's videos instead."""
         return ClipSet(self.size // downscale, self.num_frames, self.count, self.mix, control)
 
 
 class Captions(Strict):
-    """Configures the captions: the fraction of steps in English, of clips without a caption, and of omitted attributes.
+    """Configures how captions are written. All captions of a batch have the same language."""
 
-    Each step has one language. `other_motion` is the fraction that states a random motion, so that the model learns to follow
-    the reference video instead. `no_camera` is the fraction that omits the camera move, which a LoRA then has to make.
-    """
-
-    english_share: float = Field(ge=0, le=1)
-    dropout: float = Field(ge=0, le=1)
-    attribute_drop: float = Field(ge=0, le=1)
+    english_share: float = Field(ge=0, le=1)  # fraction of the batches in English
+    dropout: float = Field(ge=0, le=1)  # fraction of the clips with an empty caption
+    attribute_drop: float = Field(ge=0, le=1)  # max probability that a caption omits an attribute
+    # Fraction of the captions that state a random motion, so that the model learns to follow the reference video
+    # instead.
     other_motion: float = Field(default=0, ge=0, le=1)
+    # Fraction of the captions that omit the camera move, so that a LoRA has to produce the move.
     no_camera: float = Field(default=0, ge=0, le=1)
 
     def write(self, scenes: list[Scene], rng: random.Random) -> list[str]:

@@ -22,12 +22,15 @@ from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, CrossAtt
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import VideoShape
 
-VIDEO = VideoShape(33, 64, 64, FRAME_RATE)
-CLIPS, QUERIES = 8, 64  # clips from which real queries are collected; queries per comparison
+VIDEO = VideoShape(33, 64, 64, FRAME_RATE)  # the shape of the clips that the backbone denoises
+CLIPS, QUERIES = 8, 64  # queries are recorded from CLIPS clips, and each comparison uses QUERIES of them
 
 
 class BackboneReader:
-    """Holds a backbone's cross-attention layers, and the queries that they got while it denoised a few clips."""
+    """Holds a backbone's cross-attention layers, and the queries that those layers received while it denoised a few clips.
+
+    `name` is the backbone's file in the folder `weights`, such as "denoiser".
+    """
 
     def __init__(self, name: str, *, weights: Path, device: torch.device) -> None:
         self._backbone = load_model(HybridBackbone, BackboneConfig, weights / name).to(device)
@@ -43,9 +46,11 @@ class BackboneReader:
         *,
         rng: random.Random,
     ) -> Float[Tensor, ""]:
-        """Return the distance between one random layer's outputs for `embeds` and for `known`.
+        """Return the mean squared difference between a random layer's outputs for `embeds` and for the target
+        embeddings `known`.
 
-        It is scaled so that 1 is the typical distance between different captions.
+        The result is divided by the variance of the target outputs over the batch, so about 1 means unrelated
+        captions.
         """
         layer, recorded = rng.choice(list(zip(self._layers, self._queries, strict=True)))
         queries = recorded[rng.sample(range(len(recorded)), QUERIES)].expand(len(embeds), -1, -1)

@@ -18,7 +18,7 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 
 class Clips(Strict):
-    """Selects the first `count` clips, at one size and frame rate."""
+    """Specifies the synthetic clips of the first `count` seeds, rendered `size` pixels square at one frame rate."""
 
     size: PositiveInt
     num_frames: PositiveInt
@@ -33,10 +33,10 @@ class Clips(Strict):
 
 
 class _PairRecipe(UpsamplerRecipe):
-    """Holds the fields that both recipes share."""
+    """Holds the fields that `DoublingRecipe` and `ResamplerRecipe` share."""
 
-    cache: str
-    mix: SceneMix
+    cache: str  # folder of the cached latents
+    mix: SceneMix  # the probabilities of the kinds of scene
     batch: PositiveInt
 
 
@@ -45,9 +45,9 @@ class DoublingRecipe(_PairRecipe):
 
     component: Literal["upsampler"]
     num_frames: PositiveInt
-    half_size: PositiveInt
-    half_count: PositiveInt
-    full_count: PositiveInt
+    half_size: PositiveInt  # height and width of the input clips, in pixels; the targets have twice that
+    half_count: PositiveInt  # number of cached input clips
+    full_count: PositiveInt  # number of cached target clips
 
     @property
     def low(self) -> Clips:

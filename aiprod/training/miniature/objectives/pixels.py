@@ -16,11 +16,13 @@ from aiprod_components.files.written_values import Strict
 
 
 class ClipShape(Strict):
-    """Configures one kind of batch. Its sampling weight moves from `weight` to `final_weight` during the run."""
+    """Configures one kind of batch. Each step draws a kind by its weight, which changes linearly from `weight` to
+    `final_weight`.
+    """
 
     batch: PositiveInt
     num_frames: PositiveInt
-    size: PositiveInt
+    size: PositiveInt  # height and width at which the scene is rendered, in pixels
     crop: PositiveInt | None = None  # side of a square crop around an object, in pixels; None for the whole frame
     weight: float = Field(ge=0)
     final_weight: float = Field(ge=0)
@@ -34,15 +36,20 @@ class WeightedMix(Strict):
 
 
 class RenderedVAERecipe(VAERecipe):
+    """Adds the shapes of batches and the kinds of scene to the VAE's recipe."""
+
     clips: list[ClipShape]
     mixes: list[WeightedMix]
 
 
 @dataclass(frozen=True)
 class CropSource:
+    """Renders the VAE's training batches: crops of new random scenes."""
+
     recipe: RenderedVAERecipe
 
     def draw(self, number: int, rng: random.Random) -> Pixels:
+        """Return the batch with this `number`, counted over the whole run."""
         recipe = self.recipe
         progress = min(number / recipe.batches, 1.0)
         weights = [clip.weight + progress * (clip.final_weight - clip.weight) for clip in recipe.clips]

@@ -25,37 +25,43 @@ from aiprod_components.media.frames import to_unit
 from aiprod_components.models.configs import RAFTConfig
 from aiprod_components.models.flow.raft import RAFT, STRIDE
 
-HELD_OUT = 24
+HELD_OUT = 24  # number of validation clips
 SHOWS_MOTION = ("dots", "checkerboard")  # backgrounds whose motion is fully visible; stripes hide the motion along them
 
 
 class Layers(Strict):
-    """Configures the clips of textured layers that each step has in addition to the scenes."""
+    """Configures extra training clips in which textured layers move. Each step has `batch` of them, in addition to the scenes."""
 
     batch: PositiveInt
-    textures: PositiveInt
+    textures: PositiveInt  # number of random textures that the layers are drawn from
     top_speed: PositiveFloat  # pixels per frame
-    weight: PositiveFloat  # loss weight of their mean error; objects and background have 1 each
+    weight: PositiveFloat  # loss weight of these clips; a scene's objects and its background have weight 1 each
 
 
 class RAFTRecipe(BaseRecipe):
+    """Configures the training of RAFT."""
+
     component: Literal["raft"]
     model: RAFTConfig
     start_from: Literal["raft"] | None = None  # component whose weights are the initial ones
     mix: SceneMix
-    size: PositiveInt
-    crops: tuple[PositiveInt, ...]  # sides of the crops around objects, since most of a frame is background
-    num_frames: int = Field(ge=2)  # frames per clip; each two neighbours are a training pair
-    frame_rates: tuple[PositiveFloat, ...]  # low rates give fast motion, which teaches matching soonest
+    size: PositiveInt  # height and width at which scenes are rendered, in pixels
+    crops: tuple[PositiveInt, ...]  # crop sizes to choose from; crops contain an object, since most of a frame is background
+    num_frames: int = Field(ge=2)  # frames per clip; every two consecutive frames are a training pair
+    # Rates to choose from; low ones give large motion, from which matching is learnt fastest.
+    frame_rates: tuple[PositiveFloat, ...]
     batch: PositiveInt
-    updates: PositiveInt
-    coarse_updates: int = Field(default=0, ge=0)  # the first updates are upsampled bilinearly: the learned mask is slow
+    updates: PositiveInt  # iterations of RAFT's update operator
+    # This many first updates are upsampled bilinearly, which is faster than RAFT's learned upsampling.
+    coarse_updates: int = Field(default=0, ge=0)
     decay: float = Field(gt=0, le=1)  # loss weight of each update's result, relative to that of the next
     noise: float = Field(ge=0)  # standard deviation of the noise added to frames, since real videos are lossy
     layers: Layers | None = None
 
 
 class RAFTObjective(Objective[RAFTRecipe, RAFT]):
+    """Trains RAFT on the flow after each of its updates."""
+
     def __init__(self, recipe: RAFTRecipe, *, output: Path) -> None:
         super().__init__(recipe, workspace_in(output))
         self.begin(RAFT(recipe.model), recipe.start_from)

@@ -1,7 +1,8 @@
 """Train the miniature's reward model on drafts (stage 1 videos) that the rule-based judge has labelled.
 
-The training steps teach the convolutions to predict the judge's measures of single frames, which are plentiful. The score of a
-whole clip (the verdict) has only one label per draft, so it is a small logistic regression, fitted at the end.
+The training steps teach the convolutions to predict the judge's measures of single frames, for which labels are
+plentiful. A whole draft has only one label. So the layer that scores a whole draft, the "verdict", is a small
+logistic regression, which is fitted after the last step.
 """
 
 from pathlib import Path
@@ -21,26 +22,33 @@ from aiprod_components.models.reward import CELL, STATISTICS, RewardHead, summar
 if TYPE_CHECKING:
     from aiprod.training.miniature.labelled_drafts import LabelledDrafts
 
-# scene seeds: above those of the denoiser's clips, and below the quality report's
+# The first scene seeds for training and validation. They lie above the seeds of the denoiser's training clips, and
+# below those of the quality report.
 FIRST_SEED, FIRST_VALIDATION_SEED = 1_000_000, 2_000_000
 CHOICES = 4  # drafts per validation prompt
+# The network predicts log((defect + MIN_DEFECT) / USUAL_DEFECT) for each of a frame's defects, which range from 0 to
+# 1.
 MIN_DEFECT, USUAL_DEFECT = 0.02, 0.1
-COVER_WEIGHT = 30.0
+COVER_WEIGHT = 30.0  # loss weight of predicting which pixels the object covers
 
 
 class RewardRecipe(BaseRecipe):
+    """Configures the training of the reward model."""
+
     component: Literal["reward"]
     model: RewardConfig
-    cache: str
-    drafts: PositiveInt
+    cache: str  # folder of the cached drafts
+    drafts: PositiveInt  # number of training drafts
     validation_prompts: PositiveInt
-    draft_steps: PositiveInt
+    draft_steps: PositiveInt  # sampler steps per draft
     batch: PositiveInt  # frames per step
     crops: tuple[PositiveInt, ...]  # sides of the crops around objects, multiples of 8; most of a frame is background
     ridge: PositiveFloat  # L2 penalty on the weights of the verdict
 
 
 class RewardObjective(Objective[RewardRecipe, RewardHead]):
+    """Trains the reward model's convolutions on single frames, and fits its verdict at the end."""
+
     def __init__(self, recipe: RewardRecipe, *, output: Path) -> None:
         from aiprod.training.miniature.labelled_drafts import (  # the judge needs the extra `train`; other recipes do not
             DraftSet,

@@ -1,7 +1,10 @@
-"""Train the miniature's text encoder: a small classifier must recover each attribute of a caption from its embeddings.
+"""Train the miniature's text encoder, so that a small classifier can recover each attribute of a caption from its embeddings.
 
-Attributes such as shape and colour are called slots. To keep trained backbones working, a second loss makes their
-cross-attention outputs for a caption in any language match those for the same caption in English, encoded by the old encoder.
+Attributes such as shape and colour are called slots.
+
+A second loss keeps already trained backbones (the "readers") working. It compares their cross-attention outputs for
+two inputs: a caption in any language through the new encoder, and the same caption in English through the old
+encoder.
 """
 
 import random
@@ -31,28 +34,26 @@ from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, TextEncoderConfig, make_tokenizer, published_config
 from aiprod_components.models.checkpoint import load_model, save_model
 
-MEANING = 3.0  # scale of the initial word embeddings
-SILENT = 0  # class of a slot that the caption does not state; value k has class k + 1
+MEANING_SCALE = 3.0  # factor on the initial word embeddings, which come from `find_meanings`
+SILENT = 0  # the classifier's label for a slot that the caption does not state; a slot's value k has label k + 1
 
 
 class TextRecipe(BaseRecipe):
-    """Configures the text encoder's training.
-
-    `pretrained` is a T5 or mT5 to start from: a name on the hub, `default`, or a folder. It replaces `model`. `readers` are
-    trained backbones that must understand the new embeddings; the encoder then starts from the weights that they know.
-    """
+    """Configures the text encoder's training."""
 
     component: Literal["text_encoder"]
     model: TextEncoderConfig | None = None
-    pretrained: str | None = None
+    pretrained: str | None = None  # a T5 or mT5 to start from, instead of `model`: a name on the hub, "default", or a folder
+    # Trained backbones that must understand the new embeddings. If there are any, training starts from the old
+    # encoder's weights.
     readers: tuple[str, ...] = ()
-    reading_weight: float = Field(default=1.0, gt=0)
+    reading_weight: float = Field(default=1.0, gt=0)  # weight of the readers' loss
     scenes_for_words: PositiveInt = 800  # scenes captioned in every language, to initialize the word embeddings
     batch: PositiveInt
-    pass_size: PositiveInt
+    pass_size: PositiveInt  # captions per forward pass; a batch is sorted by length and split into such passes
     mix: SceneMix
-    english_share: float = Field(ge=0, le=1)
-    drop: float = Field(ge=0, le=1)
+    english_share: float = Field(ge=0, le=1)  # fraction of the captions in English
+    drop: float = Field(ge=0, le=1)  # max probability that a caption omits an attribute
 
     @model_validator(mode="after")
     def _check_model(self) -> Self:
@@ -104,7 +105,7 @@ class TextObjective(Objective[TextRecipe, SlotReader]):
         if encoder.words is not None:
             scenes = scenes_of(draw_seeds(random.Random(recipe.seed), recipe.scenes_for_words), mix=recipe.mix)
             found = find_meanings(scenes, count=config.known_words, drop=recipe.drop, rng=random.Random(recipe.seed))
-            encoder.words.learn(found.hashes, MEANING * found.values, before=self.teacher and self.teacher.words)
+            encoder.words.learn(found.hashes, MEANING_SCALE * found.values, before=self.teacher and self.teacher.words)
 
     def loss(self, step: int) -> dict[str, Tensor]:
         rng = self.rng(step)

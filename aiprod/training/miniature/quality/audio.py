@@ -23,14 +23,16 @@ from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import Footage, InputAudio, Video
 
-RATE = 16_000
-SECONDS = NUM_FRAMES / FRAME_RATE
+RATE = 16_000  # audio samples per second
+SECONDS = NUM_FRAMES / FRAME_RATE  # duration of a clip
 
 Moments = tuple[Sequence[float], Sequence[float]]  # times in seconds of the visible bounces, and of the audible clicks
 
 
 def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
-    """Encode and decode the audio of held-out scenes: SSIM of their log-mel spectrograms."""
+    """Encode and decode the audio of held-out scenes, and return the SSIM between the original and the decoded
+    log-mel spectrograms.
+    """
     vae, scenes = cast(AudioVAE, examiner.family.load("audio_vae")), held_out_scenes(count, mix=SceneMix(motions=SOUNDING))
     spectrograms = vae.spectrogram(render_waveforms(scenes, seconds=SECONDS, rate=vae.config.sample_rate))
     with torch.inference_mode():
@@ -40,23 +42,30 @@ def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
 
 
 def audio_in_time(examiner: Examiner, *, count: int) -> Figures:
-    """Measure whether clicks and bounces coincide: in videos with generated audio, and in half as many with given audio."""
-    made, given = list[Moments](), list[Moments]()
+    """Measure whether audible clicks coincide with visible bounces.
+
+    This is done for `count` videos whose audio is generated too, and for half as many videos that are generated from
+    given audio.
+    """
+    generated, given = list[Moments](), list[Moments]()
     for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=("bounces",)))):
         record = {"prompt": held_out_caption(scene, index).text, "seed": index}
         video = examiner.make(record)
         samples = torch.from_numpy(read_audio(Footage(video.data), sample_rate=RATE, start=0.0, seconds=SECONDS))
-        made.append((contacts_seen(video), find_onsets(samples, sample_rate=RATE)))
+        generated.append((contacts_seen(video), find_onsets(samples, sample_rate=RATE)))
         if index < max(count // 2, 1):
             samples = render_waveforms([scene], seconds=SECONDS, rate=RATE)
             audio = InputAudio(encode_audio(Waveform(samples, RATE), container="wav"), SECONDS)
             video = examiner.make({**record, "pipeline": "audio_to_video", "sound": {"sound": audio}})
             given.append((contacts_seen(video), find_onsets(samples[0], sample_rate=RATE)))
-    return {"heard when it is seen": _agreement(made), "seen when it is heard: `audio_to_video`": _agreement(given)}
+    return {"heard when it is seen": _agreement(generated), "seen when it is heard: `audio_to_video`": _agreement(given)}
 
 
 def contacts_seen(video: Video) -> list[float]:
-    """Return when the thing of a clip touches the floor, in seconds: where the lines before and after its lowest frame meet."""
+    """Return the times, in seconds, at which a video's object bounces.
+
+    Each is found between frames, by intersecting the lines of the fall and the rise around the object's lowest frame.
+    """
     reading = read_clip(decode_video(video.data), frame_rate=FRAME_RATE)
     if not reading.things:
         return []

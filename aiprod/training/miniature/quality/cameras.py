@@ -15,7 +15,7 @@ PIPELINES = ("ti2vid_two_stages", "distilled")
 
 
 def cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
-    """Make `count` videos with each pipeline; the camera moves alternate."""
+    """Make `count` videos with each pipeline, cycling through the camera moves. Return each pipeline's metrics, and all videos."""
     figures, shown = Figures(), list[Sample]()
     for pipeline in PIPELINES:
         clips, samples = list[Figures](), list[Sample]()
@@ -29,12 +29,14 @@ def cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
 
 
 def patterns(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
-    """Make videos with patterned backgrounds and no `camera` field; their camera should stand still."""
+    """Make videos with patterned backgrounds and no `camera` field, and measure how often the camera stands still, as
+    it should.
+    """
     samples = follow_prompts(examiner, count=count, mix=SceneMix(patterns=1.0))
     return summarize(samples) | average([{"camera_still": ground_shows(sample, "static")} for sample in samples]), samples
 
 
 def ground_shows(sample: Sample, camera: str) -> bool:
-    """Whether the ground has a pattern that moves as under this camera. Stripes do so under two."""
+    """Return whether the background has a pattern that moves as it would under `camera`. Stripes may fit two camera moves."""
     ground = read_background(pool(sample.frames), t=torch.arange(len(sample.frames)) / FRAME_RATE)
     return ground.defect is None and ground.pattern != "plain" and camera in dict(ground.cameras)

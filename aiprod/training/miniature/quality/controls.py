@@ -1,6 +1,7 @@
 """Measure how closely the miniature follows the control videos of `ic_lora`, against the renderer's exact ground truth.
 
-Each prompt states another motion than the reference video shows, so that only the reference can say where the object is.
+Each prompt contradicts the motion in the reference video, so the model can get the object's path right only from the
+reference.
 """
 
 import math
@@ -41,18 +42,20 @@ from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, InputImage
 
 OPPOSITE = {"moves left": "moves right", "moves right": "moves left", "moves up": "moves down", "moves down": "moves up"}
-# the motion that the prompt states for each true one; "stays still" also rules out a spin
+# For each true motion, the motion that the prompt states instead. An orbit becomes "stays still", which also rules
+# out a spin.
 PROMPTED_MOTIONS = OPPOSITE | {"orbits": "stays still"}
-STRAIGHT = SceneMix(motions=tuple(OPPOSITE))
-# The control and the scenes of each row of the report.
+STRAIGHT = SceneMix(motions=tuple(OPPOSITE))  # scenes whose object moves in a straight line
+# For each row of the report: the control that is measured, and the scenes that it is measured on.
 ROWS = {
     "depth": ("depth", STRAIGHT),
     "detail": ("detail", STRAIGHT),
     "pose": ("pose", SceneMix(motions=("orbits",))),
     "pose, turning": ("pose", SceneMix(motions=("spins",), shapes=tuple(shape for shape in SHAPES if shape not in ROUND_SHAPES))),
 }
-NEAR = 2.0  # max distance of an object from its path, in pixels at 64 rows
-POSED, TURNED = 1.0, math.radians(10)  # max errors of a pose: position in pixels at 64 rows, and angle
+# Tolerances. Distances are in pixels of a frame 64 pixels high.
+MAX_PATH_DISTANCE = 2.0  # an object follows its path if its mean distance is at most this
+MAX_POSE_DISTANCE, MAX_POSE_ANGLE = 1.0, math.radians(10)  # a pose is right within this distance, and this angle
 
 
 def paths(examiner: Examiner, *, count: int) -> Figures:
@@ -67,18 +70,23 @@ def paths(examiner: Examiner, *, count: int) -> Figures:
         }
         for way, frames in videos.items():
             missed[way].append(distance_from_path(frames, truth))
-    return {way: average([{"near": each <= NEAR, "distance": each} for each in found], distance=median) for way, found in missed.items()}
+    return {
+        way: average([{"near": each <= MAX_PATH_DISTANCE, "distance": each} for each in found], distance=median)
+        for way, found in missed.items()
+    }
 
 
 def controls(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
-    """Measure the other controls, each against the same videos made without it."""
+    """Measure the controls of ROWS. Each is compared with a baseline: the video without the control, or for `detail` its input."""
     figures, samples = Figures(), list[Sample]()
     for row, (control, mix) in ROWS.items():
         compare, clips = COMPARED[control], list[Figures]()
         for index, prompted, truth in _contradicted(count, mix):
             sample = examiner.ask(prompted, index, control=control, **_given(examiner, control, truth))
-            rival = _seen_by_stage1(truth.frames)[0] if control == "detail" else examiner.ask(prompted, index, pipeline="distilled").frames
-            clips.append({"followed": compare(sample.frames, truth), "without": compare(rival, truth)})
+            baseline = (
+                _seen_by_stage1(truth.frames)[0] if control == "detail" else examiner.ask(prompted, index, pipeline="distilled").frames
+            )
+            clips.append({"followed": compare(sample.frames, truth), "without": compare(baseline, truth)})
             samples += [sample] if index == 0 else []
         figures[row] = average(clips)
     return figures, samples
@@ -134,7 +142,7 @@ def _is_posed(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> bool:
     missed = (track.poses[:, :2] - true).norm(dim=1) * WORK_HEIGHT
     symmetry = SYMMETRY[track.shape]
     turned = (((track.poses[:, 3] - truth.angles[0, :, 0]) * symmetry).cos().clamp(-1, 1).acos() / max(symmetry, 1)).nan_to_num(math.pi)
-    return missed.nan_to_num(WORK_HEIGHT).median().item() <= POSED and turned.median().item() <= TURNED
+    return missed.nan_to_num(WORK_HEIGHT).median().item() <= MAX_POSE_DISTANCE and turned.median().item() <= MAX_POSE_ANGLE
 
 
 def _overlap(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> float:

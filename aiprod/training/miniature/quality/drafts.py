@@ -35,7 +35,7 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.tensors import Frames, Latents
 
-DRAFTS, STEPS = 4, 8
+DRAFTS, STEPS = 4, 8  # the value of `best_of` that is measured, and the sampler steps per draft
 
 
 @dataclass(frozen=True)
@@ -48,14 +48,17 @@ class Outcome:
 
 @dataclass(frozen=True)
 class Trial:
-    """Holds a prompt's videos by number of drafts, and the fraction of `right` attributes in the draft that each method chooses."""
+    """Holds the results for one prompt."""
 
-    outcomes: dict[int, Outcome]
-    right: dict[str, float]
+    outcomes: dict[int, Outcome]  # the finished video, by the number of drafts (1 or DRAFTS)
+    right: dict[str, float]  # for each way to choose a draft, the fraction of attributes that the chosen draft shows correctly
 
 
 def best_of(examiner: Examiner, *, count: int) -> Figures:
-    """Compare videos of the same prompts and seeds from one draft, and from the best of four. Times are relative to that of one draft."""
+    """Compare videos made from one draft with videos made from the best of DRAFTS, for the same prompts and seeds.
+
+    Times are relative to the denoiser's time for one draft.
+    """
     trials = _trials(examiner, count)
 
     def seconds(drafts: int, stage: str) -> float:
@@ -69,8 +72,10 @@ def best_of(examiner: Examiner, *, count: int) -> Figures:
 
 
 def choices(examiner: Examiner, *, count: int) -> Figures:
-    """Return the fraction of attributes that is right in any of four drafts, in the denoiser's choice, in the reward's, and in
-    the best."""
+    """Compare ways to choose among the drafts, by the fraction of attributes that the chosen draft shows correctly.
+
+    The ways are: any draft (the mean), the denoiser's own error, the reward model, and the truly best draft.
+    """
     return average([trial.right for trial in _trials(examiner, count)])
 
 

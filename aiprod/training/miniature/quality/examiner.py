@@ -39,29 +39,27 @@ from aiprod_components.tensors import Latents
 from aiprod_components.values import InputImage, Video
 
 NUM_FRAMES = 33
-SIZE = 128
-# The kinds of clips on which the VAE is measured, each with its size and its scenes.
+SIZE = 128  # height and width of the videos, in pixels
+# The kinds of clip on which the VAE's reconstruction is measured: (size in pixels, kinds of scene), by their name in
+# the report.
 RECONSTRUCTED = {
     "128x128 plain": (128, SceneMix()),
     "64x64 plain": (64, SceneMix()),
     "128x128 patterns, cameras": (128, SceneMix(two_objects=0.5, patterns=1.0, cameras=0.5)),
 }
 
-Figures = dict[str, Any]
+Figures = dict[str, Any]  # metrics by name, possibly nested
 
 
 @dataclass(frozen=True)
 class Sample:
-    """Holds a prompt, its video, and which of the stated attributes the judge saw.
-
-    `legible` also counts what the judge read in a clip that it refused as not clean; `right` counts nothing there.
-    """
+    """Holds a prompt, its video, and the judge's result for each attribute that the prompt states, such as the colour."""
 
     caption: Caption
     frames: UInt8[Tensor, "T H W 3"]
-    right: dict[str, bool]
-    legible: dict[str, bool]
-    refused: str | None
+    right: dict[str, bool]  # whether the video shows the attribute; all False if the video is refused
+    legible: dict[str, bool]  # the same, but ignoring the refusal
+    refused: str | None  # why the judge refused the video as too blurred or distorted, or None
 
 
 def held_out_scenes(count: int, *, mix: SceneMix = SceneMix()) -> list[Scene]:
@@ -75,7 +73,7 @@ def held_out_caption(scene: Scene, index: int, *, language: str = "en") -> Capti
 
 
 class Examiner:
-    """Makes videos with a family in this process, and has them judged."""
+    """Generates videos with a model family on the CPU, in this process, and passes them to the judge."""
 
     def __init__(self, family: Family) -> None:
         self.family = family
