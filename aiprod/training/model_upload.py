@@ -1,6 +1,6 @@
 """List the files of a pretrained model's folder that are uploaded to the Hugging Face Hub.
 
-Only what is listed here leaves the machine: users may keep their captions or checkpoints in the same folder.
+Only the listed files are uploaded, since users may keep their captions or checkpoints in the same folder.
 """
 
 import json
@@ -24,20 +24,23 @@ from aiprod_components.models.tiny_decoder_file import OWN_FILE
 
 MODEL_CARD_FILE = "README.md"  # the model card; training writes it last, so it marks a finished model
 PLACEHOLDER = b"USER/NAME"  # stands for the repository's name in the model card
+# Glob patterns of the other files to upload.
 BESIDE_NETWORKS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES)
 REQUIRED = ("vae", "text_encoder", "denoiser")  # networks without which no video can be made
-OWN_TOKENIZER = "./tokenizer"
-# files that are not stripped of paths, since their tokens may look like paths
+OWN_TOKENIZER = "./tokenizer"  # how a config names a tokenizer that lies in the model's folder
+# JSON files from which paths are not removed, since their tokens may look like the fields below.
 VOCABULARIES = ("tokenizer.json", "vocab.json", "added_tokens.json")
 PATH_FIELD = re.compile(r"(.*_)?(path|file|dir)")  # config fields in which transformers records local paths; they are removed
-# The fields of a LoRA's header that serving reads. Others are removed: trainers write captions, folders and user names there.
+# The fields of a LoRA's header that serving reads. All others are removed, since trainers put captions, paths and
+# user names there.
 LORA_FIELDS = {*BESIDE, *ALPHA_FIELDS, CONFIG_KEY, REFERENCE_FACTOR, "family", "phrases", "needs", "format"}
 
 
 def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
-    """Return what is published of a model, by its name there. Networks are paths, which the hub's client streams.
+    """Return the files to publish, by their path in the repository; each is a local file or its content.
 
-    Raises InvalidRequestError for an unfinished model, and CheckpointError for a damaged one.
+    Networks are given as files, so that the upload can stream them. Raises InvalidRequestError for an unfinished
+    model, and CheckpointError for a damaged one.
     """
     family = make_family(FAMILY, weights=str(folder.absolute()))
     lacking = [MODEL_CARD_FILE] if not (folder / MODEL_CARD_FILE).is_file() else [name for name in REQUIRED if not family.has(name)]

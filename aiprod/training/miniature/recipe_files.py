@@ -15,15 +15,18 @@ from aiprod_components.files.written_values import correct, fit
 
 
 class _Head(BaseModel):
-    """Holds the one field that every recipe has."""
+    """Holds `component`, the name of the network to train. This field decides which class validates the rest of a recipe."""
 
     component: str
 
 
 def read_recipe(path: str | Path, overrides: Iterable[str] = ()) -> tuple[Any, Any]:
-    """Read a recipe with some values replaced, as in `schedule.steps=100`. Errors name file, line, field, value and way out."""
+    """Read a recipe, and apply overrides such as `schedule.steps=100`. Return it with the function that builds its objective.
+
+    Raises InvalidRequestError naming the file, the line and the field that is wrong.
+    """
     file = read_yaml(path)
-    correct(file.content, _Head)
+    correct(file.content, _Head)  # normalizes loosely spelt keys in place, so that `component` is found
     component = file.content.get("component") if isinstance(file.content, dict) else None
     if component not in COMPONENTS:
         other = "; if this is another trainer's config, name the folder of your clips instead" if component is None else ""

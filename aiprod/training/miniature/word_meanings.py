@@ -1,6 +1,7 @@
 """Compute initial word embeddings for the miniature's text encoder, from the words of synthetic captions.
 
-A word's meaning is how much more often a caption states each attribute value (such as colour = red) when it contains that word.
+A word's "meaning" has one number for each attribute value, such as colour = red: the probability that a caption
+states that value if it contains the word, minus the probability among all captions.
 """
 
 import random
@@ -16,29 +17,34 @@ from aiprod.training.miniature.world.grammar import LANGUAGES, SECOND, SLOTS, WO
 from aiprod.training.miniature.world.scenes import Scene
 from aiprod_components.models.aiprod_v2.known_words import words_in
 
+# The index of each (attribute, value) pair in a meaning.
 VALUES = {(slot, value): number for number, (slot, value) in enumerate((slot, value) for slot in WORD_SLOTS for value in SLOTS[slot])}
 
 
 class Meanings(NamedTuple):
-    """Holds the words' hashes, the most frequent first, and each word's association with every attribute value (-1 to 1)."""
+    """Holds the hashes of N words, the most frequent first, and each word's meaning: V numbers from -1 to 1."""
 
     hashes: Int[Tensor, " N"]
     values: Float[Tensor, "N V"]
 
 
 def find_meanings(scenes: Iterable[Scene], *, count: int, drop: float, rng: random.Random) -> Meanings:
-    """Describe the scenes in every language, and return the `count` most frequent words."""
+    """Caption the scenes in every language, and return the meanings of the `count` most frequent words.
+
+    `drop` is the probability that a caption omits an attribute.
+    """
     scenes = list(scenes)
-    # Numbers of captions: first of all, then of those that state each value. `said` counts only captions with a word.
-    every, said = torch.zeros(1 + len(VALUES)), dict[int, Tensor]()
+    # Each vector counts captions: index 0 counts all of them, and index 1 + k those that state the value k. `totals`
+    # covers all captions, and `by_word` those that contain a given word.
+    totals, by_word = torch.zeros(1 + len(VALUES)), dict[int, Tensor]()
     for language in LANGUAGES:
         for scene in scenes:
             caption = write_caption(scene, language=language, rng=rng, drop=drop)
-            states = torch.zeros_like(every)
+            states = torch.zeros_like(totals)
             states[[0, *(1 + VALUES[slot.removesuffix(SECOND), value] for slot, value in caption.attributes.items())]] = 1.0
-            every += states
+            totals += states
             for word in {word.hash for word in words_in(caption.text)}:
-                said[word] = said[word] + states if word in said else states
-    counts = torch.stack(list(said.values()))
+                by_word[word] = by_word[word] + states if word in by_word else states
+    counts = torch.stack(list(by_word.values()))
     chosen = counts[:, 0].argsort(descending=True)[:count]
-    return Meanings(torch.tensor(list(said))[chosen], counts[chosen, 1:] / counts[chosen, :1] - every[1:] / every[0])
+    return Meanings(torch.tensor(list(by_word))[chosen], counts[chosen, 1:] / counts[chosen, :1] - totals[1:] / totals[0])

@@ -20,30 +20,41 @@ MIN_DEVIATION = 1e-3  # floor on a latent channel's standard deviation, for chan
 
 
 class AudioVAERecipe(BaseRecipe):
+    """Configures the training of the audio VAE."""
+
     component: Literal["audio_vae"]
     model: AudioVAEConfig
-    start_from: Literal["audio_vae"] | None = None
-    kept: float = Field(default=0.0, ge=0)  # loss weight that keeps latents near those that other networks were trained on
+    start_from: Literal["audio_vae"] | None = None  # the network whose weights are the initial ones
+    # With `start_from`: the weight of a loss that keeps the latents near the initial VAE's, on which other networks
+    # were trained.
+    kept: float = Field(default=0.0, ge=0)
     kl_weight: float
+    # Batches on which the latents' mean and standard deviation are measured after training.
     statistics_batches: PositiveInt = 16
 
 
 class VocoderRecipe(BaseRecipe):
+    """Configures the training of the vocoder."""
+
     component: Literal["vocoder"]
     model: VocoderConfig
     start_from: Literal["vocoder"] | None = None
-    blur: float  # standard deviation of noise on the spectrogram, since generated ones are imperfect
+    blur: float  # standard deviation of the noise added to input spectrograms, since generated ones are imperfect
 
 
 class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
-    """Trains the audio VAE. The first `new_rows` of each batch are new kinds of audio, whose latents are free to move."""
+    """Trains the audio VAE.
+
+    The first `new_rows` clips of each batch are kinds of audio that the initial VAE does not know. The loss
+    `recipe.kept` skips them.
+    """
 
     def __init__(self, recipe: AudioVAERecipe, workspace: Workspace, source: Source[Samples], *, new_rows: int = 0) -> None:
         super().__init__(recipe, workspace)
         self.source = source
         self.known_rows = slice(new_rows, None)
         self.model = AudioVAE(recipe.model)
-        self.known = None
+        self.known = None  # the VAE as it was before training, with `start_from`
         if recipe.start_from is not None:
             self.known = load_model(AudioVAE, AudioVAEConfig, workspace.weights / recipe.start_from).to(recipe.device)
             self.model.load_state_dict(self.known.state_dict())

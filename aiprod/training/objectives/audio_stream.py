@@ -1,7 +1,8 @@
 """Train the audio stream, which denoises audio latents beside the frozen video backbone, by flow matching.
 
-First the audio learns to follow the video, which needs no gradients through the video backbone. Then, with `listening`, the
-video learns to follow given audio; that round trains only the bridges from audio to video.
+Training has two rounds. In the first, the audio learns to follow the video, which needs no gradients through the
+video backbone. In the second (`listening`), the video learns to follow given audio. That round trains only the layers
+by which the video attends to the audio.
 """
 
 import random
@@ -34,21 +35,23 @@ from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.configs import AudioStreamConfig, AudioVAEConfig
 
-AUDIO_DRAWS_PER_CLIP = 3  # noise draws per clip in the first round, since the video pass costs more than the audio's
+AUDIO_DRAWS_PER_CLIP = 3  # in the first round, one costly video pass is reused for this many noisings of the audio
 
 
 class AudioStreamRecipe(BaseRecipe):
+    """Configures one round of the audio stream's training."""
+
     component: Literal["sound_stream"]
     model: AudioStreamConfig
     start_from: Literal["sound_stream"] | None
-    listening: bool
+    listening: bool  # True for the second round
     sigmas: NoiseLevels
     given: float = Field(ge=0, le=1)  # first round: fraction of clips whose video is free of noise
     apart: float = Field(ge=0, le=1)  # first round: fraction of clips whose audio does not see the video
 
 
 class ClipsWithAudio(NamedTuple):
-    """Holds a batch, its audio and the noise of its video, in RAM. `generator` draws the rest."""
+    """Holds a batch with its audio, its video's noise and both noise levels, in RAM. `generator` is for the audio's noise."""
 
     batch: Clips
     captions: list[str]

@@ -17,19 +17,22 @@ from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, Context,
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import LatentGrid, VideoShape
 
-GRID = LatentGrid(time=4, space=16, channels=0)  # used only for positions and shapes, which do not depend on the channels
+# The VAE's compression; only positions and shapes are computed from it, so the channels do not matter.
+GRID = LatentGrid(time=4, space=16, channels=0)
 
 Latents = Float[Tensor, "B C T H W"]
 Levels = Float[Tensor, "B 1 T H W"]  # each latent's noise level (sigma); equal within a latent frame
 
 
 class NoiseLevels(Strict):
-    """Configures logit-normal noise levels: sigma = sigmoid(normal(mean, std)). A refiner's are scaled by its first sigma."""
+    """Configures logit-normal noise levels: sigma = sigmoid(normal(mean, std)). For a refiner, this is multiplied by
+    its starting sigma.
+    """
 
     mean: float
     std: PositiveFloat
-    # Fraction of clips at the highest noise level. Only there must the text decide the background: it shows through any less
-    # noise.
+    # Fraction of the clips that get the highest noise level. At any lower level the background shows through the
+    # noise, so only these clips teach the model to take the background from the prompt.
     highest: float = Field(default=0, ge=0, le=1)
 
 
@@ -37,7 +40,7 @@ class Factors(Strict):
     """Configures a LoRA's rank and layers."""
 
     rank: PositiveInt
-    modules: str  # regular expression for the modules that get them
+    modules: str  # regex for the names of the layers that get LoRA factors
 
 
 def load_backbone(path: Path) -> HybridBackbone:
@@ -45,7 +48,11 @@ def load_backbone(path: Path) -> HybridBackbone:
 
 
 def tokens_in(noisy: Latents, levels: Levels, *, video: VideoShape, guides: GuideTokens | None = None) -> Tokens:
-    """Return a batch's tokens on the device of `noisy`. Those of a frame, and all guides, share a noise level, which is embedded once."""
+    """Turn noisy latents, and any guide tokens such as keyframes, into the backbone's input, on the device of `noisy`.
+
+    All tokens of a frame have one noise level, and so do all guides. `group` is set so that such a level is embedded
+    only once.
+    """
     device = noisy.device
     if guides is not None:
         guides = GuideTokens(guides.values.to(device), guides.positions.to(device), guides.levels.to(device))

@@ -29,10 +29,10 @@ from aiprod_components.models.checkpoint import load_model, save_model
 
 
 class RecipeSchedule(Schedule):
-    """Adds weight interpolation to the schedule: `share` is how far the result moves from the initial weights to the trained
-    ones.
+    """Adds weight decay, and interpolation between the initial and the trained weights, to the schedule.
 
-    A short run on new data forgets what the network knew; weights in between keep most of both (Wortsman et al. 2022).
+    The saved weights are initial + `share` * (trained - initial). A short run on new data forgets what the network
+    knew, and weights in between keep most of both (Wortsman et al. 2022).
     """
 
     weight_decay: float = 0.01
@@ -66,11 +66,11 @@ class BaseRecipe(Strict):
 
 @dataclass(frozen=True)
 class Workspace:
-    """Names the folder from which an objective reads other networks, and the one it writes to. `family` goes into LoRA headers."""
+    """Names an objective's folders."""
 
-    family: str
-    weights: Path
-    output: Path
+    family: str  # the model family's name, which is written into LoRA headers
+    weights: Path  # other networks and initial weights are read from here
+    output: Path  # the trained weights are written here
 
 
 R = TypeVar("R", bound=BaseRecipe)
@@ -80,11 +80,11 @@ M = TypeVar("M", bound=nn.Module)
 class Objective(Generic[R, M]):
     """Holds a network, computes its loss, and writes the trained weights.
 
-    Several ranks divide the batches of a step, and the first writes the result. It calls `on_checkpoint` with the step of each
-    checkpoint, without gradients, on the EMA weights.
+    Several ranks divide the batches of a step among them, and rank 0 writes the result. At each checkpoint, rank 0
+    calls `on_checkpoint` with the step, without gradients and with the EMA weights in place.
 
-    An objective whose batches take much CPU time gets them from its `prefetcher`, with `prefetch_threads` threads. The default
-    is none, since the miniature's sources use the device.
+    An objective whose batches take much CPU time gets them from its `prefetcher`, with `prefetch_threads` threads.
+    The default is no threads, since the miniature's sources use the device.
     """
 
     model: M

@@ -1,7 +1,8 @@
-"""Distil the guided denoiser into a LoRA that needs few steps and no guidance.
+"""Distil the guided denoiser (the teacher) into a LoRA (the student) that needs few steps and no guidance.
 
-In one step the student learns to cover several guided steps of its teacher (progressive distillation, Salimans & Ho 2022, with guidance
-included as in Meng et al. 2023): its target is the mean velocity between two noise levels of a sampled trajectory.
+The student learns to cover several guided steps of the teacher in one step. This is progressive distillation
+(Salimans & Ho 2022), with guidance included as in Meng et al. 2023. The target is the mean velocity between two noise
+levels of a trajectory that the teacher has sampled.
 """
 
 import hashlib
@@ -33,15 +34,17 @@ from aiprod_components.values import VideoShape
 
 
 class DistillationRecipe(BaseRecipe):
+    """Configures the distillation."""
+
     component: Literal["distilled"]
     teacher: Literal["denoiser"]
     start_from: Literal["distilled"] | None = None  # name of a LoRA to start from
     rank: PositiveInt
-    modules: str  # regular expression for the modules that get low-rank factors
-    count: PositiveInt  # teacher trajectories in all
-    batch: PositiveInt  # trajectories per batch, as the source draws them
+    modules: str  # regex for the names of the layers that get LoRA factors
+    count: PositiveInt  # total number of trajectories that the teacher samples
+    batch: PositiveInt  # trajectories per batch; must match the size of the source's batches
     pace: PositiveInt  # teacher steps per student step
-    pinned_share: float = Field(ge=0, le=1)
+    pinned_share: float = Field(ge=0, le=1)  # fraction of the trajectories whose first frame is given, as in image-to-video
 
 
 class Lesson(NamedTuple):
@@ -53,8 +56,7 @@ class Lesson(NamedTuple):
 
 
 class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
-    """Trains the distilled LoRA at the noise levels `sigmas`. The teacher's trajectories are sampled on demand, and cached on
-    disk."""
+    """Trains the student at its noise levels `sigmas`. The teacher's trajectories are sampled on demand, and cached on disk."""
 
     def __init__(
         self,

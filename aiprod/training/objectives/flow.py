@@ -1,12 +1,13 @@
 """Train the denoiser, the refiner, and control and camera LoRAs by flow matching: predict the velocity of noised latents.
 
-This is rectified flow with logit-normal noise levels (Esser et al. 2024). Conditioning is learnt along the way. Some clips have
-their first latent frame given, wholly or in part, or the first few frames, as in an extension. Some steps append frames as
-images (keyframes). Frames that are given wholly are not in the loss.
+This is rectified flow with logit-normal noise levels (Esser et al. 2024). The same training teaches conditioning on
+frames. Some clips get their first latent frame without noise or with less noise, and some their first few frames, as
+in video extension. Some batches get keyframes as extra tokens. Frames without noise are not in the loss.
 
-A refiner starts from a noised draft (the upsampled result of stage 1): x = (1 - first) draft + first noise, where `first` is its
-first sigma. Rectified flow from the true latents reaches the same x if its noise is noise + (1 - first) / first (draft - true).
-With that noise the refiner learns to remove the draft's errors; trained on noised true latents, it would trust them.
+A refiner starts from a noised draft (the upsampled result of stage 1): x = (1 - s) * draft + s * noise, where s is
+its first sigma. Rectified flow from the true latents reaches the same x if it uses noise + (1 - s) / s * (draft -
+true) as its noise. Trained with that noise, the refiner learns to remove the draft's errors. Trained on plainly
+noised true latents, it would keep them.
 """
 
 import random
@@ -45,12 +46,12 @@ from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
 from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler, UpsamplerConfig
 from aiprod_components.models.checkpoint import load_model, save_model
 
-LONGEST_BEGINNING = 4  # max latent frames that are given at the start of a clip
-MAX_STILLS = 3
-EVEN = Stress()
+LONGEST_BEGINNING = 4  # max number of latent frames that are given at the start of a clip
+MAX_STILLS = 3  # max number of keyframes per clip
+EVEN = Stress()  # the default loss weighting, which emphasizes nothing
 HELD_OUT_LEVELS = (0.6, 0.85)  # noise levels of the validation loss; a refiner's are scaled by its highest first sigma
 
-ByClip = Float[Tensor, "B 1 1 1 1"]
+ByClip = Float[Tensor, "B 1 1 1 1"]  # one value per clip
 
 
 class Given(Strict):
@@ -62,10 +63,12 @@ class Given(Strict):
 
 
 class Drafts(Strict):
-    """Configures a refiner's inputs: the same clips at half resolution, upsampled. The first sigma is uniform in
-    lowest...highest."""
+    """Configures a refiner's inputs: the same clips at half resolution, upsampled.
 
-    blur: float  # standard deviation of noise on the half-size latents, since generated drafts are imperfect
+    Each clip's first sigma is drawn uniformly between `lowest` and `highest`.
+    """
+
+    blur: float  # standard deviation of the noise added to the half-size latents, since generated drafts are imperfect
     lowest: float = Field(gt=0, le=1)
     highest: float = Field(gt=0, le=1)
 
@@ -73,11 +76,13 @@ class Drafts(Strict):
 class Control(Factors):
     """Configures an in-context LoRA, which learns to follow a control video while the network stays frozen."""
 
-    name: str  # as in a LoRA's header; several, such as flow+tracks, alternate between clips
+    name: str  # the control, such as depth; with several, such as flow+tracks, the clips alternate among them
     downscale: PositiveInt = 1  # factor by which the reference is smaller than the clip
     start_from: str | None = None  # name of a LoRA to start from
-    noisy: float = Field(default=0, ge=0, le=1)  # fraction of steps with a noised reference, which teaches lower strengths
-    own_steps: bool = False  # train through whole sampling runs with the distilled LoRA, not at single noise levels
+    # Fraction of the steps whose reference is noised, so that the LoRA also works at lower strengths.
+    noisy: float = Field(default=0, ge=0, le=1)
+    # Train on whole sampling runs with the distilled LoRA, not at single noise levels; see `own_steps.py`.
+    own_steps: bool = False
 
 
 class Camera(Factors):

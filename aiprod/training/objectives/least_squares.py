@@ -6,9 +6,11 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-ROWS_AT_ONCE = 4096  # min rows per matrix product; with fewer, adding it to the sums takes longer than computing it
+# Batches are joined until they have this many rows; for fewer, adding a product to the sums costs more than computing
+# it.
+ROWS_AT_ONCE = 4096
 
-Rows = Float[Tensor, "N D"]
+Rows = Float[Tensor, "N D"]  # N samples of D features
 
 
 def principal_components(batches: Iterable[Rows], *, count: int) -> tuple[Float[Tensor, " D"], Float[Tensor, "D K"], Float[Tensor, " K"]]:
@@ -19,15 +21,16 @@ def principal_components(batches: Iterable[Rows], *, count: int) -> tuple[Float[
         sums = sums + rows.sum(dim=0).cpu().double()
         squares = (rows.T @ rows).cpu().double().add_(squares)
     mean = sums / total
-    # Subspace iteration with twice the directions finds the first ones in a tenth of the time that all of them take.
+    # Iterating on a subspace of 2 * count directions finds the top `count` in a tenth of the time of a full
+    # decomposition.
     directions, variances, _ = torch.svd_lowrank(squares / total - mean.outer(mean), q=2 * count, niter=4)
     return mean.float(), directions[:, :count].float(), variances[:count].sqrt().float()
 
 
 def fit_map(batches: Iterable[tuple[Rows, Rows]], *, ridge: float) -> Float[Tensor, "I O"]:
-    """Return the matrix that leads best from the first rows of each pair to the second.
+    """Fit a linear map by ridge regression. Each batch is a pair (inputs, targets), and inputs @ result approximates targets.
 
-    `ridge` is relative to the mean square of the inputs.
+    The penalty `ridge` is relative to the mean square of the inputs.
     """
     squares, products = torch.zeros(()), torch.zeros(())
     for given, wanted in _joined(batches):

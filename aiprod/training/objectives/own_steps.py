@@ -11,7 +11,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-SHARPEST = 0.3  # errors are weighted by 1 / sigma², with sigma clamped to at least this
+MIN_WEIGHTED_SIGMA = 0.3  # errors are weighted by 1 / sigma², with sigma clamped to at least this
 
 Predict = Callable[[Tensor, Tensor], Tensor]  # returns the velocity for noisy latents and their noise levels
 
@@ -23,11 +23,15 @@ def learn_steps(
     free: Float[Tensor, "B 1 T H W"],
     sigmas: Sequence[float],
 ) -> tuple[Float[Tensor, ""], Float[Tensor, "B C T H W"]]:
-    """Return the mean error of the clean latents that each step sees, and where the last one leads. `free` is 0 where frames are given."""
+    """Run an Euler sampler through `sigmas`, and return the loss and the final latents.
+
+    At each step, the loss compares the predicted clean latents with the true ones, `clean`. `free` is 1 for frames
+    that are generated, and 0 for frames that are given.
+    """
     x, errors = torch.where(free > 0, noise, clean), list[Tensor]()
-    for sigma, following in pairwise(sigmas):
+    for sigma, next_sigma in pairwise(sigmas):
         velocity = predict(x, free * sigma)
-        missed = (x - sigma * velocity - clean) * free
-        errors.append(missed.square().mean() / max(sigma, SHARPEST) ** 2)
-        x = x + free * (following - sigma) * velocity.detach()
+        residual = (x - sigma * velocity - clean) * free
+        errors.append(residual.square().mean() / max(sigma, MIN_WEIGHTED_SIGMA) ** 2)
+        x = x + free * (next_sigma - sigma) * velocity.detach()
     return torch.stack(errors).mean(), x

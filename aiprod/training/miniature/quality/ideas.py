@@ -1,9 +1,9 @@
-"""Find example prompts that the miniature renders well, in each language. The playground and the warnings recommend them.
+"""Find example prompts ("ideas") that the miniature renders well, in each language. The playground and warnings recommend them.
 
 Usage: python -m aiprod.training.miniature.quality.ideas [LANGUAGE ...]
 
-The phrasings of each example scene are ranked by how well the denoiser's cross-attention understands them. The first one whose
-video passes the judge is written to ideas.json.
+The phrasings of each example scene are ranked by how well the denoiser's cross-attention understands them. The first
+phrasing whose video passes the rule-based judge is written to ideas.json.
 """
 
 import argparse
@@ -28,24 +28,28 @@ from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, make_tokenizer
 
 FILE = Path(__file__).with_suffix(".json")
-STATED = ("shape", "colour", "size", "motion", "speed", "background")
-PHRASINGS, MAX_JUDGED = 24, 3  # per example and language: phrasings that are written, and the max that get a video
-# Thresholds on `IdeaFinder.misread`. Near 0.5 the seed decides between two attribute values, so one good video says little about
-# the next.
+STATED = ("shape", "colour", "size", "motion", "speed", "background")  # the attributes that each prompt states
+PHRASINGS, MAX_JUDGED = 24, 3  # per example and language: phrasings that are written, and how many of the best get a video
+# Thresholds on a phrasing's score from `IdeaFinder.misread`, which is 0 if the denoiser reads it as meant, and about
+# 1 if as another scene. Above MAX_MISREAD a phrasing is dropped: near 0.5 the seed decides which scene appears, so
+# one good video says little about the next.
 WELL_READ, MAX_MISREAD = 0.2, 0.35
-PLAINEST_BONUS = 0.05
-SEEDS = range(3)  # a phrasing within `WELL_READ` is judged with the first seed only
+PLAINEST_BONUS = 0.05  # subtracted from the score of the plainest phrasing, so that it wins close cases
+SEEDS = range(3)  # a phrasing must pass with all these seeds; the first suffices if its score is at most WELL_READ
 MIN_IDEAS = 3  # min number of prompts per language
 
 
 class Example(NamedTuple):
+    """Describes a scene with one object."""
+
     shape: str
     colour: str
     motion: str
     background: str
 
 
-# Warnings and samples take the first. Orbits and bounces are left out, since many seeds smear them.
+# The first example is the one that warnings and samples use. Orbits and bounces are left out, since many seeds smear
+# them.
 EXAMPLES = (
     Example("ball", "orange", "moves right", "navy"),
     Example("ball", "purple", "shrinks", "gray"),

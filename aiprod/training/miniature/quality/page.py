@@ -4,14 +4,14 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-Figures = dict[str, Any]
+Figures = dict[str, Any]  # metrics by name, possibly nested
 
 INTRODUCTION = """# Contact sheets of the miniature
 
 Written by `make quality`; do not edit it. These are clips from [the measurement of its quality](../benchmarks/miniature.md),
 each with its prompt and the judge's verdict.
 """
-# The measures whose rows are in the section `following`.
+# The measures that share the table on prompt following, each with the title of its row.
 FOLLOWING = {
     "english": "English, two stages, 30 + 3 steps",
     "unseen_combinations": "shape and colour never rendered together in training",
@@ -21,7 +21,8 @@ FOLLOWING = {
     "eight_steps": "8 + 3 steps",
     "one_stage": "one stage at 128x128, 30 steps",
 }
-# The sections by measure. The last line is the format of each row.
+# The Markdown template of each measure's section. Its last line is the format of one table row, and is repeated for
+# each row.
 SECTIONS = {
     "reconstruction": """## VAE reconstruction (goal: SSIM ≥ 0.98)
 

@@ -31,11 +31,12 @@ from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, InputImage, VideoShape
 
-KEYFRAMES = (0, 16, 32)  # frame numbers; the first replaces a latent frame, the others are appended as tokens
-EDGE_TOLERANCE = 2  # pixels at 128x128; one pixel of the draft, where the edges are followed
+KEYFRAMES = (0, 16, 32)  # indices of the given frames; frame 0 replaces a latent frame, and the others are appended as tokens
+EDGE_TOLERANCE = 2  # in pixels at 128x128; that is one pixel in stage 1, which follows the edges
 MOVING = 0.1  # min speed of a moving object, in pixels per frame
-LONG = 81  # frames of a video that takes three chunks
+LONG = 81  # frames of a video that is too long for one pass, and is generated in three chunks
 LONG_MOTIONS = ("stays still", "spins", "orbits", "bounces")  # motions that keep an object in the frame for five seconds
+# The kinds of scene on which optical flow is measured, by their name in the report.
 FLOW_MIXES = {
     "plain ground": SceneMix(),
     "patterns": SceneMix(patterns=1.0),
@@ -44,21 +45,24 @@ FLOW_MIXES = {
 
 
 def keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
-    """Give three true frames and the caption: how close is the video at these frames and in between, and is it smooth?"""
+    """Generate videos from three true frames and the caption. Measure their PSNR at and between those frames, and
+    their smoothness.
+    """
     clips, samples = list[Figures](), list[Sample]()
     for index, scene in enumerate(held_out_scenes(count)):
         truth = clips_of([scene], num_frames=NUM_FRAMES, size=SIZE)[0]
         given = [{"picture": InputImage(png(truth[frame])), "frame": frame} for frame in KEYFRAMES]
         sample = examiner.ask(scene, index, keyframes=given)
         samples.append(sample)
-        near = [likeness(sample.frames[frame : frame + 1], truth[frame : frame + 1]) for frame in range(NUM_FRAMES)]
-        at_keyframes = [near[frame] for frame in KEYFRAMES[1:]]
+        frame_psnrs = [likeness(sample.frames[frame : frame + 1], truth[frame : frame + 1]) for frame in range(NUM_FRAMES)]
+        at_keyframes = [frame_psnrs[frame] for frame in KEYFRAMES[1:]]
         clips.append(
             {
-                "psnr_of_first": near[0],
+                "psnr_of_first": frame_psnrs[0],
                 "psnr_at_keyframes": fmean(at_keyframes),
                 "lowest_at_a_keyframe": min(at_keyframes),
-                "psnr_between": fmean(near[frame] for frame in range(NUM_FRAMES) if frame not in KEYFRAMES),
+                "psnr_between": fmean(frame_psnrs[frame] for frame in range(NUM_FRAMES) if frame not in KEYFRAMES),
+                # The largest change between two frames, relative to the largest in the true clip.
                 "largest_step": max(_steps(sample.frames)) / max(*_steps(truth), 1e-3),
             }
         )
@@ -66,7 +70,7 @@ def keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]
 
 
 def canny(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
-    """Give the edges of a held-out clip and the caption: does the video have the same edges, and the stated colours?
+    """Generate videos from a held-out clip's edges and caption. Measure whether they have those edges and the stated colours.
 
     Videos of the same prompts and seeds without the reference are measured for comparison.
     """
@@ -75,8 +79,8 @@ def canny(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
         truth = clips_of([scene], num_frames=NUM_FRAMES, size=SIZE)
         sample = examiner.ask(scene, index, reference_video={"footage": Footage(encode_mp4(Frames(truth, FRAME_RATE)))})
         samples.append(sample)
-        rival = examiner.ask(scene, index)
-        ours, others, edges = (canny_edges(frames) for frames in (sample.frames[None], rival.frames[None], truth))
+        baseline = examiner.ask(scene, index)
+        ours, others, edges = (canny_edges(frames) for frames in (sample.frames[None], baseline.frames[None], truth))
         clips.append(
             {
                 "edge_f1": edge_f1(ours, edges, tolerance=EDGE_TOLERANCE),

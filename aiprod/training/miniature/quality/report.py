@@ -1,8 +1,9 @@
-"""Measure the miniature's shipped weights, and write docs/quality.json, and the contact sheets with their page docs/quality.md.
+"""Measure the miniature's shipped weights. Write the metrics to docs/quality.json, and contact sheets with their page
+docs/quality.md.
 
-python -m aiprod.training.miniature.quality.report [--count 100] [--only NAME ...]
+Usage: python -m aiprod.training.miniature.quality.report [--count 100] [--only NAME ...]
 
-`python -m benchmarks.page` then puts the figures into the benchmarks' page; `make quality` does both.
+`python -m benchmarks.page` then puts the metrics into the benchmarks' page; `make quality` does both.
 """
 
 import argparse
@@ -41,17 +42,19 @@ from aiprod_components.architectures import make_family
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 
 # Networks that plain text-to-video does not use. They are left out of the weights' digest.
-BESIDE = {"controls", "flow", "depth", "detail", "pose", "preview", "raft", "reward", "audio_vae", "sound_stream", "vocoder"}
-SHEET_FRAMES = 9
+UNHASHED_NETWORKS = {"controls", "flow", "depth", "detail", "pose", "preview", "raft", "reward", "audio_vae", "sound_stream", "vocoder"}
+SHEET_FRAMES = 9  # frames of a video on its contact sheet
 DOCS = Path(__file__).parents[4] / "docs"
 
 
 def follow(examiner: Examiner, *, count: int, **fields: Any) -> tuple[Figures, list[Sample]]:
+    """Measure prompt following on `count` held-out scenes. `fields` are a mix of scenes, or fields of the requests."""
     samples = follow_prompts(examiner, count=count, **fields)
     return summarize(samples), samples
 
 
-# The measures by name: the divisor of `--count`, and the function that measures. Some return samples beside the figures.
+# Each measure by name: (divisor, function). The function is run on `--count` / divisor clips, and returns metrics.
+# Some functions also return their videos, for contact sheets.
 MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[Sample]]]]] = {
     "reconstruction": (1, reconstruction),
     "english": (1, follow),
@@ -99,7 +102,7 @@ def digest_of_weights() -> str:
     """Hash all shipped weights that influence the frames."""
     digest = hashlib.sha256()
     for file in sorted(SHIPPED_WEIGHTS.rglob("*.safetensors")):
-        if file.stem not in BESIDE and not file.stem.startswith(("camera_", "patterns")):
+        if file.stem not in UNHASHED_NETWORKS and not file.stem.startswith(("camera_", "patterns")):
             digest.update(file.name.encode() + file.read_bytes())
     return digest.hexdigest()[:12]
 

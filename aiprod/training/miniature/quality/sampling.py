@@ -28,15 +28,18 @@ from aiprod_components.media.frames import to_bytes
 
 DRAFT_SIZE = SIZE // 2
 BATCH = 12  # drafts per batch
+# Many steps of a second-order sampler stand for the exact solution, with which the other setups are compared.
 REFERENCE_SAMPLER, REFERENCE_STEPS = "heun", 100
-GUIDED_STEPS = 30
-SCHEDULED_STEPS = (10, 30)
-BUDGETS = (12, 20, 40, 80)  # network calls per draft, counting each pass of guidance
+GUIDED_STEPS = 30  # sampler steps when kinds of guidance are compared
+SCHEDULED_STEPS = (10, 30)  # sampler steps when schedulers are compared
+BUDGETS = (12, 20, 40, 80)  # samplers are compared at these numbers of network calls per draft, including those for guidance
 FRESH_NOISE = ("euler_ancestral",)  # these samplers add noise, so they do not converge to the reference
-SKIPPING = Guidance(stg_scale=1.0, stg_blocks=(0,))  # spatio-temporal guidance; the miniature's first block is the best to skip
-# Adaptive projected guidance (APG) with its authors' parameters: no component along the prediction, and negative momentum. The
-# guidance is about 0.1 to 0.4 at high noise.
+# Spatio-temporal guidance (STG), which skips a block; the miniature's first works best.
+SKIPPING = Guidance(stg_scale=1.0, stg_blocks=(0,))
+# Adaptive projected guidance (APG) with its authors' parameters: no component along the prediction, and negative
+# momentum. For scale, the difference that `threshold` limits is about 0.1 to 0.4 at high noise.
 PROJECTION = Projection(parallel=0.0, threshold=0.05, momentum=-0.5)
+# The kinds of guidance that are compared, by their name in the report.
 GUIDERS = {
     "none": Guidance(),
     "CFG 3": Guidance(3.0),
@@ -48,7 +51,7 @@ GUIDERS = {
     "CFG 6": Guidance(6.0),
     "APG 6": Guidance(6.0, projection=PROJECTION),
 }
-SCORES = ("attributes_legible", "attributes_right", "all_right")
+SCORES = ("attributes_legible", "attributes_right", "all_right")  # the metrics of `summarize` that the tables show
 
 
 @dataclass(frozen=True)

@@ -12,11 +12,14 @@ from torch import Tensor
 
 from aiprod.training.miniature.world.scenes import BOUNCE_PERIOD, HEADINGS, MOTIONS, Scene
 
-CLICK_PITCH, CLICK_DECAY, CLICK_LEVEL = 2400.0, 0.008, 0.6  # Hz, seconds, peak
-TONE_PITCH, TONE_OCTAVES, TONE_LEVEL = 220.0, 2.0, 0.15  # Hz at the frame's bottom, octaves up to its top, peak
+CLICK_PITCH, CLICK_DECAY, CLICK_LEVEL = 2400.0, 0.008, 0.6  # pitch in Hz, decay time in seconds, peak amplitude
+# The tone of a moving object.
+# Hz at the frame's bottom, octaves from there to its top, peak amplitude.
+TONE_PITCH, TONE_OCTAVES, TONE_LEVEL = 220.0, 2.0, 0.15
 FADE = 0.02  # seconds in which tones fade in, since an abrupt start would click
-AMBIENCE_LEVEL = 0.03
-AMBIENCES: dict[str, tuple[float, float]] = {  # per pattern: the hum's pitch in Hz, and its swells per second
+AMBIENCE_LEVEL = 0.03  # amplitude of the background's hum
+# For each pattern: the hum's pitch in Hz, and how often per second its volume swells.
+AMBIENCES: dict[str, tuple[float, float]] = {
     "plain": (70.0, 0.0),
     "stripes": (110.0, 4.0),
     "dots": (150.0, 8.0),
@@ -25,12 +28,12 @@ AMBIENCES: dict[str, tuple[float, float]] = {  # per pattern: the hum's pitch in
 
 
 def bounces_in(scene: Scene, *, num_frames: int, frame_rate: float) -> list[tuple[float, float]]:
-    """Return when things touch the floor within a clip, in seconds, and how far right they are then (-1 to 1)."""
+    """Return each bounce in a clip as (time in seconds, horizontal position from -1 at the left to 1 at the right)."""
     duration, found = num_frames / frame_rate, list[tuple[float, float]]()
     for thing in scene.things:
         if thing.motion == "bounces":
             period, first = BOUNCE_PERIOD[thing.speed], math.ceil(thing.phase - 0.5)
-            # At period * (n + 1/2 - phase); see `scenes._bounce`.
+            # The object touches the floor at the times period * (n + 1/2 - phase); see `scenes._bounce`.
             times = (period * (n + 0.5 - thing.phase) for n in range(first, first + math.ceil(duration / period) + 1))
             found += [(time, 2 * thing.start[0]) for time in times if time < duration]
     return sorted(found)

@@ -23,6 +23,7 @@ from aiprod.training.miniature.world.grammar import (
     load_lexicon,
 )
 
+# The slots that a caption may omit: all but the shapes and the relation. The second object's slots end in SECOND.
 DROPPABLE = frozenset(slot for slot in SLOTS if slot.removesuffix(SECOND) not in ("shape", "relation"))
 # Probabilities that a caption mentions a static camera, begins with a capital, ends with a full stop, or is all lower case.
 STATIC_CAMERA, CAPITALISED, STOPPED, LOWERED = 0.1, 0.4, 0.3, 0.08
@@ -45,14 +46,16 @@ def write_caption(
     phrasings: Literal["seen", "held_out"] = "seen",
     slots: Collection[str] | None = None,
 ) -> Caption:
-    """Describe a scene: with the attributes in `slots`, or with all but those that are left out with probability `drop`.
+    """Write a caption for a scene. It states the attributes in `slots`, or by default omits each with the probability `drop`.
 
-    Shapes and relations are always stated, unless `slots` omits them.
+    By default, shapes and relations are always stated. `phrasings` chooses between the sentence patterns used in
+    training ("seen") and those kept for evaluation ("held_out").
     """
     lexicon = load_lexicon(language)
     facts = _facts(scene)
     stated = _draw_slots(facts, drop=drop, rng=rng) if slots is None else slots
     facts = {slot: value for slot, value in facts.items() if slot in stated}
+    # Each object's noun, by the suffix of its slots: "" for the first object, and SECOND for the second.
     nouns = {"": _noun(lexicon, facts["shape"], rng)}
     if "relation" in facts:
         nouns[SECOND] = _noun(lexicon, facts["shape_2"], rng)

@@ -1,12 +1,21 @@
-"""Read the lexicons: `lexicon/<language>.toml` is the whole grammar of a language as data, so a new language needs one file.
+"""Read the lexicons from which captions are written. `lexicon/<language>.toml` holds a language's whole grammar as data.
 
-- A *word* is a template, a list of words (synonyms, chosen at random) or a table of words by grammatical form or noun class
-  (looked up in that order, then `base`). Adjectives, articles and verbs agree with nouns by being tables.
-- A *template* is text with `{name}` for the word of a slot or of a `[phrases]` entry, `{name_2}` for the second object's,
-  `{name:form}` for a certain form (it is passed down to what is inside), and `[a|b]` for the first alternative whose facts are known, or
-  nothing.
-- A *paradigm* is a table of endings: `"roj~o"` is the word `{m = "rojo", f = "roja"}` where `paradigms.o = {m = "o", f = "a"}`.
-- `rules` are regular expressions for what depends on neighbouring words (a/an, de + un), applied to the finished text.
+A *slot* is an attribute of a scene that a caption can state, such as the colour. A lexicon has a word for each value
+of each slot.
+
+A *word* is a template, a list of synonyms (one is chosen at random), or a table of words. A table is looked up by the
+grammatical form, then by the noun's class (such as its gender), and then under `base`. That is how adjectives,
+articles and verbs agree with nouns.
+
+A *template* is text with placeholders. `{name}` inserts the word for a slot or for an entry of `[phrases]`.
+`{name_2}` does so for the second object. `{name:form}` asks for a grammatical form, which also applies to all words
+inside. `[a|b]` inserts the first alternative whose slots the caption states, or nothing.
+
+A *paradigm* is a table of endings. With `paradigms.o = {m = "o", f = "a"}`, the text `"roj~o"` is short for the word
+`{m = "rojo", f = "roja"}`.
+
+`rules` are regular expressions that are applied to the finished text, for what depends on neighbouring words, such as
+a/an.
 """
 
 import re
@@ -36,16 +45,18 @@ SLOTS: dict[str, tuple[str, ...]] = {
     "size_2": tuple(world.SIZES),
     "motion_2": tuple(world.MOTIONS),
 }
-PHRASINGS = ("seen", "held_out")  # training never uses held-out phrasings; the quality report does
-SECOND = "_2"
-WORD_SLOTS = tuple(slot for slot in SLOTS if not slot.endswith(SECOND))
-OBJECT_SLOTS = tuple(slot for slot in WORD_SLOTS if slot + SECOND in SLOTS)
+PHRASINGS = ("seen", "held_out")  # the two sets of sentence patterns: for training, and for the quality report only
+SECOND = "_2"  # suffix of the second object's slots
+WORD_SLOTS = tuple(slot for slot in SLOTS if not slot.endswith(SECOND))  # the slots for which a lexicon has words
+OBJECT_SLOTS = tuple(slot for slot in WORD_SLOTS if slot + SECOND in SLOTS)  # those of them that each object has
 
 
 # --- words and templates
 @dataclass(frozen=True)
 class Ref:
-    """`{name_2:form}`; an empty suffix or form is that of the template around it."""
+    """Represents a placeholder `{name_2:form}` in a template. An empty `suffix` or `form` is inherited from the
+    enclosing template.
+    """
 
     name: str
     suffix: str
@@ -54,7 +65,7 @@ class Ref:
 
 @dataclass(frozen=True)
 class Template:
-    """Its text is the first alternative whose facts are known; an optional template may have none."""
+    """Represents a template. Its text is the first alternative whose slots are all stated; an `optional` one may yield no text."""
 
     alternatives: tuple[tuple["str | Ref | Template", ...], ...]
     optional: bool
@@ -62,13 +73,17 @@ class Template:
 
 @dataclass(frozen=True)
 class OneOf:
+    """Represents a list of synonyms."""
+
     words: tuple["Word", ...]
 
 
 @dataclass(frozen=True)
 class Forms:
+    """Represents a table of words, by grammatical form or by noun class."""
+
     words: Mapping[str, "Word"]
-    noun_class: str  # of nouns, for the words that agree with them
+    noun_class: str  # if this word is a noun: its class, with which other words agree
 
     def get(self, form: str, noun_class: str) -> "Word | None":
         asked = self.words.get(form) if form != "base" else None

@@ -1,7 +1,8 @@
-"""Render textured layers that move over each other, with their exact flow. They prepare optical flow for real footage.
+"""Render textured layers that move over each other, with their exact optical flow. They prepare the flow network for
+real footage.
 
-A layer's motion is a function of the position. Frames are rendered backwards: each pixel shows what the next frame shows where
-that pixel moves to.
+A layer's motion is a function of the position. Frames are rendered from the last to the first: each pixel shows the
+point of the layer that the next frame shows at the pixel's destination.
 """
 
 import math
@@ -16,13 +17,15 @@ from torch import Tensor
 
 from aiprod.training.miniature.world.textures import SIDE, draw_silhouette, draw_texture
 
-STILL = 0.2  # fraction of clips whose camera does not move
-MAX_THINGS = 3
+STILL = 0.2  # fraction of clips whose background layer does not move
+MAX_THINGS = 3  # max number of layers in front of the background
 Positions = Float[Tensor, "H W 2"]  # pixel coordinates: right and down from the middle of the frame
 
 
 @dataclass(frozen=True)
 class LayeredClip:
+    """Holds a clip of layers, and its flow in pixels from each frame to the next."""
+
     frames: Float[Tensor, "3 T H W"]  # in [0, 1]
     flow: Float[Tensor, "T-1 2 H W"]
 
@@ -38,12 +41,16 @@ class _Motion:
     amplitudes: Float[Tensor, "2 2"]
 
     def at(self, positions: Positions) -> Positions:
+        """Return the motion (x, y) at each position, in pixels per frame."""
         near = positions - self.centre
         return self.shift + near @ self.affine + (near @ self.frequencies + 1).sin() @ self.amplitudes
 
 
 class LayeredWorld:
-    """Draws its textures once, since that takes longer than to render a clip. Layers shift by up to `top_speed` pixels a frame."""
+    """Renders random clips of layers, which shift by up to `top_speed` pixels per frame.
+
+    The textures are generated once, since that takes longer than rendering a clip.
+    """
 
     def __init__(self, rng: Random, *, textures: int, top_speed: float) -> None:
         self._textures = [draw_texture(rng) for _ in range(textures)]
@@ -51,7 +58,7 @@ class LayeredWorld:
         self._top_speed = top_speed
 
     def render(self, rng: Random, *, num_frames: int, size: int) -> LayeredClip:
-        """Render a ground and up to `MAX_THINGS` things before it."""
+        """Render a background and up to `MAX_THINGS` layers in front of it, `size` pixels square."""
         along = torch.arange(size) - (size - 1) / 2
         pixels = torch.stack(torch.meshgrid(along, along, indexing="xy"), dim=-1)
         frames, flow = torch.zeros(num_frames, 3, size, size), torch.zeros(num_frames - 1, 2, size, size)

@@ -1,4 +1,7 @@
-"""Render scenes to clips with exact ground truth: masks, flow, depth and positions."""
+"""Render scenes to clips with exact ground truth: masks, flow, depth and positions.
+
+Shapes and background patterns are defined by signed distance functions, which are negative inside.
+"""
 
 import math
 from collections.abc import Callable, Sequence
@@ -23,7 +26,10 @@ def _polygon(sides: int, rotation: float, x: Tensor, y: Tensor) -> Tensor:
 
 
 def _star(x: Tensor, y: Tensor) -> Tensor:
-    """Return the signed distance to a five-pointed star. Each half point is a straight edge from (1, 0) to the notch."""
+    """Return the signed distance to a five-pointed star of radius 1.
+
+    By symmetry, the position is folded onto one edge, which runs from a tip at (1, 0) to a notch at radius 0.45.
+    """
     sector = 2 * math.pi / 5
     angle = torch.remainder(torch.atan2(y, x) + math.pi / 2 + sector / 2, sector) - sector / 2
     r = torch.hypot(x, y)
@@ -34,12 +40,14 @@ def _star(x: Tensor, y: Tensor) -> Tensor:
 
 
 def _cross(x: Tensor, y: Tensor) -> Tensor:
-    long, short = 0.95, 0.32
+    """Return the signed distance to a cross, the union of two bars."""
+    long, short = 0.95, 0.32  # half a bar's length and width
     upright = torch.maximum(x.abs() - short, y.abs() - long)
     lying = torch.maximum(x.abs() - long, y.abs() - short)
     return torch.minimum(upright, lying)
 
 
+# The signed distance function of each shape, at a radius of about 1.
 SHAPE_DISTANCES: dict[str, Callable[[Tensor, Tensor], Tensor]] = {
     "ball": lambda x, y: torch.hypot(x, y) - 0.95,
     "square": partial(_polygon, 4, 0.0),
@@ -48,7 +56,7 @@ SHAPE_DISTANCES: dict[str, Callable[[Tensor, Tensor], Tensor]] = {
     "ring": lambda x, y: (torch.hypot(x, y) - 0.72).abs() - 0.24,
     "cross": _cross,
 }
-PATTERN_PERIOD = 0.25
+PATTERN_PERIOD = 0.25  # distance at which a background pattern repeats, in frame heights
 
 
 def _sawtooth(x: Tensor) -> Tensor:

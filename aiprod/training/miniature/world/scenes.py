@@ -17,7 +17,7 @@ from aiprod_components.miniature.palette import BACKGROUNDS, COLOURS
 SHAPES: tuple[str, ...] = ("ball", "square", "triangle", "star", "ring", "cross")
 ROUND_SHAPES = ("ball", "ring")  # spinning is invisible on these
 PATTERNS: tuple[str, ...] = ("plain", "stripes", "dots", "checkerboard")
-SIZES: dict[str, float] = {"small": 0.10, "big": 0.18}
+SIZES: dict[str, float] = {"small": 0.10, "big": 0.18}  # an object's radius
 SPEEDS: tuple[str, ...] = ("slowly", "quickly")
 RELATIONS: tuple[str, ...] = ("left of", "right of", "above", "below", "in front of")
 
@@ -37,38 +37,38 @@ HELD_OUT_PAIRS: frozenset[tuple[str, str]] = frozenset(
 # --- scenes
 @dataclass(frozen=True)
 class Thing:
-    """Describes one object: its look, its start (x, y) and its motion."""
+    """Describes one object of a scene."""
 
     shape: str
     colour: str
     size: str
     motion: str
     speed: str
-    start: tuple[float, float]
-    phase: float = 0.0
+    start: tuple[float, float]  # (x, y), from which the motion's offsets count
+    phase: float = 0.0  # where a bounce or an orbit begins, as a fraction of its period
 
 
 @dataclass(frozen=True)
 class Scene:
-    """Describes what a clip shows. Later things are nearer to the camera."""
+    """Describes what a clip shows. Objects later in `things` are nearer to the camera."""
 
     things: tuple[Thing, ...]
-    background: str
+    background: str  # the background's colour
     pattern: str = "plain"
     camera: str = "static"
-    relation: str | None = None
+    relation: str | None = None  # how two objects lie to each other, one of RELATIONS; None for a single object
 
 
 @dataclass(frozen=True)
 class SceneMix:
-    """Holds the probabilities of extras in a sampled scene, and which (shape, colour) pairs and motions it may have."""
+    """Describes the distribution that scenes are sampled from."""
 
-    two_objects: float = 0.0
-    patterns: float = 0.0
-    cameras: float = 0.0
-    pairs: str = "seen"  # "seen" (no held-out pairs), "unseen" (only held-out pairs) or "all"
-    motions: tuple[str, ...] | None = None  # motions of a single object (None: all); one that is listed twice is twice as likely
-    shapes: tuple[str, ...] = SHAPES  # one that is listed twice is twice as likely
+    two_objects: float = 0.0  # probability of two objects instead of one
+    patterns: float = 0.0  # probability of a patterned background
+    cameras: float = 0.0  # probability of a moving camera
+    pairs: str = "seen"  # (shape, colour) pairs: "seen" excludes HELD_OUT_PAIRS, "unseen" allows only those, or "all"
+    motions: tuple[str, ...] | None = None  # for a single object (None: all); a motion that is listed twice is twice as likely
+    shapes: tuple[str, ...] = SHAPES  # a shape that is listed twice is twice as likely
 
 
 # --- motions
@@ -84,8 +84,8 @@ class Pose:
 
 # Fast motions cross half a token between two frames, which the VAE turns into blots; hence no faster bounces and orbits than these.
 BOUNCE_HEIGHT = 0.42
-BOUNCE_PERIOD = {"slowly": 1.6, "quickly": 0.9}
-TRAVEL = {"slowly": 0.15, "quickly": 0.32}
+BOUNCE_PERIOD = {"slowly": 1.6, "quickly": 0.9}  # seconds
+TRAVEL = {"slowly": 0.15, "quickly": 0.32}  # frame heights per second
 ORBIT_RADIUS = 0.24
 
 

@@ -16,13 +16,17 @@ Texture = Float[Tensor, "3 SIDE SIDE"]
 
 
 def _noise(rng: Random, *, slope: float, stretch: float = 1.0) -> Texture:
-    """Return noise of variance 1 whose amplitude falls with the frequency to the power of `slope`; that of photographs is about 1."""
+    """Return noise of variance 1 whose spectrum falls as 1 / frequency**slope. Photographs have a slope of about 1.
+
+    A `stretch` above 1 lengthens the noise's features vertically.
+    """
     white = torch.randn(3, SIDE, SIDE, generator=torch.Generator().manual_seed(rng.getrandbits(62)))
     frequency = torch.hypot(torch.fft.fftfreq(SIDE)[:, None] * stretch, torch.fft.rfftfreq(SIDE)).clamp(min=1 / SIDE)
     return _standardized(torch.fft.irfft2(torch.fft.rfft2(white) / frequency**slope))
 
 
 def _standardized(texture: Texture) -> Texture:
+    """Give each channel a mean of 0, and the whole texture a standard deviation of 1."""
     centred = texture - texture.mean(dim=(1, 2), keepdim=True)
     return centred / centred.std().clamp(min=1e-6)
 
@@ -43,9 +47,10 @@ def _draw_shape(draw: ImageDraw.ImageDraw, rng: Random, *, x: float, y: float, r
 
 
 def _leaves(rng: Random) -> Texture:
-    """Shapes of all sizes that cover each other: the dead leaves model of natural images (Lee, Mumford & Huang 2001)."""
+    """Draw shapes of all sizes that cover each other: the dead leaves model of natural images (Lee, Mumford & Huang 2001)."""
     canvas = Image.new("RGB", (2 * SIDE, 2 * SIDE), (128, 128, 128))  # halved afterwards, which antialiases
     draw, smallest = ImageDraw.Draw(canvas), rng.choice((3, 4, 6, 10, 16))
+    # Radii follow a power law from `smallest` up. The smaller the shapes, the more are needed to cover the canvas.
     for _ in range(round(rng.uniform(8000, 25000) / smallest**1.6)):
         radius = min(smallest / (1 - rng.random()) ** 0.55, SIDE / 2)
         colour = tuple(rng.randbytes(3))
