@@ -9,6 +9,7 @@ from typing import Any, ClassVar
 from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import Footage, InputImage, LatentGrid
 
+# The name of the moderator's stage.
 MODERATOR = "moderator"
 
 
@@ -23,8 +24,9 @@ class Check(Call[Any]):
 
 @dataclass(frozen=True)
 class CheckRequest(Check):
-    """Check prompts and uploads. Only the first `seconds` of an uploaded video are checked, since no more of it is
-    used.
+    """Check a request's prompts and uploads.
+
+    Only the first `seconds` of an uploaded video are checked, because the job uses no more of it.
     """
 
     prompts: tuple[str, ...]

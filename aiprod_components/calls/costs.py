@@ -16,18 +16,19 @@ TINY_DECODER_WEIGHT = 0.1  # computed for an H100 and Wan 2.2 5B
 AUDIO_WEIGHT = 4.0
 FLOW_WEIGHT = 6.0
 FLOW_BYTES = 2  # bytes per value of the optical flow that stages exchange
-# Assumed for models on other servers, which do not report their cost. Most local models have these values.
+# The sampler steps, and the pixels per token (frames x height x width), that are assumed for a model on another
+# server, which does not report its cost. Most local models have these values.
 USUAL_STEPS, USUAL_TOKEN_PIXELS = 40, 4 * 16 * 16
-AUDIO_LATENT_BYTES = 128 * FLOAT
-AUDIO_BYTES = 2 * 48_000 * FLOAT  # max bytes per second of a waveform
+AUDIO_LATENT_BYTES = 128 * FLOAT  # bytes per audio latent
+AUDIO_BYTES = 2 * 48_000 * FLOAT  # max bytes per second of a waveform: stereo at 48 kHz
 JUDGING_LEVELS = (0.7, 0.8)  # noise levels at which a draft is scored; each takes one forward pass
 AUDIO_FILE_BYTES = {"m4a": 24_000, "wav": 2 * 48_000 * 2}  # bytes per second of an encoded audio file
-# Upper limits for an enhanced prompt, whose length is unknown at planning time, and for the instruction that precedes
-# it.
+# Upper limits for the bytes and tokens of an enhanced prompt, whose length is unknown at planning time, and for the
+# bytes of the instruction that the prompt enhancer reads first.
 ENHANCED_BYTES, ENHANCED_TOKENS, INSTRUCTION_BYTES = 4000, 512, 2500
 
 
 def latent_work(grid: LatentGrid, video: VideoShape, *, network_calls: int = 1) -> Work:
-    """Estimate the cost of passing a video's tokens through a network whose result is its latents."""
+    """Estimate the cost of a call that passes a video's tokens through a network and returns the video's latents."""
     tokens = grid.tokens_of(video)
     return Work(network_calls, tokens, tokens * grid.channels * FLOAT)

@@ -22,8 +22,9 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class DecodeAudio(Call["Waveform"]):
-    """Decode the audio of consecutive clips. `heard` counts, for each clip, the audio latents that overlap the previous
-    clip.
+    """Decode the audio latents of consecutive clips into one waveform. `video` is the size of the whole video.
+
+    `heard` has a number for each clip: how many of its first audio latents repeat the end of the previous clip.
     """
 
     stage: ClassVar[str] = "audio_decoder"
@@ -33,6 +34,7 @@ class DecodeAudio(Call["Waveform"]):
     heard: tuple[int, ...] = (0,)
 
     def work(self, grid: LatentGrid) -> Work:
+        # One forward pass per clip, the audio tokens of an average clip, and the bytes of the waveform.
         return Work(len(self.clips), grid.audio_tokens_of(self.video) // len(self.clips), int(self.video.seconds * AUDIO_BYTES))
 
 
@@ -67,6 +69,7 @@ class DecodeClip(Call["DecodedClip"]):
 
     @property
     def output_bytes(self) -> int:
+        # RGB frames: one byte per value for the frames that are shown, and FP32 for the tail.
         return 3 * self.video.height * self.video.width * (self.video.num_frames - self.repeated + FLOAT * self.tail)
 
     def work(self, grid: LatentGrid) -> Work:
@@ -82,11 +85,11 @@ class DecodeVideo(Call[Video]):
     - `container`: "mp4", or "png", "webp" or "jpeg" for a single frame.
     - `sound`: audio as long as the video (None: silent). In families without audio stages, the upload whose audio is
       copied.
-    - `decoded`: the first clips, as far as they have been decoded already. They show `decoded_frames` frames.
+    - `decoded`: the leading clips that `DecodeClip` has decoded already. They hold `decoded_frames` frames in all.
     - `kept_frames`, `kept_audio`: parts of an upload that replace what is decoded.
 
-    The other fields serve the technical check: the image that the video should begin with (`picture`), the `drafts`
-    that were chosen by their scores, and the score that would have been `enough`.
+    The other fields serve the technical quality check of the result. `picture` is the image that the video should
+    begin with. `drafts` were chosen by their scores, and a score below `enough` is reported as low quality.
     """
 
     stage: ClassVar[str] = "vae_decoder"

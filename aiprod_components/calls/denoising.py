@@ -15,7 +15,7 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class Denoise(Call["Latents"]):
-    """Stage 1: turn noise into latents."""
+    """Stage 1: turn noise into latents. `pins` hold latents fixed, and `guides` condition the video (see `sampling.py`)."""
 
     stage: ClassVar[str] = "denoiser"
     prompt_embeds: Input["PromptEmbeds"]
@@ -32,9 +32,11 @@ class Denoise(Call["Latents"]):
 
     @property
     def left_out(self) -> str | None:
+        """The skipped work as text for a receipt, such as "12 of 60 passes", or None."""
         return word_skipped(self.skipped_in(self.steps), computed=self.sampling.network_calls)
 
     def skipped_in(self, steps: int) -> int:
+        """Count the forward passes that step skipping saves in the call's first `steps`."""
         return self.sampling.skipped_in(steps)
 
     def passes_in(self, steps: int) -> int:
@@ -50,9 +52,12 @@ class Denoise(Call["Latents"]):
 class Sample(Call["Latents"]):
     """Turn noise into latents with the model's own pipeline, which has its own schedule and sampler.
 
-    A guided step takes `passes` through the network. `first_frame` is the result of `EncodeFirstFrame`; each of its `references`
-    takes a latent frame more. With `high_steps` the call ends where the second transformer begins, and returns its state for
-    `SampleRest`. That number only prices the calls: the scheduler decides.
+    `passes` is the number of forward passes in a guided step. `first_frame` is the result of `EncodeFirstFrame`.
+    `references` counts the reference images in that result; each adds one latent frame.
+
+    `high_steps` is set if a model's high-noise and low-noise transformers run in separate stages. The call then ends
+    where the second transformer takes over, and returns the sampler's state for `SampleRest`. The number estimates
+    the first transformer's steps, and is used only for the cost: the scheduler decides where the switch happens.
     """
 
     stage: ClassVar[str] = "denoiser"

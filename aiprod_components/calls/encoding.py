@@ -37,11 +37,10 @@ class EncodeImage(_Encoding):
 
 @dataclass(frozen=True)
 class EncodeFootage(_Encoding):
-    """Encode `video.num_frames` frames of an uploaded or generated video, from frame `start` on, at the size and frame
-    rate of `video`.
+    """Encode `video.num_frames` frames of an uploaded or generated video, starting at frame `start`.
 
-    With a `control`, such as "canny", the control images of the frames are encoded instead. Several controls, such as
-    "depth+canny", are encoded one after the other.
+    The frames are resampled to the size and frame rate of `video`. With a `control`, such as "canny", their control
+    images are encoded instead. Several controls, such as "depth+canny", are encoded one after the other.
     """
 
     footage: Footage | Input[Video]
@@ -52,8 +51,9 @@ class EncodeFootage(_Encoding):
 
 @dataclass(frozen=True)
 class EncodeTracks(_Encoding):
-    """Draw motion tracks into the frames of `video`, and encode these. Tracks are in its pixel coordinates, and may
-    start before it.
+    """Draw motion tracks into frames of the shape `video`, and encode these frames.
+
+    The tracks are in the video's pixel coordinates, and may start before its first frame.
     """
 
     tracks: tuple[Track, ...]
@@ -62,11 +62,12 @@ class EncodeTracks(_Encoding):
 
 @dataclass(frozen=True)
 class EncodeFlow(_Encoding):
-    """Draw an optical flow from frame `start` on, and encode it as the control image `control`. `scale` converts it to
-    the pixels of `video`.
+    """Draw an optical flow from frame `start` on, and encode the drawing as the control image `control`.
+
+    The flow's vectors are multiplied by `scale`, which converts them to pixels of `video`.
     """
 
-    flow: str  # for `read_flow`
+    flow: str  # a .npy file in base64, which `read_flow` decodes
     start: int
     scale: float
     video: VideoShape

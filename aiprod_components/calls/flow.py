@@ -27,6 +27,9 @@ class EstimateFlow(Call["OpticalFlow"]):
     both_ways: bool = False
 
     def work(self, grid: LatentGrid) -> Work:
+        # The result has a flow for each pair of consecutive frames. A pixel has 2 values (x and y), or 5 with
+        # `both_ways`: forward flow, backward flow and an occlusion flag. Each direction takes one pass of the
+        # network.
         numbers = (5 if self.both_ways else 2) * (self.video.num_frames - 1) * self.video.height * self.video.width
         return Work(2 if self.both_ways else 1, grid.tokens_of(self.video), numbers * FLOW_BYTES)
 
@@ -35,8 +38,8 @@ class EstimateFlow(Call["OpticalFlow"]):
 class DrawFlow(Call[Video]):
     """Draw the optical flow of consecutive parts of a video: hue shows the direction, brightness the speed.
 
-    `video` is the size of the whole. The last frame has no flow, so it repeats the one before. Occluded pixels are
-    white, if the flow marks them.
+    `video` is the size of the whole result. The last frame has no flow, so it repeats the previous drawing. Occluded
+    pixels are white, if the flow marks them.
     """
 
     stage: ClassVar[str] = "optical_flow"

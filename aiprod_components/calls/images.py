@@ -25,6 +25,7 @@ class Images:
 
     @property
     def frame_count(self) -> int:
+        """How many of the first and the last frame are given: 0, 1 or 2."""
         return sum(frame is not None for frame in (self.first, self.last))
 
 

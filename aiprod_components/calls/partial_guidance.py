@@ -1,4 +1,4 @@
-"""Decide which sampler steps of a Wan model compute classifier-free guidance, reuse it, or go without."""
+"""Decide in which sampler steps of a Wan model classifier-free guidance is computed, reused or turned off."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -6,8 +6,8 @@ from typing import Literal
 
 # How a step gets its guidance term: the difference between the conditional and the unconditional prediction.
 StepGuidance = Literal["computed", "reused", "none"]
-PASSES: dict[StepGuidance, int] = {"computed": 2, "reused": 1, "none": 1}
-ALL_LEVELS = (0.0, 1.0)
+PASSES: dict[StepGuidance, int] = {"computed": 2, "reused": 1, "none": 1}  # forward passes in such a step
+ALL_LEVELS = (0.0, 1.0)  # the interval that contains every noise level
 LEVEL_ROUNDING = 2e-6  # tolerance: schedulers store noise levels in float32, and UniPC starts 1e-6 below 1
 
 
@@ -17,7 +17,8 @@ class PartialGuidance:
 
     - `interval`: the noise levels at which guidance applies, both ends included.
     - `reuse_after`: the fraction of the steps after which the last computed difference is reused.
-    - `passes`: the forward passes of each step. They only estimate the cost; the scheduler's noise levels decide.
+    - `passes`: the expected number of forward passes in each step, used only to estimate the cost. At run time,
+      `by_step` decides from the scheduler's noise levels.
     """
 
     interval: tuple[float, float] = ALL_LEVELS
@@ -25,10 +26,10 @@ class PartialGuidance:
     passes: tuple[int, ...] = ()
 
     def by_step(self, levels: Sequence[float], *, scales: tuple[float, float], high_steps: int) -> tuple[StepGuidance, ...]:
-        """Return how each step is guided, given the noise level that it starts from.
+        """Return how each step is guided. `levels` has the noise level at the start of each step.
 
-        The first transformer runs the first `high_steps`. Each transformer has its own scale, and reuses only its own
-        difference.
+        Wan 2.2 A14B has two transformers, and the first runs the first `high_steps` steps. `scales` has the guidance
+        scale of each. A transformer reuses only a difference that it has computed itself.
         """
         low, high = self.interval
         first_reused = int(len(levels) * self.reuse_after)

@@ -7,8 +7,9 @@ from aiprod_components.values import Footage, InputAudio, InputImage
 
 @dataclass(frozen=True)
 class PreservedFrames:
-    """Frames that are copied from an uploaded video, except for the region that `mask` selects. Each span is (first
-    frame, frame after the last).
+    """Frames that are copied from an uploaded video, except for the region that `mask` selects.
+
+    Each of the `spans` is a range of frame numbers: (start, end), with the end excluded.
     """
 
     footage: Footage
@@ -18,7 +19,7 @@ class PreservedFrames:
 
 @dataclass(frozen=True)
 class PreservedAudio:
-    """The `spans` of a file's audio that replace the generated audio, in seconds."""
+    """Audio that is copied from an upload and replaces the generated audio. Each span is (start, end) in seconds."""
 
     source: InputAudio | Footage
     spans: tuple[tuple[float, float], ...]

@@ -13,13 +13,17 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 @dataclass(frozen=True)
 class EnhancePrompt(Call[str]):
-    """Let a language model rewrite a prompt by the style guide. `before` are the prompts of earlier chunks, which it continues."""
+    """Let a language model rewrite a prompt according to a style guide.
+
+    In a long video, `before` has the prompts of the earlier chunks, so that the new prompt continues them.
+    """
 
     stage: ClassVar[str] = "prompt_enhancer"
     prompt: Input[str]
     before: tuple[Input[str], ...] = ()
 
     def work(self, grid: LatentGrid) -> Work:
+        # The tokens that the model reads, at most one per byte: its instruction and all prompts.
         read = INSTRUCTION_BYTES + sum(_bytes_of(text) for text in (self.prompt, *self.before))
         return Work(1, read + ENHANCED_TOKENS, ENHANCED_BYTES)  # the model caches keys and values, so each token passes once
 
@@ -39,4 +43,5 @@ class EncodePrompt(Call["PromptEmbeds"]):
 
 
 def _bytes_of(text: Input[str]) -> int:
+    """Return a prompt's length in bytes, or the upper limit if an earlier step has yet to produce the prompt."""
     return ENHANCED_BYTES if isinstance(text, Ref) else len(text.encode())

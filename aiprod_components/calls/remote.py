@@ -20,8 +20,9 @@ class RequestVideo(Call[Video]):
     num_inference_steps: int | None = None
     guidance_scale: float | None = None
     picture: InputImage | Input[Video] | None = None
-    mute: bool | None = None  # whether to remove the audio track from its file
+    mute: bool | None = None  # whether to remove the audio track from the returned video
 
     def work(self, grid: LatentGrid) -> Work:
         pixels = self.video.pixels
+        # The server reports no cost, so estimate passes, tokens and mp4 bytes as for a typical local model.
         return Work(self.num_inference_steps or USUAL_STEPS, max(pixels // USUAL_TOKEN_PIXELS, 1), pixels // PIXELS_PER_BYTE)

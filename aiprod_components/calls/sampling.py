@@ -15,6 +15,8 @@ if TYPE_CHECKING:  # so that planning does not load torch
 # Directions of the cross-attention between audio and video.
 DIRECTIONS = ("both", "sound_to_pictures", "pictures_to_sound")
 OWN_SAMPLERS = ("unipc", "euler", "lcm")  # samplers that a model's own pipeline can use; see `Schedule`
+# The forward passes of a guided step: with the prompt, with the negative prompt, with some self-attention skipped
+# ("perturbed"), and without cross-attention between audio and video ("isolated"). See `Guidance`.
 Pass = Literal["conditional", "unconditional", "perturbed", "isolated"]
 
 # Network evaluations per step, by sampler. The last step, to noise level 0, always takes one.
@@ -32,8 +34,8 @@ EVALUATIONS: dict[str, int] = {
 class Projection:
     """Adaptive projected guidance (Sadat et al. 2024).
 
-    The part of the guidance that is parallel to the prediction is multiplied by `parallel`. `threshold` limits the guidance's root mean
-    square (0: no limit). A negative `momentum` dampens what earlier steps already did.
+    The part of the guidance that is parallel to the prediction is multiplied by `parallel`. `threshold` limits the
+    guidance's root mean square (0: no limit). A negative `momentum` subtracts part of the earlier steps' guidance.
     """
 
     parallel: float = 0.0
@@ -45,10 +47,14 @@ class Projection:
 class Guidance:
     """How the network's predictions are combined.
 
-    `scale`: classifier-free guidance (1: off). `stg_scale`: spatiotemporal skip guidance (0: off), which steers away from a pass without
-    self-attention in `stg_blocks`. `modality_scale`: modality isolation guidance (1: off), which steers away from a pass in which video and
-    audio do not attend to each other. `rescale` brings the result's standard deviation back to the prediction's (1: completely). Guidance
-    applies at noise levels in `interval`, both ends included.
+    - `scale`: classifier-free guidance (1: off).
+    - `rescale`: how far the guided result is rescaled to the standard deviation of the conditional prediction
+      (1: completely).
+    - `stg_scale`: spatiotemporal skip guidance (0: off). It steers away from a pass without self-attention in the
+      blocks `stg_blocks`.
+    - `interval`: the noise levels at which guidance applies, both ends included.
+    - `modality_scale`: modality isolation guidance (1: off). It steers away from a pass in which video and audio do
+      not attend to each other.
     """
 
     scale: float = 1.0

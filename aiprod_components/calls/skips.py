@@ -1,8 +1,8 @@
-"""Describe which forward passes a sampling run skips (MagCache). The plan chooses them by the table in
-`families/magnitudes.py`.
+"""Describe which forward passes a sampling run skips (MagCache).
 
-A skipped pass runs no transformer block. It reuses the residual of the last computed pass of its kind: what the blocks
-added to the tokens.
+The passes are chosen at planning time, from a calibration table (see `families/magnitudes.py`). A skipped pass runs
+no transformer block. It reuses the residual (what the blocks added to the tokens) of the last computed pass of the
+same kind, conditional or unconditional.
 """
 
 from dataclasses import dataclass
@@ -10,9 +10,10 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Skips:
-    """The steps, counted from 0, in which each pass is skipped. Other guidance passes follow the conditional one.
+    """The sampler steps, counted from 0, in which the conditional and the unconditional pass are skipped.
 
-    With `is_measured`, every pass stores its residual, so that a table can be calibrated.
+    Any other guidance pass is skipped whenever the conditional pass is. With `is_measured`, every pass stores its
+    residual, so that a table can be calibrated.
     """
 
     conditional: tuple[int, ...] = ()
@@ -20,7 +21,7 @@ class Skips:
     is_measured: bool = False
 
     def has(self, step: int, kind: str) -> bool:
-        """Return whether a pass is skipped."""
+        """Return whether the pass of this `kind` is skipped in this step."""
         return step in (self.unconditional if kind == "unconditional" else self.conditional)
 
     def remembers(self, step: int, kind: str) -> bool:
@@ -33,5 +34,5 @@ class Skips:
 
 
 def word_skipped(skipped: int, *, computed: int) -> str | None:
-    """Say for a receipt how many passes were skipped, or return None if none was."""
+    """Return text for a receipt, such as "12 of 60 passes", or None if no pass was skipped."""
     return f"{skipped} of {skipped + computed} passes" if skipped else None

@@ -14,9 +14,9 @@ class StreamPart:
     concatenated.
     """
 
-    number: int
-    data: bytes
-    header_bytes: int
+    number: int  # the part's index in the video, from 0
+    data: bytes  # the mp4 header, followed by this part's fragment
+    header_bytes: int  # the length of that header
 
     @property
     def added(self) -> bytes:
@@ -28,8 +28,8 @@ class StreamPart:
 class EncodePart(Call[StreamPart]):
     """Encode the frames of one `chunk`, without the first `repeated` ones, which overlap the previous chunk.
 
-    `start` is the number of the first encoded frame in the whole video. The call also gives the second at which the
-    chunk's audio starts.
+    `number` is the part's index. `start` is the index of its first frame in the whole video. `audio_start` is the
+    time in the whole video, in seconds, at which the chunk's audio begins.
     """
 
     stage: ClassVar[str] = "vae_decoder"
@@ -43,6 +43,7 @@ class EncodePart(Call[StreamPart]):
 
     def work(self, grid: LatentGrid) -> Work:
         encoding = Work(0, 0, self.chunk.video.pixels // PIXELS_PER_BYTE)
+        # A chunk that is decoded already needs no pass through the VAE.
         return encoding if self.chunk.decoded else replace(encoding, network_calls=1, tokens=grid.tokens_of(self.chunk.video))
 
 

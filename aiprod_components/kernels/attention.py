@@ -23,8 +23,9 @@ BACKENDS = {"cpu": ("matmul",), "cuda": ("sdpa", *(name for name in PACKAGES if 
 PROBE = (1, 64, 2, 128)  # shape for testing whether a backend works: batch, tokens, heads, head width (as in LTX-2)
 TIMED = (1, 8192, 16, 128)  # shape for timing a backend; enough to fill a large GPU
 ROUNDS = 5  # timed runs of each backend; the fastest one counts
-# A backend wins only if it takes less than this fraction of the best time so far. Backends differ by rounding, and every rank and replica
-# chooses for itself, also when it resumes a request. So timing noise must not decide.
+# A backend wins only if it takes less than this fraction of the best time so far. The margin keeps timing noise from
+# deciding. That matters because backends round differently, and each rank and replica makes its own choice, even for
+# a request that another replica has begun.
 MARGIN = 0.8
 
 Attend = Callable[[Tensor, Tensor, Tensor], Tensor]  # takes queries, keys and values, each batch x tokens x heads x width
@@ -53,7 +54,7 @@ def _backends_of(device: torch.device) -> tuple[str, ...]:
 
 
 def unusable_backend(option: str, device: torch.device) -> ConfigError:
-    """Return the error for a backend that has failed its trial."""
+    """Return the error for a backend that is not installed, or does not work on the device."""
     backend = ATTENTIONS[option]
     if find_spec(backend.module.partition(".")[0]) is None or find_spec(backend.module) is None:
         return UnsupportedOptionError(f"attention {option} is not installed; install {backend.package}, or leave attention out")
@@ -109,7 +110,8 @@ def attention(
 ) -> Float[Tensor, "B Q N D"]:
     """Compute scaled dot-product attention over B x tokens x heads x width. Keys where `mask` is False are ignored.
 
-    Without a `backend` it takes the fastest. Calls with a mask or with gradients are PyTorch's: only forward passes have been tried.
+    Without a `backend`, the fastest is used. Calls with a mask or with gradients always use PyTorch's attention,
+    because the other backends are checked only on plain forward passes.
     """
     q, k = q.to(v.dtype), k.to(v.dtype)  # autocast leaves them in float32 after their norms
     if backend is None:  # the compiler would trace the probe

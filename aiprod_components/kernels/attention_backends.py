@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from aiprod_components.errors import ConfigError
 
+# The description of the option `attention` in the config reference.
 ATTENTION = "native (PyTorch's), flash3, flash4, flash, xformers, sage (rounds to 8 bits), or auto, which times all but sage at start."
 
 
@@ -12,10 +13,10 @@ class Backend:
     """An attention backend; `name` is its name in diffusers. Diffusers' `*_hub` backends are left out, since they download code."""
 
     name: str
-    package: str
-    module: str
+    package: str  # what to install, as error messages name it
+    module: str  # the Python module to import
     float32: bool = False  # whether it also supports FP32
-    lossy: bool = False
+    lossy: bool = False  # whether it quantizes its inputs; `auto` never chooses such a backend
 
 
 NATIVE, FLASH4 = "native", "flash4"
@@ -23,7 +24,7 @@ NATIVE, FLASH4 = "native", "flash4"
 ATTENTIONS = {
     NATIVE: Backend("native", "torch", "torch", float32=True),
     "flash3": Backend("_flash_3", "flash-attn-3", "flash_attn_interface"),
-    FLASH4: Backend("native", "flash-attn-4", "flash_attn.cute"),  # diffusers has no such backend, so `flash4.py` takes over the calls
+    FLASH4: Backend("native", "flash-attn-4", "flash_attn.cute"),  # diffusers has no such backend, so `hf/flash4.py` intercepts calls
     "flash": Backend("flash", "flash-attn", "flash_attn"),
     "xformers": Backend("xformers", "xformers", "xformers", float32=True),
     "sage": Backend("sage", "sageattention 2.1.1 or later", "sageattention", lossy=True),

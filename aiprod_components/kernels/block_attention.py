@@ -13,29 +13,34 @@ from torch import Tensor
 
 from aiprod_components.kernels.fused import Noise, fused
 
-Heads = Float[Tensor, "B N H D"]
+Heads = Float[Tensor, "B N H D"]  # batch x tokens x heads x head width
 
-KEYS = 64  # slots in a block of keys
+KEYS = 64  # the size of a key block; a block with fewer keys is padded
 HEAD = 128  # head width of the trial inputs, as in Wan
 
 
-# Trials build the inputs on which the Triton kernel is checked (see `fused.py`). Here `tokens` sets the batch size, because a check
+# The `_*_trial` functions build the arguments on which the Triton kernel is checked against `attend_blocks` (see
+# `fused.py`). `noise` returns a random tensor of the given shape. `tokens` sets the batch size here, because a check
 # compares samples along that dimension, and only batch rows are independent of each other.
 def _padded_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    """Return a case with three padded key blocks of 64, 4 and 48 keys. Each query block attends to two of them."""
     q, k, v = (noise(tokens, 3 * KEYS, 1, HEAD) for _ in range(3))
     return q, k, v, noise(tokens, 1, 3, 3).topk(2).indices, torch.tensor([KEYS, 4, 48], device=q.device), KEYS
 
 
 def _cut_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    """Return a case whose token count is no multiple of the block size, so that the last blocks have only 9 tokens."""
     q, k, v = (noise(tokens, 2 * KEYS + 9, 2, HEAD) for _ in range(3))
     return q, k, v, noise(tokens, 2, 2, 3).topk(2).indices, torch.tensor([KEYS, KEYS, 9], device=q.device), 2 * KEYS
 
 
 @fused("triton_block_attention", _padded_trial, _cut_trial)
 def attend_blocks(q: Heads, k: Heads, v: Heads, chosen: Int[Tensor, "B H M C"], sizes: Int[Tensor, " K"], queries: int) -> Heads:
-    """Attend from each run of `queries` tokens to its `chosen` blocks of keys.
+    """Attend from each block of `queries` consecutive tokens to the key blocks that are `chosen` for it.
 
-    A block's keys fill its first slots, and `sizes` says how many: at least one. The last run and the last block may be cut short.
+    `chosen` holds indices of key blocks, as batch x heads x query blocks x chosen blocks. `sizes` has the number of
+    keys in each key block, at least one; padding follows them. The last query block and the last key block may be
+    shorter than the others.
     """
     rows, tokens, heads, _ = q.shape
     q, k, v = _as_blocks(q, queries), _as_blocks(k, KEYS), _as_blocks(v, KEYS)

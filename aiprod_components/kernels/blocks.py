@@ -1,9 +1,12 @@
 """Fuse the norms, gates and rotations between the matmuls of an AIPROD v2 block, each sequence into one kernel.
 
-The residual stream stays in FP32. A norm writes its result in `dtype`, the dtype of the next layer (None: no cast). A gate, shift or scale
-has the shape batch x groups x width. A group is a run of tokens with one noise level; all are equally long.
+The residual stream stays in FP32. A norm writes its result in `dtype`, the dtype of the next layer (None: no cast). A
+gate, shift or scale has the shape batch x groups x width. A group is a run of consecutive tokens with one noise
+level, and all groups are equally long.
 
-The `_*_trial` functions build the inputs on which each Triton kernel is checked against its PyTorch form (see `fused.py`).
+The `_*_trial` functions build the inputs on which each Triton kernel is checked against its PyTorch form (see
+`fused.py`). Each returns the arguments of the function that it is named after; `noise(*shape)` returns a random
+tensor.
 """
 
 from typing import Any
@@ -17,11 +20,12 @@ from torch import Tensor
 from aiprod_components.kernels.fused import Noise, fused
 
 Rotation = tuple[Tensor, Tensor]  # cosines and sines, B x 1 x tokens x half a head's width
-Hidden = Float[Tensor, "B N W"]
-ByGroup = Float[Tensor, "B _ W"]
+Hidden = Float[Tensor, "B N W"]  # batch x tokens x width
+ByGroup = Float[Tensor, "B _ W"]  # batch x groups x width
 
-TRITON = "triton_blocks"
-HEADS = 12  # sizes of the trial inputs, as in the full-size model
+TRITON = "triton_blocks"  # the module that has the Triton kernels
+# The head count, head width and token width of the trial inputs, as in the full-size model.
+HEADS = 12
 HEAD = 64
 WIDTH = HEADS * HEAD
 
@@ -93,7 +97,7 @@ def added_and_modulated(
 
 @fused(TRITON, _ended_trial)
 def ended(x: Hidden, h: Hidden, gate: ByGroup, update: Hidden, skip: float) -> Hidden:
-    """Add a block's last update to `h`, which has the block's input `x` in it, and weight that by `skip`."""
+    """Finish a block: return `h + gate * update`, with the block's input `x`, which is part of `h`, weighted by `skip`."""
     return torch.add(_added(h, gate, update), x, alpha=skip - 1)
 
 

@@ -12,7 +12,10 @@ WITH_ONEDNN = ["cpu"] if torch.backends.mkldnn.is_available() and torch.backends
 
 
 class Conv3d(nn.Conv3d):
-    """A convolution padded with zeros. Training, other precisions and the compiler keep PyTorch's choice of kernel."""
+    """An `nn.Conv3d` with zero padding that calls oneDNN directly for FP32 inference on a CPU.
+
+    With gradients, in other precisions and under `torch.compile`, PyTorch chooses the kernel as usual.
+    """
 
     def forward(self, input: Tensor) -> Tensor:
         is_plain = not (torch.is_grad_enabled() or torch.is_autocast_enabled("cpu") or torch.compiler.is_compiling())

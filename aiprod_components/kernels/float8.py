@@ -13,17 +13,20 @@ from torch import Tensor, nn
 
 from aiprod_components.kernels.fused import fused
 
-NARROW = torch.float8_e4m3fn
-MULTIPLY: Any = torch.ops.aten._scaled_mm
-LARGEST = torch.finfo(NARROW).max
+NARROW = torch.float8_e4m3fn  # the FP8 dtype
+MULTIPLY: Any = torch.ops.aten._scaled_mm  # PyTorch's FP8 matmul
+LARGEST = torch.finfo(NARROW).max  # the largest FP8 value, 448
 MIN_SIZE = 1e-12  # lower bound on a row's largest magnitude, so that a row of zeros has a scale too
 MULTIPLE = 16  # FP8 matmuls on a GPU need both dimensions of a weight to be multiples of this
 SPACING = torch.finfo(NARROW).eps  # distance between neighbouring FP8 values from 1 to 2
 SMALLEST_NORMAL = torch.finfo(NARROW).smallest_normal  # below this value, FP8 values are evenly spaced
-# The values to which a row's maximum may be scaled: the largest FP8 value for each of the eight mantissas.
+# A weight that was dequantized from an FP8 file should get its original FP8 values back. `find_scales` therefore
+# tries to scale each row's maximum to each of these values: the largest FP8 value for each of the eight mantissas.
 PEAKS = (448.0, 416.0, 384.0, 352.0, 320.0, 288.0, 256.0, 240.0)
-SAMPLE = 32  # how many values of a row are tested to tell whether it was FP8 before
-ON_GRID = 0.01  # relative distance within which a value counts as FP8; it and its row's maximum were both rounded to BF16
+SAMPLE = 32  # values of each row on which such a scale is tested
+# A scaled value counts as an FP8 value if it is within this relative distance of one. It is not exact, because the
+# value and its row's maximum were both rounded to BF16.
+ON_GRID = 0.01
 AT_ONCE = 2**20  # values quantized at a time, so that no whole weight is held in FP32
 
 
@@ -60,7 +63,7 @@ def find_scales(rows: Float[Tensor, "M K"]) -> tuple[Float[Tensor, "M 1"], Bool[
 
 
 def split_rows(rows: Float[Tensor, "M K"], *, numbers: int) -> list[slice]:
-    """Divide a matrix into runs of rows with about so many numbers."""
+    """Divide a matrix into slices of consecutive rows, each with about `numbers` values."""
     count = max(numbers // rows.shape[1], 1)
     return [slice(first, first + count) for first in range(0, len(rows), count)]
 
@@ -80,7 +83,7 @@ def round_stochastically(x: Tensor, *, seed: int) -> Tensor:
 
 @fused("triton_tokens", lambda noise, tokens: (noise(tokens, 5120),))
 def narrow(x: Float[Tensor, "M K"]) -> tuple[Tensor, Float[Tensor, "M 1"]]:
-    """Return the rows in float8, and the scale that gives each row its size back."""
+    """Quantize each row to FP8. Return the rows, and the scales that dequantize them."""
     scale = x.abs().amax(dim=1, keepdim=True).float().clamp(min=MIN_SIZE) / LARGEST
     return (x.float() / scale).to(NARROW), scale
 

@@ -12,6 +12,7 @@ def convolve_frames(x: Float[Tensor, "T H W C"], weight: Float[Tensor, "D C k h 
     """Apply a 3D convolution without a bias. `stride` applies to time only."""
     _, _, depth, height, width = weight.shape
     padding = (0, height // 2, width // 2)
+    # A kernel that spans a single frame is a 2D convolution.
     if depth == 1:
         return convolve_planes(x[::stride], weight[:, :, 0], padding=padding[1:])
     volume = x[None].movedim(-1, 1)

@@ -1,7 +1,7 @@
 """Make glibc's allocator keep the memory of freed tensors, so that the next tensors reuse it.
 
-By default it returns blocks of a few megabytes to the system, which must zero them page by page at their next use. That costs a quarter of
-the time in which the miniature decodes a video.
+By default, glibc returns freed blocks of a few megabytes to the operating system, which must zero them page by page
+when they are allocated again. That takes a quarter of the miniature model's decoding time.
 """
 
 import ctypes
@@ -11,8 +11,8 @@ MIB = 2**20
 # Values in bytes, by `mallopt` parameter number.
 SETTINGS = {
     -3: 32 * MIB,  # M_MMAP_THRESHOLD, at its highest: larger blocks are still returned
-    -2: 64 * MIB,  # M_TOP_PAD: the size of a thread's heap, so that an empty one is kept
-    -1: 256 * MIB,  # M_TRIM_THRESHOLD
+    -2: 64 * MIB,  # M_TOP_PAD: as large as a thread's heap, so that an empty heap is kept
+    -1: 256 * MIB,  # M_TRIM_THRESHOLD: free memory at the top of the heap is kept up to this size
 }
 
 

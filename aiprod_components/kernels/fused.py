@@ -28,13 +28,14 @@ Trial = Callable[[Noise, int], tuple[Any, ...]]  # builds a kernel's test argume
 
 WITH_TRITON = ("cuda",)  # device types on which Triton is used
 OLDEST_GPU = 7  # minimum compute capability, as in PyTorch's compiler; a GTX 1070 has 6.1
-TRIAL_TOKENS = 6
+TRIAL_TOKENS = 6  # tokens in the inputs of a check
 ROUNDINGS = 4  # tolerance of the check, in rounding errors of the dtype; the plain form also rounds between its operations
 MIN_TOLERANCE = 1e-5  # FP32 sums differ by about this much with the order of their terms
 
-# A hook for code that counts work on the meta device. It receives a call of a plain form, runs it, and counts it as one GPU kernel.
+# Set by a rehearsal, which counts work on the meta device. The hook receives a call of a plain form, runs it, and
+# counts it as one GPU kernel, as the Triton form would be.
 count_as_one: ContextVar[Callable[[partial[Any]], Any] | None] = ContextVar("count_as_one", default=None)
-_is_plain = ContextVar("is_plain", default=False)
+_is_plain = ContextVar("is_plain", default=False)  # True inside `plain_forms`, which turns the Triton kernels off
 
 
 class Kernel(Generic[P, R]):

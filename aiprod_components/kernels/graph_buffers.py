@@ -8,6 +8,7 @@ from weakref import WeakValueDictionary, ref
 import torch
 from torch import Tensor
 
+# The types of arguments that need no buffer: their values are fixed in the captured graph.
 CONSTANTS = (NoneType, bool, int, float, str, torch.dtype, torch.device)
 
 
@@ -16,10 +17,11 @@ class Buffer:
 
     def __init__(self, like: Tensor) -> None:
         self.tensor = like.new_empty_strided(like.shape, like.stride())
-        self._source: ref[Tensor] | None = None
-        self._readers: set[int] = set()
+        self._source: ref[Tensor] | None = None  # the tensor that `hold` last copied in
+        self._readers: set[int] = set()  # ids of the transformer blocks that have read that copy
 
     def fill(self, source: Tensor) -> None:
+        """Copy `source` into the buffer."""
         own = self.tensor
         if 0 in own.stride():  # an expanded dimension is stored once
             stored = tuple(slice(None if stride else 1) for stride in own.stride())
@@ -27,9 +29,11 @@ class Buffer:
         own.copy_(source)
 
     def hold(self, source: Tensor, *, reader: object) -> None:
-        """Copy `source` in, unless the buffer holds it already: all blocks of a forward pass get the same prompt and positions.
+        """Copy `source` into the buffer, unless it was already copied in this forward pass.
 
-        `reader` is the calling block. If it calls again, a new pass has begun, and the tensor may have been changed in place.
+        That saves copies, since all transformer blocks of a pass get the same prompt and positions. `reader` is the
+        calling block. If the same block calls again, a new pass has begun, and `source` may have been changed in
+        place.
         """
         if self._source is None or self._source() is not source or id(reader) in self._readers:
             self.fill(source)
@@ -38,13 +42,14 @@ class Buffer:
         self._readers.add(id(reader))
 
     def copy(self) -> Tensor:
+        """Return a new tensor with the buffer's values and strides."""
         made = Buffer(self.tensor)
         made.fill(self.tensor)
         return made.tensor
 
 
 class Buffers:
-    """The buffers of one network. Values are tensors and constants, in tuples, lists and dicts."""
+    """The buffers of one network. A `value` is a tensor or a constant, or any nesting of these in tuples, lists and dicts."""
 
     def __init__(self, device: torch.device) -> None:
         self._device = device
@@ -77,7 +82,10 @@ class Buffers:
         return self._map(value, lambda _: next(following))
 
     def form_of(self, value: Any) -> Hashable:
-        """Return all of a value but the numbers on the device. Raises TypeError for an object that may hide tensors."""
+        """Return a key that describes a value, except for the contents of its device tensors.
+
+        Raises TypeError for an object that may hide tensors.
+        """
         if isinstance(value, Tensor):
             if self._is_on_device(value):
                 return value.shape, value.stride(), value.dtype

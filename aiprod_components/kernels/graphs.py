@@ -29,12 +29,16 @@ log = logging.getLogger(__name__)
 
 P = ParamSpec("P")
 R = TypeVar("R")
-Arguments = tuple[tuple[Any, ...], dict[str, Any]]
-Replay = Callable[[], None]
+Arguments = tuple[tuple[Any, ...], dict[str, Any]]  # positional and keyword arguments
+Replay = Callable[[], None]  # replays a captured graph
 
 SHAPES = 16  # a network keeps graphs for at most this many shapes of block arguments
-IDLE_SHAPES = 4  # idle shapes that stay when a new one is added; each holds buffers, and each prompt length of H3 makes two
-IDLE_SECONDS = 60.0  # a shape must be unused this long before it is evicted, or alternating requests would capture in every pass
+# When a new shape is added, at most this many idle shapes are kept. Each holds buffers, and with MiniMax-H3 every new
+# prompt length adds two shapes.
+IDLE_SHAPES = 4
+# A shape counts as idle, and can be evicted, once it has been unused for this long. Otherwise, requests that take
+# turns would evict each other's graphs and capture them again in every pass.
+IDLE_SECONDS = 60.0
 PAUSE_SECONDS = 300.0  # graphs stay off for this long after running out of memory
 
 
@@ -47,6 +51,8 @@ class Pool(Protocol):
 
 
 class CudaPool:
+    """The `Pool` of a CUDA device: captures graphs on a side stream, and tracks the memory that they reserve."""
+
     def __init__(self, device: torch.device) -> None:
         self.nbytes = 0
         self._device = device
@@ -80,7 +86,8 @@ class CudaPool:
 
 POOLS: dict[str, Callable[[torch.device], Pool]] = {"cuda": CudaPool}  # by type of device
 
-# Whoever counts work on the meta device sets this. It gets the work that a GPU would replay, and does it.
+# Set by a rehearsal, which counts work on the meta device. The hook receives and runs the work that a GPU would
+# replay.
 count_as_replay: ContextVar[Callable[[Callable[[], Any]], Any] | None] = ContextVar("count_as_replay", default=None)
 _outside: ContextVar[Callable[[Callable[..., Any], Arguments], Any] | None] = ContextVar("outside", default=None)
 _setting = ContextVar[Hashable]("setting", default=None)

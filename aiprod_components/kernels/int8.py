@@ -14,7 +14,7 @@ from aiprod_components.kernels.quantized import QuantizedLinear
 
 
 def widen_int8(codes: Int8[Tensor, "M K"], scale: Float[Tensor, "M 1"], *, group: int | None, dtype: torch.dtype) -> Float[Tensor, "M K"]:
-    """Dequantize a weight to `dtype`. `group` is ConvRot's group size, or None without ConvRot."""
+    """Dequantize the INT8 values `codes` to `dtype`. `group` is ConvRot's group size, or None without ConvRot."""
     weight = codes.to(dtype)
     if group is not None:
         # Rotate before scaling: the integers and the matrix are exact in BF16, so only their sums are rounded.
@@ -25,6 +25,8 @@ def widen_int8(codes: Int8[Tensor, "M K"], scale: Float[Tensor, "M 1"], *, group
 
 def _hadamard(size: int, dtype: torch.dtype, device: torch.device) -> Float[Tensor, "G G"]:
     """Build ConvRot's orthogonal matrix. `size` is a power of 4."""
+    # The normalized 4 x 4 Hadamard matrix: -0.5 on the antidiagonal, and 0.5 elsewhere. Larger ones are its Kronecker
+    # powers.
     smallest = 0.5 - torch.eye(4, dtype=dtype, device=device).flip(0)
     matrix = smallest
     while len(matrix) < size:
@@ -32,7 +34,7 @@ def _hadamard(size: int, dtype: torch.dtype, device: torch.device) -> Float[Tens
     return matrix
 
 
-_cached_hadamard = cache(_hadamard)  # as a module buffer, it would be copied to the GPU once for each layer
+_cached_hadamard = cache(_hadamard)  # shared by all layers; a module buffer would be copied to the GPU for each layer
 
 
 class Int8Linear(QuantizedLinear):

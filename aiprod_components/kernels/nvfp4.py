@@ -1,7 +1,7 @@
 """Dequantize NVFP4 weights on any device, and provide the linear layer that computes with them.
 
-A value has four bits, and each block of 16 values in a row has an FP8 scale. One more scale belongs to the whole weight; here each row has
-a copy of it. AWQ adds a scale for each column.
+A value has four bits, and each block of 16 values in a row has an FP8 scale. The format has one more scale for the
+whole weight, which is stored here once per row. Weights quantized with AWQ also have a scale for each column.
 """
 
 from functools import cache
@@ -13,7 +13,7 @@ from torch import Tensor, nn
 
 from aiprod_components.kernels.quantized import QuantizedLinear
 
-BLOCK = 16
+BLOCK = 16  # values that share one FP8 scale
 MAGNITUDES = (0.0, 0.5, 1.0, 1.5, 2.0, 3.0, 4.0, 6.0)  # indexed by a code's lower three bits; the fourth is the sign
 
 
@@ -25,7 +25,7 @@ def widen_nvfp4(
     *,
     dtype: torch.dtype,
 ) -> Float[Tensor, "M K"]:
-    """Dequantize a weight to `dtype`. `block_scale` holds FP8 values as raw bytes."""
+    """Dequantize a weight to `dtype`. `codes` packs two 4-bit values per byte; `block_scale` holds FP8 values as raw bytes."""
     build = _pairs if torch.compiler.is_compiling() else _cached_pairs
     blocks = F.embedding(codes.int(), build(dtype, codes.device)).view(len(codes), -1, BLOCK)
     blocks.mul_((block_scale.view(torch.float8_e4m3fn).float() * scale)[:, :, None])
@@ -52,7 +52,8 @@ class Nvfp4Linear(QuantizedLinear):
         rows, columns = layer.weight.shape
         codes = torch.empty(rows, columns // 2, dtype=torch.uint8, device="meta")
         super().__init__(layer, codes=codes)
-        # A parameter, so that offloading moves it off the GPU. Raw bytes, so that no library takes FP8 for the network's dtype.
+        # `block_scale` is a parameter, so that offloading moves it off the GPU. It is stored as raw bytes, so that no
+        # library mistakes FP8 for the network's dtype.
         self.register_parameter("block_scale", nn.Parameter(codes.new_empty(rows, columns // BLOCK), requires_grad=False))
         self.register_buffer("column_scale", codes.new_empty(columns, dtype=torch.float32) if scales_columns else None)
 

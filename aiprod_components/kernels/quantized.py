@@ -12,7 +12,10 @@ class QuantizedLinear(nn.Linear):
     scale: Tensor
 
     def __init__(self, layer: nn.Linear, *, codes: Tensor) -> None:
-        """Take another layer's sizes and bias. Like `codes`, the scales are left on the meta device."""
+        """Take the sizes and the bias of `layer`. `codes` is an empty quantized weight on the meta device.
+
+        The scales are created on the meta device too. Both get their values when the checkpoint is loaded.
+        """
         nn.Module.__init__(self)
         self.in_features = layer.in_features
         self.out_features = layer.out_features

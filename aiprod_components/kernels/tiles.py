@@ -1,6 +1,8 @@
 """Reorder tokens into the tiles of Video Sparse Attention (VSA) for `block_attention`, and restore the order of its result.
 
-Each kernel passes over the tokens once.
+A tile is a small box of neighbouring video tokens, and is one block of the block-sparse attention. It has `KEYS`
+slots; a tile at the video's edge may leave some empty. VSA adds two results: the "exact" attention between tokens,
+and the "coarse" attention between the tiles' means. Each kernel here passes over the tokens once.
 """
 
 from typing import Any
@@ -13,12 +15,13 @@ from aiprod_components.kernels.block_attention import HEAD, KEYS, Heads
 from aiprod_components.kernels.fused import Noise, fused
 
 Tiled = Float[Tensor, "B P H D"]  # tokens in tile order, with `KEYS` slots for each tile
-TileMeans = Float[Tensor, "B H M D"]
+TileMeans = Float[Tensor, "B H M D"]  # batch x heads x tiles x head width
 
 TRIAL_SIZES = (KEYS, 4, 9)  # tokens in each tile of the trial inputs
 
 
-# Trials build the inputs on which the Triton kernels are checked. As in `block_attention`, `tokens` sets the batch size.
+# The `_*_trial` functions build the arguments on which the Triton kernels are checked (see `fused.py`). They have 3
+# heads, and shuffle the tokens by taking every fifth index. As in `block_attention`, `tokens` sets the batch size.
 def _gathering_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
     x = noise(tokens, sum(TRIAL_SIZES), 3, HEAD)
     members = 5 * torch.arange(KEYS * len(TRIAL_SIZES), device=x.device) % x.shape[1]

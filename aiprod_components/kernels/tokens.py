@@ -1,9 +1,11 @@
 """Fuse the norms, gates and rotations between the matmuls of Wan, LTX-2 and H3 blocks, each sequence into one FP32 kernel.
 
-A gate, shift or scale has the shape batch x groups x width. A group is a run of tokens with one noise level; all are equally long.
-Alternatively, `groups` gives each token's group index, and the whole batch shares the groups.
+A gate, shift or scale has the shape batch x groups x width. A group is a run of consecutive tokens with one noise
+level, and all groups are equally long. Alternatively, `groups` gives each token's group index, and the whole batch
+shares the groups.
 
-The `_*_trial` functions build the inputs on which each Triton kernel is checked against its PyTorch form (see `fused.py`).
+The `_*_trial` functions build the inputs on which each Triton kernel is checked against its PyTorch form (see
+`fused.py`). In them, `noise(*shape)` returns a random tensor.
 """
 
 from functools import partial
@@ -16,12 +18,13 @@ from torch import Tensor
 
 from aiprod_components.kernels.fused import Noise, fused
 
-Tokens = Float[Tensor, "B N W"]
-ByGroup = Float[Tensor, "#B _ W"]
-Groups = Int[Tensor, " N"]
+Tokens = Float[Tensor, "B N W"]  # batch x tokens x width
+ByGroup = Float[Tensor, "#B _ W"]  # batch (or 1) x groups x width
+Groups = Int[Tensor, " N"]  # each token's group index
 
-TRITON = "triton_tokens"
-HEADS = 12  # sizes of the trial inputs, as in Wan 1.3B
+TRITON = "triton_tokens"  # the module that has the Triton kernels
+# The head count, head width and token width of the trial inputs, as in Wan 1.3B.
+HEADS = 12
 HEAD = 128
 WIDTH = HEADS * HEAD
 
@@ -58,6 +61,7 @@ def _add_norm_trial(kind: Any, noise: Noise, tokens: int) -> tuple[Any, ...]:
 
 
 def _numbered_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
+    """Return arguments for `add_and_normalize` in which `groups` assigns the tokens to three groups."""
     x, update, _ = _add_trial(noise, tokens)
     gate, shift, scale = noise(1, 3, 3, WIDTH).unbind(dim=2)
     groups = torch.arange(tokens, device=x.device) % 3

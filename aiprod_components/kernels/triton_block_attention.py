@@ -1,5 +1,5 @@
 """Implement `block_attention.py` in Triton. One program computes one block of queries of one head, with an online softmax in FP32."""
-# Triton gives the parameters their types.
+# Triton infers the types of a kernel's parameters.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
 # ruff: noqa: N803
 
@@ -14,9 +14,12 @@ from torch import Tensor
 from aiprod_components.kernels.block_attention import KEYS
 
 MIN_WIDTH = 16  # the smallest dimension that Triton's matmul accepts
-QUERIES_OF_A_WARP = 16
+QUERIES_OF_A_WARP = 16  # queries per warp; a program gets as many warps as its query block needs
 
 
+# `q`, `k`, `v` and `out` are batch x `tokens` x `heads` x `WIDTH`. There are `blocks` query blocks of `QUERIES`
+# tokens. For each, `chosen` has the indices of `count` key blocks. A key block has room for `KEYS` keys, and `sizes`
+# says how many it has. `PADDED` is the head width, rounded up to a size that Triton's matmul accepts.
 @triton.jit(do_not_specialize=["tokens", "heads", "blocks", "count"])
 def _attend_blocks(
     q,
@@ -39,21 +42,25 @@ def _attend_blocks(
     program = tl.program_id(0).to(tl.int64)  # indexes (batch row, head, query block), in the order of `chosen`
     first_query = program % blocks * QUERIES
     head = program // blocks % heads
+    # The offset of this batch row's first token in this head, and the distance between two tokens.
     start = (program // blocks // heads * tokens * heads + head) * WIDTH
     stride = heads * WIDTH
-    at = tl.arange(0, PADDED)[None, :]
+    at = tl.arange(0, PADDED)[None, :]  # channel indices
     query = tl.arange(0, QUERIES)[:, None]
     key = tl.arange(0, KEYS)
 
+    # The offsets of this program's queries, and the mask of those that exist.
     own = start + first_query * stride + (query * stride + at)
     is_own = (first_query + query < tokens) & (at < WIDTH)
     queries = tl.load(q + own, mask=is_own, other=0.0)
+    # The online softmax keeps, for each query: the highest score so far, the sum of weights, and the weighted values.
     highest = tl.full([QUERIES], float("-inf"), tl.float32)
     total = tl.zeros([QUERIES], tl.float32)
     attended = tl.zeros([QUERIES, PADDED], tl.float32)
     for number in range(count):
         block = tl.load(chosen + program * count + number)
         is_key = key < tl.load(sizes + block)
+        # The offsets of this block's keys and values, and the mask of those that exist.
         seen = start + block * KEYS * stride + (key[:, None] * stride + at)
         is_seen = is_key[:, None] & (at < WIDTH)
         keys = tl.load(k + seen, mask=is_seen, other=0.0)
@@ -61,7 +68,7 @@ def _attend_blocks(
         scores = tl.where(is_key[None, :], scores, float("-inf"))
         raised = tl.maximum(highest, tl.max(scores, axis=1))
         weights = tl.exp2(scores - raised[:, None])
-        fading = tl.exp2(highest - raised)
+        fading = tl.exp2(highest - raised)  # rescales the earlier sums to the new highest score
         values = tl.load(v + seen, mask=is_seen, other=0.0)
         attended = tl.dot(weights.to(values.dtype), values, attended * fading[:, None], input_precision=PRECISION)
         total = total * fading + tl.sum(weights, axis=1)

@@ -2,7 +2,7 @@
 
 Only a model's widths are compile-time constants, so a new video size needs no recompilation.
 """
-# Triton gives the parameters their types, and its constants capitals.
+# Triton infers the types of a kernel's parameters, and by its convention compile-time constants are in capitals.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
 # pyright: reportArgumentType=false, reportGeneralTypeIssues=false
 # ruff: noqa: N803
@@ -18,10 +18,12 @@ from torch import Tensor
 from aiprod_components.kernels.tokens import Norm
 from aiprod_components.kernels.triton_tokens import add_and_normalize, group_arguments, load_float32
 
-LAYER_EPSILON = 1e-5
+LAYER_EPSILON = 1e-5  # the default of `F.layer_norm`
 RMS_EPSILON = torch.finfo(torch.float32).eps
 
 
+# `gate` has one row for each group of `gate_tokens` consecutive tokens; its rows are `gate_step` values apart.
+# `BLOCK` is the token width `WIDTH`, rounded up to a power of 2. `inside` masks the excess, and `at` has the offsets.
 @triton.jit(do_not_specialize=["gate_tokens"])
 def _ended(x, h, update, out, gate, gate_step, gate_tokens, weight, WIDTH: tl.constexpr, BLOCK: tl.constexpr):
     """Compute the end of a block: `h + gate * update + weight * x`."""
@@ -33,6 +35,8 @@ def _ended(x, h, update, out, gate, gate_step, gate_tokens, weight, WIDTH: tl.co
     tl.store(out + at, load_float32(h + at, inside) + added + weight * load_float32(x + at, inside), mask=inside)
 
 
+# A token has `PARTS` tensors (2 for queries and keys together, else 1) of `HEADS` heads, and tokens are `token_step`
+# values apart. `HALF` is half a head's width. A `*_BLOCK` is a size rounded up to a power of 2.
 @triton.jit
 def _normed_heads(
     x,

@@ -1,5 +1,5 @@
 """Implement the tile reordering of `tiles.py` in Triton. One program computes a slice of one tile's or token's channels, in FP32."""
-# Triton gives the parameters their types, and its constants capitals.
+# Triton infers the types of a kernel's parameters, and by its convention compile-time constants are in capitals.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
 # ruff: noqa: N803
 
@@ -12,10 +12,12 @@ from torch import Tensor
 
 from aiprod_components.kernels.block_attention import KEYS
 
-TILE_CHANNELS = 128  # channels that one program computes
-TOKEN_CHANNELS = 1024
+TILE_CHANNELS = 128  # channels that one program of `_gather_tiles` computes
+TOKEN_CHANNELS = 1024  # channels that one program of `_add_coarse` computes
 
 
+# There are `count` tiles of `KEYS` slots. `members` has the token index for each slot, and `sizes` the number of used
+# slots in each tile. `row_step` and `token_step` are the strides of `x` between batch rows and between tokens.
 @triton.jit(do_not_specialize=["count"])
 def _gather_tiles(x, row_step, token_step, members, sizes, tiles, means, count, width, KEYS: tl.constexpr, CHANNELS: tl.constexpr):
     """Copy a tile's tokens into its slots, and store their mean."""
@@ -32,6 +34,8 @@ def _gather_tiles(x, row_step, token_step, members, sizes, tiles, means, count, 
     tl.store(means + program * width + channels, tl.sum(values.to(tl.float32), axis=0) / size.to(tl.float32), mask=inside)
 
 
+# `exact` is the attention between tokens, in tile order, and `coarse` the attention between the tiles' means. `slots`
+# has each token's position in tile order. `row_step` and `token_step` are the strides of `gate`.
 @triton.jit(do_not_specialize=["tokens", "count"])
 def _add_coarse(exact, coarse, gate, row_step, token_step, slots, out, tokens, count, width, KEYS: tl.constexpr, CHANNELS: tl.constexpr):
     """Add its tile's gated coarse result to a token's exact result."""
@@ -70,7 +74,10 @@ def add_coarse(exact: Tensor, coarse: Tensor, gate: Tensor, slots: Tensor) -> Te
 
 
 def _with_steps(x: Tensor) -> tuple[Tensor, int, int]:
-    """Return tokens with the steps between their rows and between them. Those that ranks have exchanged lie apart, and are not copied."""
+    """Return `x` with its heads flattened, its batch stride and its token stride.
+
+    Tokens that ranks have exchanged are not contiguous. Passing the strides saves copying them.
+    """
     x = x.flatten(2)
     x = x if x.stride(2) == 1 else x.contiguous()
     return x, x.stride(0), x.stride(1)

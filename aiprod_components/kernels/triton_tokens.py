@@ -2,7 +2,7 @@
 
 Only a model's widths are compile-time constants, so a new video size needs no recompilation.
 """
-# Triton gives the parameters their types, and its constants capitals.
+# Triton infers the types of a kernel's parameters, and by its convention compile-time constants are in capitals.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
 # pyright: reportArgumentType=false, reportGeneralTypeIssues=false
 # ruff: noqa: N803
@@ -20,6 +20,7 @@ from aiprod_components.kernels.tokens import Angles, Norm
 PER_WARP = 1024  # values that one warp handles, so that a token stays in registers
 
 
+# Loads values as FP32. Positions where the mask `inside` is False read as 0.
 @triton.jit
 def load_float32(pointers, inside):
     return tl.load(pointers, mask=inside, other=0.0).to(tl.float32)
@@ -31,6 +32,10 @@ def _group_of(token, groups, group_tokens):
     return token // group_tokens if groups is None else tl.load(groups + token)
 
 
+# The outputs are `total` (the sum) and `normal` (the normalized sum). `gate`, `shift` and `scale` have one row for
+# each group of tokens with the same noise level: `*_step` is the stride between rows, and `*_tokens` the number of
+# tokens in a group. Alternatively, `groups` has each token's group index. `KIND` is "layer", "rms" or "none". `BLOCK`
+# is the token width `WIDTH`, rounded up to a power of 2.
 @triton.jit(do_not_specialize=["gate_tokens", "shift_tokens", "scale_tokens"])
 def _add_and_normalize(
     x,

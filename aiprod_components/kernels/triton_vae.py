@@ -1,5 +1,5 @@
 """Implement the fused operations of `vae.py` in Triton. One program computes all channels of several pixels, in FP32."""
-# Triton gives the parameters their types.
+# Triton infers the types of a kernel's parameters.
 # pyright: reportMissingParameterType=false, reportUnknownParameterType=false, reportUntypedFunctionDecorator=false
 # ruff: noqa: N803
 
@@ -14,6 +14,10 @@ from aiprod_components.kernels.vae import MIN_NORM
 NUMBERS = 2048  # values that one program computes
 
 
+# All frames are flattened to rows of `WIDTH` channels, one row per pixel. `x` has `new_rows` rows. `past`, the frames
+# that a causal convolution has cached, has `past_rows`. The outputs are `joined` and `next_past`. `gamma` is the
+# norm's weight, `scale` is sqrt(WIDTH), and `minimum` is the norm's lower bound. A program computes `ROWS` rows, each
+# padded to `BLOCK` channels.
 @triton.jit(do_not_specialize=["new_rows", "past_rows"])
 def _activate_frames(
     x,

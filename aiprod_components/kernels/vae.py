@@ -14,7 +14,7 @@ from torch import Tensor
 from aiprod_components.kernels.fused import Noise, fused
 
 MIN_NORM = 1e-12  # lower bound of the norm, as in `F.normalize`
-TRIAL_WIDTH = 96
+TRIAL_WIDTH = 96  # channels of the trial inputs, which have 4 new and 2 past frames of `tokens` x 3 pixels
 
 
 def _activation_trial(noise: Noise, tokens: int) -> tuple[Tensor, ...]:
@@ -29,7 +29,11 @@ def _shortcut_trial(noise: Noise, tokens: int) -> tuple[Tensor, ...]:
 def activate_frames(
     x: Float[Tensor, "T H W C"], bias: Float[Tensor, "C"], gamma: Float[Tensor, "C"], past: Float[Tensor, "P H W C"]
 ) -> tuple[Float[Tensor, "J H W C"], Float[Tensor, "P H W C"]]:
-    """Append SiLU of the RMS norm of `x + bias` to the past frames. Return all frames, and a copy of the last ones as the next past."""
+    """Compute SiLU(RMSNorm(x + bias)), and append it to `past`, the frames that the next causal convolution has cached.
+
+    Return the joined frames, and a copy of their last frames, which is `past` in the next call. `gamma` is the norm's
+    weight.
+    """
     joined = x.new_empty(len(past) + len(x), *x.shape[1:])
     joined[: len(past)] = past
     new = joined[len(past) :]
