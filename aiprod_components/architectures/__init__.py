@@ -33,18 +33,26 @@ from aiprod_components.models.tensor_file import TensorFile, copy_errors
 from aiprod_components.models.tiny_decoder_file import ENDINGS, SAFETENSORS
 from aiprod_components.stages import stages_of
 
-FOLDERS = ("remote", "aiprod", "ltx2", "modular", "diffusers")  # in order: the first architecture that claims a model serves it
+# The subpackages, in the order in which they are asked: the first architecture that recognizes a model serves it.
+FOLDERS = ("remote", "aiprod", "ltx2", "modular", "diffusers")
 ARCHITECTURES: dict[str, Architecture[Family]] = {name: import_module(f"{__name__}.{name}").ARCHITECTURE for name in FOLDERS}
-FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}  # built-in model names
-ADDED = "AIPROD_ARCHITECTURE"  # environment variable that names one more architecture record, which has no options of its own
+# The architecture of each built-in model name.
+FAMILIES = {name: architecture for architecture in ARCHITECTURES.values() for name in architecture.names}
+# An environment variable that names one more `Architecture` record to load. That architecture has no options of its
+# own.
+ADDED = "AIPROD_ARCHITECTURE"
 
-NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
-ON_THE_HUB = (  # the args whose values may name something on the Hugging Face Hub
+NAME = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")  # a valid model name
+# The config args whose values may name something on the Hugging Face Hub: some of the args that all models accept
+# (`EXTRAS`), and some options of each architecture.
+ON_THE_HUB = (
     *(key for key in EXTRAS if key not in ("watermark", "flow_estimator", *ACCELERATION_ARGS, *LORA_BUDGETS, *ENCODING_ARGS)),
     *(key for each in ARCHITECTURES.values() for key in each.options.on_the_hub),
 )
 RESERVED = ("api",)  # names that no model may take: `api` is the API's Serve application
-LARGE_CACHE = 0.5  # warn of a `cache` threshold above this; the miniature loses quality from 0.2, other models may tolerate more
+# A `cache` threshold above this value gets a warning. The miniature loses quality from 0.2; other models may tolerate
+# more.
+LARGE_CACHE = 0.5
 
 
 def make_family(name: str, **args: Any) -> Family:
@@ -59,6 +67,7 @@ def make_family(name: str, **args: Any) -> Family:
     weights = given.get("weights")
     with nullcontext() if weights is None else copy_errors(Path(weights)):
         family = architecture.make.load()(name, weights, options)
+    # `absent_fields` has an error message for each request field that the model does not support.
     if "loras" in given and (way_out := family.absent_fields.get("loras")):
         raise ConfigError(f"model {way_out}")
     if "reward" in given and "reward" not in architecture.stages:

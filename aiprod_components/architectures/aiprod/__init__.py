@@ -10,11 +10,13 @@ from aiprod_components.families.architecture import SAMPLED, Architecture, Lazy,
 from aiprod_components.families.base import Family
 from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER, REWARD
 
+# The upsampler networks: twice the size, twice the frame rate, and 3/2, 3/4 and 4 times the size.
 UPSAMPLERS = ("upsampler", "temporal_upsampler", "upsampler_3_2", "upsampler_3_4", "upsampler_4_1")
 
 ARCHITECTURE = Architecture[Family](
     name="aiprod",
     names=("miniature", "aiprod"),
+    # Whether this architecture serves the model that these config args describe.
     claims=lambda args: "weights" in args and holds_aiprod(args["weights"]),
     default_name=default_name,
     options=BackboneOptions,
@@ -33,6 +35,7 @@ ARCHITECTURE = Architecture[Family](
         "optical_flow": OPTICAL_FLOW,
     },
     pipelines=SAMPLED,
+    # Builds the family without weights, for rehearsals.
     outline=Lazy(f"{__name__}.family:outline"),
     training=Lazy(f"{__name__}.training:TRAINING"),
     warnings=Lazy(f"{__name__}.warnings:warn_of_request"),

@@ -10,7 +10,10 @@ from aiprod_components.values import VideoShape
 
 
 class AudioEncoder(BaseAudioEncoder):
+    """The audio encoder stage: turns stereo samples into a spectrogram, and encodes that with the audio VAE."""
+
     def _seconds_of(self, video: VideoShape) -> float:
+        """Return the duration that the audio latents of a video cover."""
         return self._grid.audio_tokens_of(video) / self._vae.config.latent_rate
 
     def _encode(self, samples: Float[Tensor, "2 N"], video: VideoShape) -> Float[Tensor, "1 A L F"]:
@@ -18,5 +21,7 @@ class AudioEncoder(BaseAudioEncoder):
 
 
 class AudioDecoder(BaseAudioDecoder):
+    """The audio decoder stage: the audio VAE decodes latents to a spectrogram, and the vocoder turns that into a waveform."""
+
     def _decode(self, audio: Float[Tensor, "1 A L F"]) -> Waveform:
         return Waveform(self._vocoder(self._vae.decode(audio.to(self._device))).cpu(), self._vocoder.config.sample_rate)

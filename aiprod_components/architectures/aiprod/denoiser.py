@@ -1,8 +1,8 @@
 """Run the sampler steps of AIPROD v2's denoiser (stage 1) and refiner (stage 2).
 
-In each step, the video and audio samplers ask for velocities. Each query becomes one batch row per guidance pass, all rows go through the
-networks together, and guidance combines the predictions. Requests of the same shape can be batched: LoRAs that all of them use are fused
-into the weights, and the others are applied unfused to their own rows.
+In each step, the video and audio samplers need predicted velocities. Each guidance pass becomes one batch row, all
+rows go through the networks together, and guidance combines the predictions. Requests of the same shape can be
+batched: LoRAs that all of them use are fused into the weights, and the others are applied unfused to their own rows.
 """
 
 from collections.abc import Hashable, Sequence
@@ -38,21 +38,26 @@ from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 from aiprod_components.values import VideoShape
 
-PREVIEW_FRAMES = 9
+PREVIEW_FRAMES = 9  # max frames in a preview
 
 
 class FlowStage(PreparesSampling):
-    """Samples video latents with the backbone named `component`, and audio latents too if an audio network is named."""
+    """The flow-matching sampler that the denoiser and the refiner share.
+
+    `component` names the video network (the backbone) to load. With an `audio_network`, audio latents are sampled
+    too.
+    """
 
     def __init__(self, family: AiprodFamily, *, component: str, audio_network: str | None = None, device: torch.device) -> None:
-        fuser = load_backbone(family, component, device=device)
+        fuser = load_backbone(family, component, device=device)  # holds the network, and fuses LoRAs into it
         self._family, self._device = family, device
         self._audio = None if audio_network is None or not family.makes_audio else load_audio_stream(family, audio_network, device=device)
         backbone = cast(HybridBackbone, fuser.model)
         self._patch = backbone.config.patch
-        self._token_bytes = count_token_bytes([backbone])
+        self._token_bytes = count_token_bytes([backbone])  # for estimates of working memory
         self._network = FlowNetwork(backbone, self._audio, grid=family.grid, device=device)
         self._loras = StageLoras(family, fuser)
+        # Previews come from the tiny decoder if the model has one, and otherwise from its preview network.
         self._tiny = load_tiny_decoder(family, device=device)
         self._preview = load_shared(family, component, "preview", device=device) if family.has("preview") else None
 
@@ -63,6 +68,7 @@ class FlowStage(PreparesSampling):
         return choose_draft(self, asked, progress) if isinstance(asked, ChooseDraft) else run_steps(self, call, progress)
 
     def _draw(self, call: Denoise | Refine) -> Tensor:
+        """Draw a call's initial noise."""
         return first_noise(call, grid=self._family.grid)
 
     def start(self, call: Denoise | DenoiseAudio | Refine | PreparedSampling) -> FlowState:
@@ -71,6 +77,7 @@ class FlowStage(PreparesSampling):
         state = start_flow(
             prepared.call, grid=self._family.grid, audio_config=audio, noise=prepared.drawn, patch=self._patch, device=self._device
         )
+        # With the option `reference`, tokens are not grouped by noise level: each is modulated separately.
         return replace(state, group=1) if self._family.options.reference else state
 
     def kind(self, state: FlowState) -> Hashable:

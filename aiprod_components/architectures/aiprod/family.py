@@ -31,12 +31,15 @@ if TYPE_CHECKING:
     from aiprod_components.models.checkpoint import Layers
 
 MINIATURE = "miniature"
-BACKBONE_IN_FLOAT8 = 0.52  # size in FP8 as a fraction of the size in BF16, for the full-size model; layers outside the blocks stay FP32
+# The full-size backbone's size in FP8, as a fraction of its size in BF16. Layers outside the blocks stay in FP32.
+BACKBONE_IN_FLOAT8 = 0.52
 TOKENIZER_ENDINGS = (".json", ".model", ".txt")  # extensions of a tokenizer's files; its folder may also hold weights, such as mT5's
 
 
 @dataclass(frozen=True, kw_only=True)
 class AiprodFamily(Family):
+    """An AIPROD v2 model. `components` has, for each network's name, its config class and the config for random weights."""
+
     architecture = ARCHITECTURE
 
     options: BackboneOptions
@@ -46,29 +49,38 @@ class AiprodFamily(Family):
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
+        """The request fields that this model does not support, each with its error message."""
         return {"modality_direction": f"in {self.name} only one of sound and pictures follows the other; leave it out"}
 
     @property
     def float8_fractions(self) -> Mapping[str, float]:
+        """The size of each stage's weights in FP8, as a fraction of their size in BF16."""
         return dict.fromkeys(("denoiser", "refiner"), BACKBONE_IN_FLOAT8)
 
     @property
     def tiny_latents(self) -> TinyLatents:
+        """The latent format that a tiny decoder for this model must accept."""
         return TinyLatents(self.grid)
 
     @property
     def lora_family(self) -> str:
+        """The family name that LoRAs for this model carry."""
         return MINIATURE if self.is_miniature else FAMILY
 
     @cached_property
     def lora_keys(self) -> tuple[str, ...]:
-        """Identify a trained model by its denoiser's weights alone: another model of the same name has different latents."""
+        """The keys by which a LoRA is matched to this model.
+
+        A trained model is identified only by a hash of its denoiser's weights, because another model of the same name
+        has different latents.
+        """
         denoiser = self.weights and self.weights / "denoiser.safetensors"
         if self.is_miniature or denoiser is None or not denoiser.is_file():
             return super().lora_keys
         return (key_of_weights(sample_of_file(denoiser)),)
 
     def shipped_magnitudes(self, call: Denoise | Sample) -> tuple[Magnitudes, ...]:
+        """Return the MagCache calibration tables that come with the model."""
         return shipped_tables(SHIPPED_WEIGHTS.with_name("magnitudes.json")) if self.weights == SHIPPED_WEIGHTS else self.own_magnitudes
 
     def without_reward(self) -> Family:

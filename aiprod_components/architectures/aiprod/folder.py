@@ -16,15 +16,18 @@ from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, rea
 from aiprod_components.models.tiny_decoder_file import OWN_FILE
 from aiprod_components.values import VideoShape
 
+# What is shown as the licence of a model that a user has trained.
 OWN_LICENCE = "set by whoever trained it; see README.md in its folder"
 UPSCALE = 2  # the final video's height and width, divided by those of stage 1
-LONGEST = 5  # the frame limit of a video is at least this many times the frames of one chunk
+LONGEST = 5  # the frame limit always allows a video this many times as long as the model's default clip
 
 
 def fetch_weights(weights: str) -> Path:
     """Return the local folder of the weights, downloading it first if they are on the hub. Raises CheckpointError."""
     if (name := find_name(weights)) is None:
         return Path(weights)
+    # `name.sizes` lists the repository's files. A model with a `model.json` may also have LoRAs and a tokenizer in
+    # subfolders, and a README.
     if MODEL_FILE in name.sizes:
         patterns = (*LORA_FILES, *TOKENIZER_FILES)
         below = [file for file in name.sizes if file.count("/") == 1]
@@ -36,7 +39,7 @@ def fetch_weights(weights: str) -> Path:
 def with_folder(family: AiprodFamily, folder: Path) -> AiprodFamily:
     """Return the family updated from the files in a model folder. Raises CheckpointError for a damaged `model.json`."""
     family = _with_sizes(replace(family, weights=folder), folder)
-    if (folder / OWN_FILE).is_file():
+    if (folder / OWN_FILE).is_file():  # the model has a tiny decoder of its own
         family = replace(family, tiny_decoder=folder / OWN_FILE)
     if (model := ModelFile.read(folder)) is None:
         return family
@@ -45,6 +48,7 @@ def with_folder(family: AiprodFamily, folder: Path) -> AiprodFamily:
         family.grid.check(video, space_multiple=UPSCALE * family.grid.space)
     except InvalidRequestError as error:
         raise damaged(folder, f"video.{error.message}") from error
+    # The size at which stage 1 generates.
     draft = replace(video, height=video.height // UPSCALE, width=video.width // UPSCALE)
     return replace(
         family,

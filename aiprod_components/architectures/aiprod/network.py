@@ -27,23 +27,27 @@ from aiprod_components.stages.guided_step import Predicted
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.values import LatentGrid, VideoShape
 
-SIDE = 64.0  # pixels; audio without video is generated as if it belonged to a stage 1 video of this size
+# The networks are conditioned on the video's size. Audio without a video is given this height and width, in pixels.
+SIDE = 64.0
 
-LorasOf = Callable[[Sequence[int]], AbstractContextManager[None]]  # given row numbers, applies their LoRAs to a batch of just those rows
+# Takes row numbers, and returns a context in which a batch of just those rows is computed with each row's LoRAs.
+LorasOf = Callable[[Sequence[int]], AbstractContextManager[None]]
 
 
 class Row(NamedTuple):
     """One guidance pass of one request: its video latents, its audio latents, or both, with their noise levels."""
 
-    pictures: Query | None
-    sound: Query | None
-    guides: GuideTokens
-    embeds: Float[Tensor, "1 S E"]
-    mask: Bool[Tensor, "1 S"]
+    pictures: Query | None  # the video latents and their noise levels
+    sound: Query | None  # the audio latents and their noise levels
+    guides: GuideTokens  # extra tokens that condition the video
+    embeds: Float[Tensor, "1 S E"]  # the prompt embeddings
+    mask: Bool[Tensor, "1 S"]  # which prompt tokens are not padding
     skipped_blocks: tuple[int, ...] = ()  # attention blocks whose self-attention is skipped
     is_joined: bool = True  # whether video and audio attend to each other
     loras: tuple[LoraUse, ...] = ()
-    computed: Computed | None = None  # the cached result of an earlier pass of this kind; if the block cache is off, it replaces this pass
+    # The cached result of this guidance pass in an earlier step. With the option `cache`, the block cache decides
+    # whether to reuse it. Without the option, it is set only if this pass is to be skipped.
+    computed: Computed | None = None
     group: int = 1  # how many consecutive video tokens share a noise level
     remembers: bool = False  # whether to cache this pass, because the next step skips it
 
@@ -63,6 +67,7 @@ class FlowNetwork:
             return [Predicted(None, part) for part in _audios(self._audio.sound(audio, context))]
         if self._audio is None or audio is None:
             return [Predicted(part, None) for part in _clips(self._backbone(images, context, block_mask), images.grid)]
+        # Video and audio together: the audio network runs the backbone's blocks alongside its own.
         velocities = self._audio(self._backbone, images, audio, context, block_mask, self._joined(rows), _hears(rows))
         return [Predicted(*parts) for parts in zip(_clips(velocities.pictures, images.grid), _audios(velocities.sound), strict=True)]
 

@@ -19,6 +19,7 @@ from aiprod_components.families.options import (
 )
 from aiprod_components.kernels.attention_backends import ATTENTION, ATTENTIONS, check_precision
 
+# The descriptions of the options `precision` and `reference` in the config reference.
 PRECISION = (
     "Of the blocks: float32, bfloat16 or float8. auto is bfloat16 for `aiprod` on a CUDA GPU that multiplies it, and else float32. "
     "float8 stores their weights in FP8, and computes in bfloat16 on such a GPU, and else in float32."
@@ -50,11 +51,13 @@ class BackboneOptions(Options):
         check_cuda_graphs(self.cuda_graphs, compiles=self.compile)
 
     def savings(self) -> list[Saving]:
+        """Return the changes of options that would save GPU memory, and the stages that each affects."""
         if self.precision == FLOAT8 or self.compile:
             return []
         return [Saving("precision", FLOAT8, ("denoiser", "refiner"))]
 
     def error_without_bfloat16(self, gpu: str) -> str | None:
+        """Return the error message for a GPU without BF16, or None if these options do not need BF16."""
         if self.precision != "bfloat16":
             return None
         return word_lack_of_bfloat16(self.precision, gpu, way_out="leave precision out")

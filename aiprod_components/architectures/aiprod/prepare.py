@@ -19,6 +19,7 @@ RECOMPILE_LIMIT = 64  # recompilation limit of a block; beyond PyTorch's default
 
 def read_backbone(family: AiprodFamily, name: str, *, device: torch.device) -> HybridBackbone:
     """Load a backbone into RAM, prepared for `device`. For BF16, layers are cast while they are read."""
+    # `narrowed` selects the layers to cast to BF16: the blocks' linear layers and convolutions (`_products`).
     is_narrowed = dtype_of_blocks(family.options, device) == torch.bfloat16
     backbone = family.load(name, narrowed=_products if is_narrowed else None)
     return prepare_backbone(cast(HybridBackbone, backbone), family.options, device=device)
@@ -34,7 +35,8 @@ def prepare_backbone(backbone: HybridBackbone, options: BackboneOptions, *, devi
         check_float8(options.precision, device)
         _store_in_float8(blocks)
     if dtype == torch.bfloat16:
-        # Autocast would keep the weights in FP32 and round the positions. Here, norms and the residual stream stay FP32.
+        # Hooks cast the inputs of these layers to BF16, so that norms and the residual stream stay in FP32. Autocast
+        # is not used: it would keep the weights in FP32, and round the token positions.
         for layer in _products(backbone):
             layer.register_forward_pre_hook(_narrow_input)
         for layer in blocks.modules():
@@ -60,6 +62,7 @@ def _blocks(backbone: HybridBackbone) -> nn.ModuleList:
 
 
 def _products(backbone: HybridBackbone) -> list[nn.Module]:
+    """Return the layers of the blocks that compute matrix products: linear layers and convolutions."""
     return [layer for layer in _blocks(backbone).modules() if isinstance(layer, nn.Linear | nn.Conv3d)]
 
 

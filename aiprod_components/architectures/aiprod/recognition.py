@@ -11,18 +11,18 @@ from aiprod_components.families.model_file import FAMILY, MODEL_FILE
 from aiprod_components.hub.catalogue import CATALOGUE, short_name
 from aiprod_components.hub.repositories import find_name, is_named
 
-DENOISER_CONFIG = "denoiser.json"
+DENOISER_CONFIG = "denoiser.json"  # marks an AIPROD v2 model, as `model.json` (`MODEL_FILE`) does
 OF_DIFFUSERS = {INDEX, MODULAR_INDEX}  # index files that mark a diffusers model
 
 
 def holds_aiprod(weights: str) -> bool:
-    """Return whether the weights are AIPROD v2's. Fetches no file. Raises CheckpointError."""
+    """Return whether `weights`, a folder or a name on the hub, is an AIPROD v2 model. Downloads no file. Raises CheckpointError."""
     marks = _find_marks(weights)
     return bool(marks) and marks.isdisjoint(OF_DIFFUSERS)
 
 
 def default_name(weights: str) -> str | None:
-    """Return the name of a model that `aiprod train --new-model` made, else None."""
+    """Return the default family name if `aiprod train --new-model` made these weights, else None."""
     return FAMILY if MODEL_FILE in _find_marks(weights) else None
 
 
@@ -38,10 +38,11 @@ def _find_marks(weights: str) -> set[str]:
     """Return which of the marker files, whose names reveal a model's layout, the weights contain."""
     if weights == RANDOM:
         return set()
+    # The models of the built-in catalogue are all in diffusers' layout. A name may end in `@REVISION`.
     is_listed = weights.partition("@")[0] in CATALOGUE or short_name(weights)
     if is_listed and is_named(weights):
         return {INDEX}  # known without asking the hub
     marks = {MODEL_FILE, DENOISER_CONFIG, *OF_DIFFUSERS}
     if (name := find_name(weights)) is not None:
-        return marks.intersection(name.sizes)
+        return marks.intersection(name.sizes)  # `sizes` is keyed by the repository's file names
     return {file for file in marks if os.path.lexists(Path(weights, file))}

@@ -37,6 +37,7 @@ from aiprod_components.values import LatentGrid, VideoShape
 AUDIO = ("audio_vae", "sound_stream", "vocoder")  # the audio networks; a model that lacks any of them makes silent videos
 
 DECODED_BYTES = 64 * 2**20  # limit on a video's decoded frames, which are sent between stages and all end up in the decoder's memory
+# Each network's config class, and its full-size config for random weights. Networks without one need trained weights.
 COMPONENTS = {
     "text_encoder": Component(TextEncoderConfig, TEXT_ENCODER),
     "vae": Component(VideoVAEConfig, VAE),
@@ -57,6 +58,7 @@ COMPONENTS = {
 
 
 def make(name: str, weights: str | None, options: BackboneOptions) -> Family:
+    """Build the family `name`. `weights` is a folder, a name on the hub, `RANDOM`, or None for the built-in miniature."""
     if weights is not None:
         check_layout(name, weights)
     is_miniature = _is_miniature(name, weights)
@@ -77,7 +79,11 @@ def _check_optional(family: Family) -> None:
 
 
 def _is_miniature(name: str, weights: str | None) -> bool:
-    """Tell the size by the folder. Only where that has no `model.json` does a built-in name decide."""
+    """Return whether the weights have the miniature's size.
+
+    A folder with a `model.json` never has. Otherwise a built-in name decides, and for any other name the denoiser's
+    config.
+    """
     if weights is None or weights == RANDOM:
         return name == MINIATURE
     folder = fetch_weights(weights)

@@ -23,11 +23,14 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 @dataclass(frozen=True)
 class Stream:
-    """The video or audio latents between two steps.
+    """The video latents or the audio latents `x` of a request, between two sampler steps.
 
-    `mask` scales each position's noise level: 0 keeps it as it is. `memory` and `momentum` belong to the sampler and to guidance.
-    `velocity` is the guided prediction at the start of the last step. Previews use it, because the difference of two states also contains
-    the noise that ancestral samplers add.
+    `mask` multiplies each position's noise level, so a position with mask 0 stays unchanged. `sigmas` is the noise
+    schedule. `memory` is what a multistep sampler keeps from earlier steps, and `momentum` is the running average of
+    adaptive projected guidance.
+
+    `velocity` is the guided prediction at the start of the last step. Previews use it rather than the difference of
+    two states, which also contains the noise that ancestral samplers add.
     """
 
     x: Float[Tensor, "1 *shape"]
@@ -43,6 +46,8 @@ class Stream:
         return self.mask * self.sigmas[step]
 
     def start_step(self, step: int, *, sampling: Sampling) -> Step:
+        """Start the request's sampler on step number `step`."""
+
         def fresh_noise() -> Tensor:
             return draw_noise(tuple(self.x.shape), seed=sampling.seed, purpose=f"{self.purpose} step {step}").to(self.x.device)
 
@@ -57,7 +62,8 @@ class FlowState:
     - `done` counts finished steps.
     - `guide_noise` is added to guides whose strength is below 1.
     - `made_audio` is audio that was generated earlier, and stays unchanged.
-    - `follows_audio` means that all audio was given, so the video attends to it. The network does that for a whole batch.
+    - `follows_audio` means that the request supplied all the audio, so the video attends to it. All requests of a
+      batch must agree on this.
     - `block_cache` holds the last full pass of each kind, if the option `cache` is on or the next pass is skipped.
     - `group` is how many consecutive video and guide tokens share a noise level in every step.
     """

@@ -13,20 +13,25 @@ from aiprod_components.stages.guided_step import GuidedStep, StreamStep, Velocit
 
 
 class RunningStep(GuidedStep):
-    """One request's sampler step in progress, for its video and audio streams."""
+    """One request's sampler step in progress, for its video and audio streams. `is_cached` turns the block cache on."""
 
     def __init__(self, state: FlowState, *, is_cached: bool) -> None:
         def start(stream: Stream | None, guidance: Guidance) -> StreamStep | None:
             return stream and StreamStep(stream, stream.start_step(state.done, sampling=sampling), guidance, _guide)
 
         sampling = state.sampling
+        # A request for audio alone applies its main guidance to the audio.
         audio_guidance = sampling.guidance if state.pictures is None else sampling.audio_guidance
         streams = start(state.pictures, sampling.guidance), start(state.sound, audio_guidance)
         super().__init__(streams, sampling, state.done, state.block_cache, is_cached=is_cached)
         self._state = state
 
     def _query(self, step: StreamStep) -> Query:
-        """Return the sampler's next query. A stream that has finished its step waits for the other one, and returns its new latents."""
+        """Return the latents and noise levels at which a stream's sampler needs the next prediction.
+
+        One stream may finish its step before the other, and then has its result in `point`. While it waits, it
+        supplies these new latents at the next step's noise levels.
+        """
         return step.query if step.point is None else Query(step.point.x, step.stream.levels(self._state.done + 1))
 
     def rows(self) -> list[Row]:
@@ -63,7 +68,7 @@ class RunningStep(GuidedStep):
 
 
 def _guide(stream: StreamStep, velocities: Velocities) -> Tensor:
-    """Each position has its own noise level, and pinned ones have none."""
+    """Combine the passes' velocities by guidance. Each position has its own noise level; at level 0 (pinned), the velocity is 0."""
     if len(velocities) == 1:
         return velocities["conditional"]
     x, levels = stream.query

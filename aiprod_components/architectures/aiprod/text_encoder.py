@@ -13,6 +13,8 @@ from aiprod_components.tensors import PromptEmbeds
 
 
 class PromptEncoder:
+    """The text encoder stage: returns embeddings and a padding mask for each prompt."""
+
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._encoder = cast(TextEncoder, load_shared(family, "text_encoder", "text_encoder", device=device))
         self._tokenize = make_tokenizer(self._encoder.config, beside=family.folder_of("text_encoder"))

@@ -24,11 +24,13 @@ from aiprod_components.models.checkpoint import save_model
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
 
-# For fine-tuning the miniature.
+# The defaults for fine-tuning the miniature. `steps_a_clip` is how often training sees each clip.
 MINIATURE = Defaults(learning_rate=1e-3, batch=4, steps_a_clip=200, min_steps=300, max_steps=2000, checkpointing=False, uses_muon=True)
-# Defaults for teaching the miniature a new word. The word has LoRA factors of its own, so the other factors need to change little. The
-# noise levels are spread wider, because text decides shapes and colours at levels from 0.8 to 0.99, which are otherwise rarely drawn.
+# The defaults for teaching the miniature a new word. The word gets LoRA factors of its own, so the other factors need
+# to change little, and the learning rate is lower. `noise_spread` widens the distribution of training noise levels:
+# the prompt decides shapes and colours at levels from 0.8 to 0.99, which are otherwise rarely drawn.
 NEW_WORD = replace(MINIATURE, learning_rate=3e-4, rank=8, steps_a_clip=80, composition=1.0, noise_spread=1.6)
+# Prompts without the new word, on which the model should behave as before.
 ORDINARY_PROMPTS = SHIPPED_WEIGHTS.with_name("ordinary_prompts.txt")
 
 

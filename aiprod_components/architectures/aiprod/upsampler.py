@@ -11,10 +11,12 @@ from aiprod_components.stages.base import Progress
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import Latents
 
-DEFAULT = "upsampler"  # doubles height and width; the other networks are loaded at their first use
+DEFAULT = "upsampler"  # the network that doubles height and width; it is loaded at start, the others at first use
 
 
 class Upsampler:
+    """The upsampler stage: runs the network that a call names on the video latents, and passes the audio latents through."""
+
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._family, self._device = family, device
         self._networks: dict[str, nn.Module] = {}

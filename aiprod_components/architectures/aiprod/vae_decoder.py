@@ -25,10 +25,13 @@ from aiprod_components.values import Video
 
 
 class VAEDecoder(VideoDecoder):
+    """The VAE decoder stage. `VideoDecoder` encodes the frames into a file; this class supplies the frames."""
+
     def __init__(self, family: Family, *, device: torch.device) -> None:
         super().__init__(family, device=device)
         self._grid = family.grid
         self._vae: Any = load_shared(family, "vae_decoder", "vae", device=device)
+        # The memory budget decides the size of the VAE's tiles. With the option `reference`, the tiles are fixed.
         self._budget = NO_BUDGET if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
 
     @overload
@@ -48,11 +51,13 @@ class VAEDecoder(VideoDecoder):
 
     @torch.inference_mode()
     def _clip(self, call: DecodeClip, progress: Progress) -> DecodedClip:
+        """Decode one clip of a long video: the frames to show as uint8, and the last frames as floats for the next clip."""
         pieces = self._decode([cast(Latents, call.latents)], progress, repeated=0, overlap=0)
         frames = torch.cat([piece.cpu() for piece in pieces], dim=2)
         return DecodedClip(to_bytes(frames[:, :, call.repeated :]), frames[:, :, -call.tail :].clone())
 
     def decoding_bytes(self, call: DecodeVideo | DecodeClip) -> float:
+        """Estimate the working memory that decoding takes."""
         if isinstance(call, DecodeVideo) and len(call.decoded) == len(call.clips):  # all clips are decoded already; only encoding is left
             return 0.0
         return working_bytes(self._budget, self._vae, self._grid.shape_of(call.video)[1:])

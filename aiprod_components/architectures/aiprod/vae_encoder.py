@@ -36,26 +36,34 @@ from aiprod_components.tensors import DecodedClip, Latents
 
 @dataclass(frozen=True)
 class PreparedImage:
+    """An input image that has been read, cropped and resized on the host."""
+
     pixels: UInt8[Tensor, "1 1 H W 3"]
 
 
+# What `prepare` returns. The calls that encode a clip's tail read no file, so they are returned unchanged.
 _Prepared = PreparedImage | PreparedFrames | EncodeTail | EncodeDecodedTail
 _Call = EncodeImage | FramesCall | _Prepared
 
 
 class VAEEncoder:
+    """The VAE encoder stage: `prepare` reads a call's media on the host, and `run` encodes them on the device."""
+
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._vae = cast(VideoVAE, load_shared(family, "vae_encoder", "vae", device=device))
+        # The memory budget decides the size of the VAE's tiles. With the option `reference`, the tiles are fixed.
         self._budget = NO_BUDGET if cast(BackboneOptions, family.options).reference else memory_budget_of(family, device)
         self._family, self._grid, self._device = family, family.grid, device
         self._images = ImageCache()
 
     def prepared_bytes(self, call: _Call) -> int:
+        """Estimate the RAM that `prepare` takes. An image is held twice in RGB: at its original size, and resized."""
         if isinstance(call, EncodeImage):
             return 3 * (guess_pixels(call.picture) + call.height * call.width)
         return count_frame_bytes(call) if isinstance(call, FramesCall) else 0
 
     def working_bytes(self, call: Any) -> float:
+        """Estimate the working memory that encoding takes on the device."""
         return working_bytes(self._budget, self._vae, self._grid.shape_of(video_of(call))[1:])
 
     def prepare(self, call: _Call, progress: Progress) -> _Prepared:
@@ -68,7 +76,7 @@ class VAEEncoder:
 
     @torch.inference_mode()
     def run(self, call: _Call, progress: Progress) -> Latents:
-        seen = None
+        seen = None  # a coarse summary of an input image, which the quality check compares with the video's first frame
         match prepared := self.prepare(call, progress):
             case PreparedImage():
                 latents = self._encode(prepared.pixels, watch=lambda: None)

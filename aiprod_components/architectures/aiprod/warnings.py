@@ -19,11 +19,13 @@ from aiprod_components.values import Footage, InputImage
 
 
 def warn_of_request(family: Family, request: VideoRequest, plan: Plan) -> list[str]:
+    """Return the warnings for a request. Only the miniature's shipped weights get any."""
     if family.weights != SHIPPED_WEIGHTS:
         return []
     encoded = [step.call.picture for step in plan.steps if isinstance(step.call, EncodeImage)]
     images, scene = [image for image in encoded if isinstance(image, InputImage)], _scene_of(request)
     prompts = list(request.prompts) if any(isinstance(step.call, EncodePrompt) for step in plan.steps) else []
+    # Whether a camera LoRA has to move the camera, with no input video to follow.
     is_filmed = request.has_images and scene is None and _moves_camera(request, family)
     has_media = bool(images) or isinstance(request, Retake | ICLora)
     warnings = (
@@ -44,6 +46,7 @@ def _scene_of(request: VideoRequest) -> Footage | None:
 
 
 def _moves_camera(request: VideoRequest, family: Family) -> bool:
+    """Return whether the request uses a camera LoRA other than the static one."""
     if not isinstance(request, WithLoras) or request.num_frames == 1:
         return False
     named = [family.lora(lora.name) for lora in request.loras]

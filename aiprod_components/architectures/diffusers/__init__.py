@@ -24,7 +24,9 @@ def _attention_of(family: Any) -> str | None:
     return family.sparse and f"{family.sparse.method.title} {family.sparse.sparsity}"
 
 
-# Each stage lists name prefixes, and loads every part of the model whose name starts with one of them.
+# In a `StageCode`, the tuple lists name prefixes: the stage loads every part of the model whose name starts with one
+# of them. `exists` says whether a model has the stage, `batches` whether it batches requests, and `shards` whether it
+# can span several GPUs. `form` names how the stage modifies its network after loading.
 ARCHITECTURE = Architecture[Family](
     name="diffusers",
     claims=lambda args: args.get("weights", RANDOM) != RANDOM,

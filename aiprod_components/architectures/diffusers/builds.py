@@ -1,4 +1,9 @@
-"""Describe the structure of each supported transformer class, as step skipping, batching and sequence parallelism need to know it."""
+"""Describe the structure of each supported transformer class, for step skipping, batching and sequence parallelism.
+
+A `Build` is such a description. A "block list" is an `nn.ModuleList` of transformer blocks, given by its attribute
+name. A "stream" is one of the token tensors that a block returns: the video tokens, and in some models the prompt
+tokens. A "skipped pass" is a forward pass that reuses an earlier result instead of running the blocks.
+"""
 
 from dataclasses import dataclass, replace
 
@@ -16,11 +21,13 @@ class Build:
     - `blocks`: the block lists that the block cache may skip, in order. All return the same token streams.
     - `stream`: the index of the video tokens among these streams.
     - `has_text`: whether the blocks also return the prompt tokens.
-    - `early_blocks`: a list before them, in which image and prompt tokens are still separate. Only a skipped pass leaves it out.
-    - `text_first`: whether the prompt tokens come first when the two are then joined.
+    - `early_blocks`: a block list that runs before `blocks`, while image and prompt tokens are still separate. It is
+      left out only when the whole pass is skipped.
+    - `text_first`: whether the prompt tokens come first when image and prompt tokens are joined after `early_blocks`.
     - `text_blocks`: a list that only the prompt goes through, which a skipped pass does not need.
-    - `control_blocks`: a parallel list of blocks, whose hints are added to the video tokens.
-    - `has_rows`: whether passes can be batched and split along `ROWS`: prompts have one length, and nothing else differs by row.
+    - `control_blocks`: VACE's parallel block list, whose outputs ("hints") are added to the video tokens.
+    - `has_rows`: whether passes can be batched by concatenating the arguments in `ROWS`. That needs prompts of a fixed
+      length, and no other argument that differs between requests.
     - `guides_in_rows`: whether its pipeline computes both guidance passes as one batch of two rows.
     - `has_wan_layers`: whether it has Wan's layers, which `wan_blocks.py` fuses and `sequence.py` shards among ranks.
     """

@@ -1,6 +1,8 @@
 """Connect diffusers' transformers to the block cache (`stages/block_cache.py`), which skips blocks by reusing an earlier result.
 
-Some models have further block lists (early, text or control blocks). A skipped pass skips these too.
+A `Build` (see `builds.py`) names a transformer's lists of blocks. Besides the main list, some models have early
+blocks (run before image and prompt tokens are joined), text blocks (for the prompt only) or control blocks (VACE's,
+whose outputs are called hints). A forward pass that is skipped entirely skips these too.
 """
 
 from collections.abc import Iterator
@@ -29,6 +31,7 @@ def running_blocks(runner: BlockRunner, transformer: Any, build: Build) -> Itera
         return [getattr(transformer, name) for name in names if name]
 
     early = _EarlyTokens(text_first=build.text_first)
+    # The tokens that a block returns, in order. `build.stream` is the index of the video tokens.
     returns = [VIDEO] if not build.has_text else [PROMPT, VIDEO] if build.stream else [VIDEO, PROMPT]
     with ExitStack() as routes:
         if runner.is_skipped:
@@ -36,7 +39,7 @@ def running_blocks(runner: BlockRunner, transformer: Any, build: Build) -> Itera
             # A control hint for the last block's output is not part of the cached result, so it must be computed again.
             if build.control_blocks and len(transformer.blocks) - 1 not in transformer.config.vace_layers:
                 routes.enter_context(intercepted(lists(build.control_blocks), _no_hint))
-        elif not runner.is_plain and not runner.threshold:
+        elif not runner.is_plain and not runner.threshold:  # this pass is cached so that a later one can be skipped
             routes.enter_context(intercepted(lists(build.early_blocks), early.note))
         routes.enter_context(running(runner, lists(*build.blocks), returns=returns, entering=early.restore))
         yield

@@ -27,7 +27,10 @@ from aiprod_components.tensors import TensorTree
 
 
 class _SteppingTransformers(Transformers):
-    """One rank's transformers, with a pipeline of its own, so that a subgroup of ranks can take whole sampler steps."""
+    """One rank's transformers, together with a diffusers pipeline that drives them.
+
+    Each rank has its own pipeline, so that a subgroup of the ranks can take whole sampler steps without the others.
+    """
 
     def __init__(self, family: DiffusersFamily, stage: str, device: torch.device) -> None:
         super().__init__(family, stage, device)
@@ -35,6 +38,7 @@ class _SteppingTransformers(Transformers):
 
     def step(self, states: Sequence[LoopState]) -> list[LoopState]:
         subgroup = computing_subgroup()
+        # Whether the two guidance passes run side by side, each on half of the subgroup's ranks.
         divides_passes = subgroup is not None and self.division.divides_passes(subgroup.group.size())
         return _take_steps(self.pipeline, states, self.predict, divides_passes=divides_passes)
 
@@ -52,10 +56,12 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the transformers. With `ranks`, other processes compute a shard of every pass."""
         self._family, self._device = family, device
+        # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
         self._tiny = load_tiny_decoder(family, device=device)
         self._colours = None if self._tiny else load_colours(family, _fit_colours)
         self._transformers: _SteppingTransformers = self._hold(partial(_SteppingTransformers, family, self.stage), ranks, device=device)
         self._pipeline = self._transformers.pipeline
+        # Sizes for the estimate of a call's working memory.
         self._token_bytes = count_token_bytes(self._transformers.modules.values())
         self._arriving_bytes = arriving_bytes(family, self.stage)
 
@@ -63,6 +69,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         return run_steps(self, call, progress)
 
     def _rows_at_once(self, call: Sample) -> int:
+        """Return how many guidance passes of a call are in memory at once. Wan computes them one after the other."""
         return 1 if self._pipeline.is_wan else call.passes
 
     def _draw(self, call: Sample) -> tuple[Tensor, Tensor] | None:

@@ -62,8 +62,8 @@ if TYPE_CHECKING:
     from aiprod_components.architectures.diffusers.sparse_layers import SparseLayers
     from aiprod_components.lora.files import Lora
 
-LIBRARIES = ("diffusers", "transformers")
-WEIGHTED = "config.json"  # only parts with weights have this file
+LIBRARIES = ("diffusers", "transformers")  # the libraries that a model's parts may come from
+WEIGHTED = "config.json"  # a part (a subfolder, such as `vae`) has this file only if it has weights
 # For each request field that a model may not support: the end of the error message, which follows the model's name.
 ABSENT = {
     "image": "begins with text alone; leave it out, or name a model that takes a picture",
@@ -82,9 +82,10 @@ ABSENT = {
 }
 # The networks that LoRAs apply to. If a model has two, the second handles the low noise levels.
 TRANSFORMER, TRANSFORMER_2 = "transformer", "transformer_2"
-NOISES = {TRANSFORMER: "high", TRANSFORMER_2: "low"}
+NOISES = {TRANSFORMER: "high", TRANSFORMER_2: "low"}  # the noise levels that each transformer handles
 POOLS = {Sample.stage: TRANSFORMER, SampleRest.stage: TRANSFORMER_2}  # the transformer of each stage, with the option `split`
-VAE_SPACE = 8  # pixels along one side of a CogVideoX latent; its learned positions fit one video size
+# The spatial compression of CogVideoX's VAE. It gives the one video size that the model's learned positions fit.
+VAE_SPACE = 8
 UMT5_EMBEDDINGS = 0.185  # fraction of UMT5's weights that is in its embeddings, a single layer
 BLOCKS_ON_GPU = 2  # blocks of an offloaded transformer on the GPU: one computes while the next is copied
 AROUND_BLOCKS = 0.017  # fraction of Wan's weights outside its blocks; these stay on the GPU for the whole pass
@@ -98,7 +99,7 @@ Part = tuple[str, str]  # library and class
 NOTHING: Mapping[str, Part] = {}
 DEFAULTS = DiffusersOptions()
 MAGNITUDES_FOLDER = Path(__file__).with_name("magnitudes")  # MagCache's calibration tables; each file names its source
-BLOCKS_OF_14B = 40
+BLOCKS_OF_14B = 40  # transformer blocks of Wan 14B, by which it is told from the smaller sizes
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -13,8 +13,8 @@ from aiprod_components.architectures.hf.folder import Config, config_of, read_js
 from aiprod_components.values import LatentGrid
 
 Values = Mapping[str, Any]
-# How a model does guidance: by a second pass with the negative prompt ("prompts") or with an empty one ("empty"), by a scale that its
-# network reads ("embedded"), or not at all.
+# How a model does guidance. "prompts": a second pass with the negative prompt. "empty": a second pass with an empty
+# prompt. "embedded": the network takes the guidance scale as an input. "none": no guidance.
 Guiding = Literal["prompts", "empty", "embedded", "none"]
 SET = "set"  # as a value in `Kind.where`, matches anything but null
 LARGE = 640 * 960  # a frame with more pixels than this counts as 720p
@@ -24,12 +24,13 @@ LARGE = 640 * 960  # a frame with more pixels than this counts as 720p
 class Pipeline:
     """A diffusers pipeline class, its LoRA loader class (None if it has none), and the default arguments of its `__call__`.
 
-    They are copied here because importing diffusers takes seconds and loads torch. A test compares them with the real class.
+    These facts are copied from diffusers, whose import takes seconds and loads torch. A test compares them with the
+    real class.
     """
 
     name: str
     lora_loader: str | None
-    call: Values
+    call: Values  # default arguments, by name
     template_tokens: int = 0  # max tokens of its chat template before the prompt, which count towards `max_sequence_length`
 
 
@@ -51,8 +52,9 @@ class Kind:
     source: str = "the defaults of its pipeline in diffusers"  # where its default settings come from
     defaults: Values = field(default_factory=dict[str, Any])  # overrides of the pipeline's default arguments
     settings: Values = field(default_factory=dict[str, Any])  # defaults of request fields that are not arguments of the pipeline
-    # The published flow shift at 480p and at 720p, and the one that diffusers' conversion script writes instead. A folder with any other
-    # shift keeps its own.
+    # Three flow shifts: the one published for 480p, the one published for 720p, and the one that diffusers'
+    # conversion script writes into the scheduler's config. If a folder has the third, a published shift replaces it.
+    # Any other shift in a folder is kept.
     shifts: tuple[float, float, float] | None = None
     # Config values that distinguish this row from others of its class: keys of model_index.json, or PART.KEY for a part's config.
     where: Values = field(default_factory=dict[str, Any])

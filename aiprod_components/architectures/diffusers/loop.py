@@ -3,7 +3,8 @@
 Diffusers offers only the whole loop, so each step is a new call of the pipeline:
 
 1. The pipeline's `interrupt` property skips all finished iterations but the last.
-2. That one is replayed without the transformer: `scheduler.step` returns the saved result, and restores scheduler and generator.
+2. The last finished iteration is replayed without the transformer: `scheduler.step` returns the saved result, and
+   restores the states of the scheduler and the random generator.
 3. The next iteration is computed, and the call is ended there. After the final step, it runs on until `vae.decode`.
 """
 
@@ -26,7 +27,7 @@ from aiprod_components.calls import Pass, Sample
 from aiprod_components.calls.partial_guidance import PASSES, StepGuidance
 from aiprod_components.stages.block_cache import Computed
 
-Predict = Callable[[list[PassRequest]], list[Predicted]]
+Predict = Callable[[list[PassRequest]], list[Predicted]]  # computes forward passes of the transformers
 PassKey = tuple[str, int]  # identifies a forward pass: its transformer's name, and its number within the step
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 KINDS: tuple[Pass, ...] = ("conditional", "unconditional")  # the guidance passes of a step, by number
@@ -37,11 +38,14 @@ PROMPT = "encoder_hidden_states"  # the argument in which Wan's transformers get
 class LoopState:
     """A request between two steps. Steps are numbered over the whole schedule; this stage runs those from `begin` to `end`.
 
-    - `carried`: what the next step needs from the last one: its `prediction`, the scheduler's output and state, the generator's state, and
-      the guidance `difference` if it is reused.
+    - `taken`: the number of steps finished so far, including those of an earlier stage.
+    - `carried`: what the next step needs from the last step: the transformer's prediction, the scheduler's output and
+      state, the random generator's state, and the guidance difference if it is reused.
     - `result`: after the final step, the positional and keyword arguments of `vae.decode`.
-    - `drawn`: noise drawn ahead of time for the pipeline's `latents` argument, and the generator's state after it.
-    - `prepared`: the initial noise and the generator's state after it, so that no step draws it again.
+    - `drawn`: initial noise that was drawn on the host before the first step, for the pipeline's `latents` argument,
+      and the generator's state after drawing it.
+    - `prepared`: the initial noise from the pipeline's `prepare_latents`, and the generator's state after that call.
+      Later steps reuse both instead of drawing the noise again.
     - `heading`: the clean latents that the last step predicted, for previews and drafts.
     - `cached`: results of the last step's passes, for the block cache or for passes that the next step skips.
     - `asked`: the transformer's arguments for each cached pass, from which its result can be recomputed.

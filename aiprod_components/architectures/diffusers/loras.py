@@ -13,8 +13,10 @@ from aiprod_components.architectures.hf.original_names import OriginalNames
 from aiprod_components.lora.headers import Layout, read_layout
 from aiprod_components.lora.layers import LayerNames, Shapes, rename
 
+# Diffusers' LoRA loader classes for the models that have Wan's layers.
 WAN_LOADERS = ("WanLoraLoaderMixin", "SkyReelsV2LoraLoaderMixin")
-# Layers that only some versions of Wan have. People use the LoRAs of one version with another.
+# Matches the layers that only some versions of Wan have. They are optional in a LoRA, because people use the LoRAs of
+# one version with another.
 OF_SOME_WANS = re.compile(r"[kv]_img|img_emb|add_[kv]_proj|norm_added|image_embedder|vace|patch_embedding|gate_compress|proj_l$")
 # Regex replacements, applied in order, that turn a layer's name in diffusers into its original Wan name.
 WAN_NAMES = {

@@ -38,11 +38,12 @@ from aiprod_components.stages.stage_loras import StageLoras
 class PassRequest:
     """One forward pass that a pipeline requests from a transformer. `number` is its index within the sampler step.
 
-    `computed` is the cached result of an earlier pass. With the option `cache`, the block cache decides whether to reuse it. Without the
-    option, a pass that has `computed` is skipped, and one with `remembers` also returns what its blocks added.
+    `computed` is the cached result of the same pass in an earlier step. With the option `cache`, the block cache
+    decides whether to reuse it. Without that option, a pass that has `computed` is skipped. `remembers` asks a pass
+    to return its blocks' residual too, so that a later pass can be skipped.
     """
 
-    transformer: str
+    transformer: str  # the part's name: "transformer" or "transformer_2"
     number: int
     args: tuple[Any, ...]
     kwargs: Mapping[str, Any]
@@ -52,6 +53,7 @@ class PassRequest:
 
     @property
     def rows(self) -> dict[str, Tensor]:
+        """The keyword arguments that have a batch dimension."""
         return {name: value for name in ROWS if (value := self.kwargs.get(name)) is not None}
 
     def with_rows(self, rows: Mapping[str, Tensor]) -> "PassRequest":
@@ -59,6 +61,8 @@ class PassRequest:
 
 
 class Predicted(NamedTuple):
+    """The result of a forward pass: the transformer's output, and what to cache for later steps."""
+
     sample: Any  # a tensor, or a list for Z-Image
     computed: Computed | None = None
 
@@ -76,7 +80,7 @@ class Transformers:
             fuser = load_once(StageNetwork(family, stage, name), partial(self._load, name, device), device=device)
             self.modules[name] = fuser.model
             self._loras[name] = StageLoras(family, fuser)
-        self.division = family.division
+        self.division = family.division  # how ranks divide the work: by tokens, by guidance passes, or both
         if family.build.has_wan_layers:  # a config may leave the heads to the class
             self.division = replace(self.division, heads=math.gcd(*(each.config.num_attention_heads for each in self.modules.values())))
 

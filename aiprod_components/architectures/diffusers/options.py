@@ -10,6 +10,7 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.families.division import BOTH, GUIDANCE, SEQUENCE
 from aiprod_components.families.options import AUTO, Saving
 
+# The descriptions of the options below in the config reference.
 PARALLEL = "What the ranks of a denoiser divide: sequence (the tokens), guidance (its two passes), both, or auto: the first that works."
 SPLIT = "Serve the low-noise transformer of Wan 2.2 as the stage denoiser_2, so that each pool holds half of the weights."
 SPARSITY = "For a Wan that is trained for sparse attention: the share of keys that it skips, instead of the published one. 0 is dense."
@@ -17,6 +18,8 @@ SPARSITY = "For a Wan that is trained for sparse attention: the share of keys th
 
 @dataclass(frozen=True)
 class DiffusersOptions(ComputeOptions):
+    """The options of a diffusers model, in addition to those of `ComputeOptions`."""
+
     choices: ClassVar[dict[str, tuple[str, ...]]] = {**ComputeOptions.choices, "parallel": (AUTO, SEQUENCE, GUIDANCE, BOTH)}
 
     parallel: Annotated[str, Field(description=PARALLEL)] = AUTO
@@ -29,5 +32,5 @@ class DiffusersOptions(ComputeOptions):
             raise ConfigError(f"sparsity {self.sparsity!r} is no share of keys to skip; take one from 0 to below 1, such as 0.85")
 
     def savings(self) -> list[Saving]:
-        """Offer `tiling` only for the decoder: the encoders of these models do not tile."""
+        """Return the changes of options that would save GPU memory. `tiling` helps only the decoder: these encoders do not tile."""
         return [replace(each, stages=("vae_decoder",)) if each.option == "tiling" else each for each in super().savings()]

@@ -28,11 +28,13 @@ class OutlinedDiffusers(OutlinedLoras, DiffusersFamily):
         return self._lora_reader.outline(file)
 
     def tensors(self, name: str, keys: Collection[str]) -> dict[str, Tensor]:
+        """Return ones in place of the stored tensors `keys` of the part `name`."""
         shapes = self.shapes(name) if keys else {}
         return {key: torch.ones(shapes[key]) for key in keys}
 
 
 def outline(family: DiffusersFamily) -> Family:
+    """Return a copy of the family that loads outlines instead of weights."""
     return family.recast(OutlinedDiffusers, options=family.options.outlined())
 
 

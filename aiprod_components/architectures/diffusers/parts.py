@@ -1,4 +1,8 @@
-"""Load the parts of a diffusers pipeline that one stage needs, and fill in the others with outlines, which have no weights."""
+"""Load the parts of a diffusers pipeline that one stage needs, and fill in the other parts with placeholders.
+
+A part is one component of the pipeline, such as `vae` or `scheduler`. An outline is a placeholder network that has
+the right config and shapes, but no real weights.
+"""
 
 from collections.abc import Callable, Mapping
 from importlib import import_module
@@ -22,10 +26,10 @@ NARROWED = ("transformer", "text_encoder")  # name prefixes of the parts that FP
 def load_parts(
     family: DiffusersFamily, stage: str, *, device: torch.device, place: Callable[[Any], Any] = lambda network: network
 ) -> dict[str, Any]:
-    """Return all parts of a pipeline, of which only this stage's have weights. Raises CheckpointError.
+    """Return all parts of a pipeline by name. Only the parts that this stage uses have weights. Raises CheckpointError.
 
-    `place` moves a network to the device, unless another stage has loaded it there already. `DiffusionPipeline.from_pretrained` is not
-    used, because it would read the weights of all parts.
+    `place` moves a network to the device, unless another stage has loaded it there already.
+    `DiffusionPipeline.from_pretrained` is not used, because it would read the weights of all parts.
     """
 
     def load(name: str) -> Any:

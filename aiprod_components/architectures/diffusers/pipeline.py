@@ -31,9 +31,10 @@ from aiprod_components.values import VideoShape
 
 Arguments = Mapping[str, Any]  # keyword arguments of a pipeline call
 UNGUIDED, GUIDED = 1.0, 2.0  # guidance scales that tell a pipeline whether to encode a negative prompt
-VACE_METHODS = ("prepare_video_latents", "prepare_masks")
+VACE_METHODS = ("prepare_video_latents", "prepare_masks")  # where Wan VACE encodes its control video and masks
 OWN = Schedule()  # no overrides: the model's own schedule
-NEVER = 1.001  # a boundary between two transformers that no noise level reaches
+# A `boundary_ratio` above every noise level, with which a model of two transformers uses only the second.
+NEVER = 1.001
 
 
 class StopPipeline(BaseException):

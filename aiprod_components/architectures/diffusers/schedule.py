@@ -13,7 +13,8 @@ from aiprod_components.calls import Schedule
 def noise_levels(schedule: Schedule, *, steps: int, own_shift: float | None) -> NDArray[np.float64]:
     """Return the noise level at the start of each step: the request's sigmas, or else evenly spaced levels with the flow shift applied.
 
-    The even levels end at 1 / steps, as few-step models are trained. Euler's own levels would end with a step from almost no noise.
+    Before the shift, the last level is 1 / steps, which is how few-step models are trained. The default levels of
+    diffusers' Euler scheduler would end near 0, so that the last step would start from almost no noise.
     """
     if schedule.sigmas is not None:
         return np.array(schedule.sigmas[:-1])
@@ -22,12 +23,17 @@ def noise_levels(schedule: Schedule, *, steps: int, own_shift: float | None) -> 
 
 
 def make_scheduler(own: Any, schedule: Schedule, *, steps: int) -> Any:
-    """Return a new scheduler. If the request sets at most a shift, it is a copy of the model's `own`, as in diffusers' examples."""
+    """Return a new scheduler for a request. `own` is the model's scheduler.
+
+    If the request changes nothing, or only the flow shift, the result is a copy of `own`, as in diffusers' examples.
+    Otherwise it is a UniPC or Euler scheduler with the levels of `noise_levels`.
+    """
     from diffusers.schedulers.scheduling_flow_match_euler_discrete import FlowMatchEulerDiscreteScheduler as Euler
     from diffusers.schedulers.scheduling_unipc_multistep import UniPCMultistepScheduler as UniPC
 
     shift_name = "flow_shift" if "flow_shift" in own.config else "shift"
     is_unipc = schedule.sampler == "unipc" or (schedule.sampler is None and isinstance(own, UniPC))
+    # The model's scheduler fits if the request has no sigmas, and names no sampler or the UniPC that the model has.
     if schedule.sigmas is None and (schedule.sampler is None or (is_unipc and isinstance(own, UniPC))):
         if schedule.flow_shift is None:
             return copy.deepcopy(own)

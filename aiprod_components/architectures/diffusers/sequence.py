@@ -1,7 +1,7 @@
 """Add sequence parallelism to Wan-like transformers: each rank holds a shard of the tokens, and they exchange them for self-attention.
 
-The exchange is in `hf/token_shards.py`. Diffusers' own `enable_parallelism` does not start without a GPU, so nothing could test it, and it
-supports neither VACE nor SkyReels.
+The exchange is in `hf/token_shards.py`. Diffusers' own `enable_parallelism` is not used: it cannot be tested without
+a GPU, and it supports neither VACE nor SkyReels.
 """
 
 from collections.abc import Callable
@@ -34,17 +34,19 @@ def shard_tokens(transformer: Any, group: dist.ProcessGroup) -> Shards:
     From then on, all computing ranks must call it with the same keyword arguments, and each gets the whole result. The number of ranks must
     divide the number of attention heads.
     """
-    if (known := getattr(transformer, "token_shards", None)) is not None:  # a stage that failed to load has left its hooks
+    if (known := getattr(transformer, "token_shards", None)) is not None:  # hooked already, by a stage that then failed to load
         known.group = group
         return known
     transformer.token_shards = shards = Shards(group)
     patch = transformer.config.patch_size
 
+    # Before each pass: divide the tokens among the ranks, and keep this rank's timesteps.
     def divide(_: nn.Module, args: tuple[()], given: dict[str, Any]) -> tuple[tuple[()], dict[str, Any]]:
         shards.divide(given["hidden_states"].shape[2:].numel() // torch.Size(patch).numel())
         timestep = given["timestep"]  # Wan 2.2 5B has one for each token
         return args, given | ({"timestep": shards.of(timestep, dim=1)} if timestep.ndim == 2 else {})
 
+    # After the patch embedding: keep this rank's tokens.
     def own_tokens(_: nn.Module, __: Any, grid: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B C s"]:
         tokens = grid.flatten(2)
         return shards.of(F.pad(tokens, (0, sum(shards.sizes) - tokens.shape[2])), dim=2)  # VACE pads a shorter control video

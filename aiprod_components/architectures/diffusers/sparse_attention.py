@@ -1,7 +1,9 @@
-"""Compute the sparse self-attention that some Wan models are trained for: VSA or SLA.
+"""Compute the sparse self-attention that some Wan models are trained for.
 
-Both attend exactly to the key blocks whose means match the queries best, and add a learned estimate of the rest. Both compute each head
-independently, so ranks can divide the heads. VSA: https://arxiv.org/abs/2505.13389. SLA: https://arxiv.org/abs/2509.24006.
+There are two methods: Video Sparse Attention (VSA, https://arxiv.org/abs/2505.13389) and Sparse-Linear Attention
+(SLA, https://arxiv.org/abs/2509.24006). Both compute exact attention only for the key blocks whose means match a
+query block best, and add a learned estimate for the other keys. Both compute each head independently, so ranks can
+divide the heads.
 """
 
 from typing import Any
@@ -20,15 +22,19 @@ MIN_WEIGHT = 1e-5  # the epsilon that SLA adds to the divisor of its linear atte
 
 
 class SparseLinearAttention:
-    """SLA: its blocks are consecutive tokens, and its estimate is linear attention over all tokens, followed by a projection."""
+    """SLA: a block is a run of consecutive tokens, and the estimate is linear attention over all tokens, then a projection.
+
+    The methods are those of VSA's `TiledAttention`. `attn` is diffusers' attention module.
+    """
 
     def __init__(self, sparsity: float) -> None:
         self._density = round(1 - sparsity, 9)  # rounded, since 1 - 0.9 is below 0.1 in floating point, which would lose a block
 
     def begin(self, grid: tuple[int, ...], device: torch.device) -> None:
-        pass
+        pass  # unlike VSA, SLA does not depend on the shape of the token grid
 
     def project(self, attn: Any, tokens: Float[Tensor, "B N W"]) -> tuple[Heads, ...]:
+        """Return no extra inputs for `attend`. VSA returns its gate here."""
         return ()
 
     @torch.compiler.disable

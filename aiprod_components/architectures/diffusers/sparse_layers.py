@@ -29,7 +29,10 @@ class SparseLayers:
     required: bool
 
     def outline(self, network: nn.Module, keys: Collection[str] | None) -> None:
-        """Add the layers if the checkpoint's tensor names (`keys`) include them, or are unknown. Raises CheckpointError."""
+        """Add the layers, without weights, if the checkpoint's tensor names `keys` include them or are unknown (None).
+
+        Raises CheckpointError.
+        """
         if self.sparse.sparsity and (keys is None or self._are_among(keys)):
             self._add_to(network)
 
@@ -38,6 +41,7 @@ class SparseLayers:
         tensors = self.sparse.select(stored)
         added = self._add_to(network) if self._are_among(tensors) else {}
         for key, shape in added.items():
+            # A GGUF tensor is packed, and has its real shape in `quant_shape`.
             if key not in tensors or tuple(getattr(tensors[key], "quant_shape", tensors[key].shape)) != tuple(shape):
                 raise CheckpointError(
                     f"{self.source} has layers of {self.sparse.method.title}, but no {key} of {'x'.join(map(str, shape))}",
@@ -46,6 +50,7 @@ class SparseLayers:
         return tensors
 
     def _are_among(self, keys: Collection[str]) -> bool:
+        """Return whether these tensor names include the layers. Raises CheckpointError if `required` layers are missing."""
         method = self.sparse.method
         found = any(map(method.is_own, keys))
         if self.required and not found:

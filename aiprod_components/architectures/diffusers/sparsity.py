@@ -15,7 +15,7 @@ class Method:
     `layer` is that layer's name within `attn1`. `stored` lists the names that checkpoints use for it, relative to its block.
     """
 
-    title: str
+    title: str  # the method's name in messages
     layer: str
     stored: tuple[str, ...]
 
@@ -35,6 +35,8 @@ class Method:
 
 
 SELF_ATTENTION = ("attn1.", "self_attn.")  # the self-attention module's name in diffusers, and in the original Wan
+# Video Sparse Attention and Sparse-Linear Attention. Each lists every combination of the prefixes and spellings under
+# which checkpoints store its layer, such as `self_attn.to_gate_compress`.
 VSA = Method("VSA", "to_gate_compress", tuple(f"{place}{to}gate_compress" for place in ("", *SELF_ATTENTION) for to in ("", "to_")))
 SLA = Method("SLA", "proj_l", tuple(f"{place}{inner}proj_l" for place in SELF_ATTENTION for inner in ("", "attn_op.local_attn.")))
 

@@ -20,6 +20,8 @@ CACHED_NEGATIVES = 4  # encoded negative prompts to cache; most requests use the
 
 
 class DiffusersPromptEncoder:
+    """The text encoder stage. Its result is whatever the pipeline's `encode_prompt` returns, for later stages to replay."""
+
     def __init__(self, family: DiffusersFamily, *, device: torch.device) -> None:
         place = partial(prepare_encoder, options=family.options, device=device)
         parts = load_parts(family, "text_encoder", device=device, place=place)
@@ -38,5 +40,6 @@ class DiffusersPromptEncoder:
         return TensorTree.of(encoded)
 
     def _encode_alone(self, text: str) -> Tensor:
+        """Return the embeddings of one text, without a negative prompt."""
         ((embeds, _),) = self._pipeline.encode_prompt(text, negative_prompt=None)
         return embeds.cpu()

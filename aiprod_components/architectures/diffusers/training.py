@@ -1,7 +1,7 @@
 """Adapt Wan's transformers to the shared fine-tuning loop. The other diffusers models can only be served.
 
-An input image reaches the transformer as in diffusers' pipelines. Wan 2.2 5B has a noise level for each token, which is 0 in the first
-frame. The image-to-video models get it in extra channels (see `wan_codec.py`).
+An input image reaches the transformer as in diffusers' pipelines. Wan 2.2 5B gets it as the first frame, whose tokens
+have noise level 0. The image-to-video models get the image in extra channels (see `wan_codec.py`).
 """
 
 import math
@@ -28,12 +28,14 @@ from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.tensors import PromptEmbeds
 from aiprod_components.values import VideoShape
 
-TIMESTEPS = 1000
-# The highest flow shift in training; DiffSynth-Studio trains every Wan at this one. At the 12 or 16 with which some are sampled, low noise
-# levels would hardly ever be drawn.
+TIMESTEPS = 1000  # the timestep that stands for noise level 1
+# The highest flow shift in training; DiffSynth-Studio trains every Wan with this shift. Some models are sampled with
+# a shift of 12 or 16, but training with those would hardly ever draw low noise levels.
 MAX_SHIFT = 5.0
 SAMPLE_STEPS = 20  # steps of the sample videos made during training; fewer than the usual 40 or 50, since they are made repeatedly
-ACTIVATIONS, ACTIVATIONS_WITH_TOKEN_LEVELS = 40, 70  # activations that autograd saves for a block, plus half as much for gradients
+# For memory estimates: the activations that autograd saves for a block, plus half as much for gradients. The second
+# number is for models with a noise level per token.
+ACTIVATIONS, ACTIVATIONS_WITH_TOKEN_LEVELS = 40, 70
 PROJECTIONS = r"to_(q|k|v|out\.0)"
 # The layers of each block that a LoRA can target, by group. Other trainers target the first three groups.
 GROUPS = {

@@ -44,15 +44,19 @@ from aiprod_components.stages.video_file import Pixels, in_bytes
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import VideoShape
 
+# The tiles follow from a memory budget. These budgets force the values `always` and `never` of the option `tiling`.
 FORCED_BUDGETS = {
     "always": NO_BUDGET,
     "never": MemoryBudget(math.inf, math.inf),
-}  # the memory budgets that force these values of the option `tiling`
-# The VAEs that ranks can decode together: their tiles are independent, and their decoders are called as `_OwnTiles` expects.
+}
+# The class names of the VAEs that several ranks can decode together. Their tiles are independent of each other, and
+# they call their decoder network in the way that the stand-in (`_OwnTiles`) expects.
 SHARED = {name for name, _ in VAES}
 
 
 class DiffusersVAEDecoder(MultiRankDecoder):
+    """The VAE decoder stage. `_local` is this process's `TiledVAE`."""
+
     def __init__(self, family: DiffusersFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the VAE. With `ranks`, other processes decode some of the tiles. Raises ConfigError if this VAE cannot do that."""
         if ranks is not None and (kind := family.parts["vae"][1]) not in SHARED:
@@ -61,6 +65,8 @@ class DiffusersVAEDecoder(MultiRankDecoder):
         self._tiling = family.options.tiling
         self._rank_count = 1 if ranks is None else ranks.count
         self._budget = FORCED_BUDGETS.get(self._tiling) or memory_budget_of(family, device)
+        # Our own tiles need the VAE's memory footprint (`kind_of`). The VAE's fixed tiles are used without it, with
+        # `reference`, and with `tiling: always` on a VAE that cannot decode one latent frame at a time.
         can_choose = not family.options.reference and kind_of(self._local.vae) is not None
         self._has_fixed_tiles = not can_choose or (self._tiling == "always" and not self._local.streams)
 

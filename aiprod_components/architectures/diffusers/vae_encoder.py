@@ -28,8 +28,8 @@ from aiprod_components.stages.base import Progress
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Footage, InputImage, VideoShape
 
-GREY = 128  # the pixel value that VACE reads as unknown
-WHITE = 255
+GREY = 128  # the pixel value that Wan VACE, the video editing model, reads as unknown
+WHITE = 255  # the mask value of pixels that VACE generates
 SMALLEST = 16  # min side of a reference image in pixels, since VACE rounds it down to whole latents
 
 
@@ -50,10 +50,13 @@ class PreparedMedia:
 
 
 class DiffusersVAEEncoder:
+    """The VAE encoder stage: `prepare` reads a call's media on the host, and `run` encodes them on the device."""
+
     def __init__(self, family: DiffusersFamily, *, device: torch.device) -> None:
         from diffusers.video_processor import VideoProcessor
 
         def place(network: Any) -> Any:
+            """Move a network to the device. Wan's VAE first gets our faster encoder, and drops its unused decoder."""
             if type(network).__name__ == WAN_VAE and not family.options.reference:
                 network.wan_encoder = WanEncoder(network)
                 network.encode = network.wan_encoder.forward
@@ -67,6 +70,7 @@ class DiffusersVAEEncoder:
         self._pipeline, self._family, self._device = PartialPipeline(family, parts, device=device), family, device
 
     def prepared_bytes(self, call: EncodeFirstFrame) -> int:
+        """Estimate the RAM that `prepare` takes: RGB frames as uint8, and reference images as FP32."""
         given = [each for each in (call.picture, call.last, call.footage, call.mask) if each is not None]
         frames = sum(call.video.num_frames if isinstance(each, Footage) else 1 for each in given)
         references = FLOAT * sum(map(guess_pixels, call.references))

@@ -14,8 +14,9 @@ from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Cut, Fo
 from aiprod_components.models.tiling import blend_weights, tiles_along
 from aiprod_components.values import VideoShape
 
-MODEST_FRAME = 480 * 832  # with fixed tiles, Wan's VAE tiles any video whose frames have more pixels than this
-MODEST = 81 * MODEST_FRAME  # with fixed tiles, any VAE tiles a video that has more pixels than this in all
+# A "modest" video is small enough to be decoded whole, even where the VAE's own fixed tiles are used (see `is_modest`).
+MODEST_FRAME = 480 * 832  # max pixels per frame of a modest video; applies to Wan's VAE only
+MODEST = 81 * MODEST_FRAME  # max pixels in all frames of a modest video
 ENCODER_FRACTION = 0.6  # an encoder's memory as a fraction of the decoder's: it is narrower, and does not upsample
 
 Window = tuple[slice, slice]  # a tile's rows and columns, in latents
@@ -23,11 +24,11 @@ Window = tuple[slice, slice]  # a tile's rows and columns, in latents
 
 @dataclass(frozen=True)
 class VAEKind:
-    """A VAE decoder's memory footprint, and the side and overlap in pixels of its smallest tiles, which are about diffusers' own."""
+    """What tiling needs to know about one kind of VAE. Its smallest tiles are about the size of diffusers' own."""
 
-    footprint: Footprint
-    small: int = 256
-    overlap: int = 64
+    footprint: Footprint  # how the decoder's memory grows with the size of a tile
+    small: int = 256  # side of the smallest tile, in pixels
+    overlap: int = 64  # overlap of neighbouring tiles, in pixels
 
 
 IMAGES = VAEKind(Footprint(770), small=1024, overlap=256)  # the VAEs of image models
@@ -56,7 +57,10 @@ def kind_of(vae: Any) -> VAEKind | None:
 
 
 def is_modest(vae: Any, video: VideoShape) -> bool:
-    """Return whether a video is small enough for fixed tiling to leave it whole. A short one takes Wan as much memory as a long one."""
+    """Return whether a video is small enough to be decoded whole where the tiles are fixed.
+
+    Wan's VAE needs as much memory for a short video as for a long one, so its frame size is limited too.
+    """
     has_large_frames = video.num_frames > 1 and video.height * video.width > MODEST_FRAME
     return video.pixels <= MODEST and not (has_large_frames and type(vae).__name__ == WAN_VAE)
 

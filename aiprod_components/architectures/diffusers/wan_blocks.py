@@ -31,7 +31,10 @@ def fuse_blocks(transformer: Any) -> None:
 
 
 def project_padding_once(transformer: Any) -> None:
-    """Cut a prompt's zero padding down to one token, to save projecting it. Cross-attention repeats that token's key and value."""
+    """Shorten a prompt's zero padding to one token, so that cross-attention projects the padding only once.
+
+    The attention processor then repeats that token's key and value `repeats` times, which restores the full length.
+    """
     processors = [layer.processor for name, layer in transformer.named_modules() if name.endswith(".attn2")]
 
     def cut(_: nn.Module, args: tuple[Any, ...], given: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
@@ -54,7 +57,10 @@ def _count_padding(prompt: Float[Tensor, "B N W"]) -> int:
 
 @contextmanager
 def sharing_first_attention(transformer: Any) -> Iterator[None]:
-    """Compute the first self-attention once for the passes made inside, which must differ by their prompts alone."""
+    """Compute the first block's self-attention only once for all forward passes in this context.
+
+    That layer runs before the prompt is read, so the passes must differ only in their prompts.
+    """
     processor: WanAttention = transformer.blocks[0].attn1.processor
     processor.caches = True
     try:

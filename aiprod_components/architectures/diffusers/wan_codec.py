@@ -42,6 +42,8 @@ class WanCodec:
     def encode_clip(self, pixels: UInt8[Tensor, "1 T H W 3"], video: VideoShape) -> dict[str, Tensor]:
         frames = rearrange(pixels.to(self._device), "b t h w c -> b c t h w") / 255 * 2 - 1
         encoded = {LATENTS: as_tokens(self._encode(frames))}
+        # An image-to-video model is conditioned on the clip's first frame, and some also on its last. `given` has the
+        # indices of these frames.
         if given := [frame for field, frame in (("image", 0), ("last_frame", -1)) if field in self._family.required_fields]:
             encoded[CONDITION] = self._condition(frames, given)
             if self._family.has("image_encoder"):
@@ -49,11 +51,15 @@ class WanCodec:
         return {name: tensor.cpu() for name, tensor in encoded.items()}
 
     def _encode(self, frames: Float[Tensor, "1 3 T H W"]) -> Float[Tensor, "1 c t h w"]:
+        """Encode frames, and normalize the latents by the VAE's mean and standard deviation."""
         mean, deviation = self._statistics
         return (self._vae.encode(frames).latent_dist.mode() - mean) / deviation
 
     def _condition(self, frames: Float[Tensor, "1 3 T H W"], given: list[int]) -> Float[Tensor, "1 c t h w"]:
-        """Return a mask of the given frames, and the latents of a video that is grey elsewhere. Grey is not zero in latents."""
+        """Return the conditioning channels: a mask of the `given` frames, and the latents of a video whose other frames are grey.
+
+        The grey frames must pass through the VAE, since their latents are not zero.
+        """
         known, time = torch.zeros(frames.shape[2], device=self._device), self._family.grid.time
         known[given] = 1
         latents = self._encode(frames * known[:, None, None])
@@ -61,6 +67,7 @@ class WanCodec:
         return torch.cat([mask.expand(-1, -1, -1, *latents.shape[3:]), latents], dim=1)
 
     def _see(self, images: list[Image.Image]) -> Float[Tensor, "images N E"]:
+        """Return the CLIP embeddings of images."""
         processor, encoder = self._clip
         return encoder(**processor(images=images, return_tensors="pt").to(self._device), output_hidden_states=True).hidden_states[-2]
 

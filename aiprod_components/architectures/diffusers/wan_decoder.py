@@ -35,17 +35,24 @@ class WanDecoder(nn.Module):
         return self.layers.conv_in.weight.dtype
 
     def forward(self, x: Tensor, frame_cache: list[Tensor | None]) -> Chunk:
-        """Decode the next latent frame. `frame_cache` caches the last frames of each `causal` convolution, and is updated in place."""
+        """Decode the next latent frame into channels-last frames.
+
+        `frame_cache` has an entry for each convolution in `self.causal`: the last frames of its previous input, or
+        None at the start of a video. The list is updated in place.
+        """
         past: Past = {layer: frames for layer, frames in zip(self.causal, frame_cache, strict=True) if frames is not None}
         is_first = not past
         frame_cache.clear()  # so that each layer frees its old frames
         x = wan_layers.run_convolution(self.layers.conv_in, wan_layers.as_chunk(x).to(self.dtype), past)
         x = wan_layers.run_middle(self.layers.mid_block, x, past)
         for level in self.layers.up_blocks:
+            # Wan 2.2 has a shortcut around each level, for which the level's input is kept.
             given = x if getattr(level, "avg_shortcut", None) else None
             for block in level.resnets:
                 x = wan_layers.run_residual(block, x, past)
             if upsampler := _upsampler_of(level):
+                # Double the frames: the convolution makes two frames' channels from each. The first latent frame
+                # stays one frame.
                 if upsampler.mode == "upsample3d" and not is_first:
                     x = wan_layers.run_convolution(upsampler.time_conv, x, past)
                     x = rearrange(x, "t h w (two c) -> (t two) h w c", two=2).contiguous()

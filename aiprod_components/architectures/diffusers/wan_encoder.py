@@ -35,7 +35,11 @@ class _Layer:
     last: Tensor | None = None  # its latest output frame
 
     def advance(self, x: Chunk, equal: int, past: Past) -> tuple[Chunk, int]:
-        """Encode the next chunk. `equal` counts the identical frames at the input's end; return the output and its own such count."""
+        """Encode the next chunk of frames, or repeat the last output frame if the result is known to equal it.
+
+        `equal` is the number of identical frames at the end of the layer's input so far. Return the output chunk, and
+        the number of identical frames at the end of the output.
+        """
         equal = max(math.ceil((equal - self.reach) / self.stride), 0)
         count = len(x) // self.stride
         if self.last is not None and equal > count:
@@ -48,7 +52,8 @@ class _Layer:
 class WanEncoder(nn.Module):
     """A replacement for a VAE's `encode` that reuses its layers.
 
-    On the meta device, frames cannot be compared. There, `presumed` stands for what `find_repeats` would return.
+    Frames on the meta device have no values to compare. For that case, the caller sets `presumed`: for each frame but
+    the first, whether it equals the previous frame.
     """
 
     def __init__(self, vae: Any) -> None:

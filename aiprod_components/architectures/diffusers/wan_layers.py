@@ -42,6 +42,7 @@ def run_convolution(layer: Any, x: Chunk, past: Past) -> Chunk:
 
 
 def run_residual(block: Any, x: Chunk, past: Past) -> Chunk:
+    """Run a residual block. Each convolution's bias is added by the fused kernel that follows it."""
     made = _activate_and_convolve(block.norm1, block.conv1, x, past)
     made = _activate_and_convolve(block.norm2, block.conv2, made, past, bias=block.conv1.bias)
     if isinstance(block.conv_shortcut, nn.Conv3d):

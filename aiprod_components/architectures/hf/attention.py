@@ -1,6 +1,7 @@
 """Choose one of diffusers' attention backends, and set it on the layers of one transformer.
 
-A transformer's own `set_attention_backend` is not used: it also sets the backend of the process, and so of every other model in it.
+A transformer's own `set_attention_backend` is not used: it also changes the default backend of the whole process,
+which would affect every other model there.
 """
 
 from functools import cache, partial
@@ -17,7 +18,8 @@ from aiprod_components.families.options import AUTO
 from aiprod_components.kernels.attention import attends, fastest, unusable_backend
 from aiprod_components.kernels.attention_backends import ATTENTIONS, FLASH4, NATIVE
 
-# Keyword arguments in which layers get a mask; a positional mask is the third argument.
+# The keyword arguments through which an attention layer may receive a mask. Passed by position, a mask is the third
+# argument.
 MASKS = ("attention_mask", "encoder_hidden_states_mask")
 
 
@@ -48,6 +50,7 @@ def use_attention(transformer: nn.Module, name: str, *, device: torch.device, ha
     for layer in layers:
         if name == FLASH4:
             use_flash4(layer)
+        # Some of diffusers' processors are replaced by ours (see `processors.py`), which take the backend directly.
         if (processor := own_processor(layer.processor, name, device=device, has_graphs=has_graphs)) is not None:
             layer.processor = processor  # Mochi's layer has no `set_processor`
             continue
@@ -57,7 +60,11 @@ def use_attention(transformer: nn.Module, name: str, *, device: torch.device, ha
 
 
 def _choose_for_call(name: str, layer: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-    """Choose anew for each call: Qwen-Image and Z-Image have masks only when a prompt is padded. Only forward passes have been tried."""
+    """Set a layer's backend before each call: PyTorch's own if the call has a mask or needs gradients, else `name`.
+
+    Qwen-Image and Z-Image pass a mask only when a prompt is padded. The other backends are checked only on forward
+    passes.
+    """
     is_masked = any(mask is not None for mask in (*args[2:3], *(kwargs.get(key) for key in MASKS)))
     _set_backend(layer, NATIVE if is_masked or torch.is_grad_enabled() else name)
 

@@ -12,8 +12,12 @@ from torch import Tensor, nn
 
 
 def group_timesteps(transformer: nn.Module, embedder: nn.Module, *, for_last_norm: int) -> None:
-    """Install hooks that group the timesteps of every pass. `for_last_norm` indexes the embedder's output for the last norm."""
-    repeats = 1
+    """Install hooks that reduce a pass's per-token timesteps to one for each group of tokens.
+
+    `embedder` is the timestep embedder, which returns a tuple. `for_last_norm` is the index of the output that the
+    last norm reads. That output is expanded to one row per token again.
+    """
+    repeats = 1  # how often the last norm's rows must be repeated in the current pass
 
     def group(_: nn.Module, args: tuple[Any, ...], given: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
         nonlocal repeats
@@ -37,7 +41,7 @@ def group_timesteps(transformer: nn.Module, embedder: nn.Module, *, for_last_nor
 
 
 def group_length(timestep: Float[Tensor, "B N"]) -> int:
-    """Return the largest length of groups within which no row's timestep changes. Waits for the device."""
+    """Return the largest group length for which all tokens of a group share a timestep, in every row. Waits for the device."""
     on_host = timestep.cpu()
     changes = (on_host[:, 1:] != on_host[:, :-1]).any(dim=0).nonzero().flatten() + 1
     return math.gcd(timestep.shape[1], *changes.tolist())

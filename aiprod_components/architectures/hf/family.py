@@ -52,8 +52,9 @@ PACKAGES = ("diffusers", "transformers", "accelerate")  # the optional dependenc
 class FolderFamily(Family):
     """A model in a diffusers folder, whose parts are loaded on demand.
 
-    `hub` is the repository that the folder comes from, if any. A part's weights are then downloaded only when it is loaded or pulled.
-    `components` are AIPROD's own networks, stored as files beside the parts' folders.
+    `hub` is the repository that the folder comes from, if any. A part's weights are then downloaded only when it is
+    loaded or pulled. `components` are AIPROD's own networks, such as RAFT for optical flow, stored as files beside
+    the parts' folders.
     """
 
     options: ComputeOptions
@@ -66,7 +67,7 @@ class FolderFamily(Family):
         return self.weights
 
     def part(self, name: str) -> Path:
-        """Return the folder of a part."""
+        """Return the folder of a part. `replaced` maps a part to another model folder that supplies it instead."""
         return self.replaced.get(name, self.folder) / name
 
     def class_of(self, name: str) -> tuple[str, str]:
@@ -85,13 +86,15 @@ class FolderFamily(Family):
         return None
 
     def form_of(self, name: str) -> FileForm | None:
-        """Return how a part's single files differ from its class."""
+        """Return how a single-file checkpoint of this part differs from the part's class in diffusers, if it does."""
         return None
 
     def hub_of(self, network: str) -> HubName | None:
+        """Return the repository that a network's weights come from, or None for local weights."""
         return super().hub_of(network) if network in self.replaced else self.hub
 
     def sharing_error(self, stage: str) -> str | None:
+        """Return why a stage cannot span several ranks, or None if it can."""
         if stage == "vae_decoder" and self.options.tiling == "never":
             return f"the ranks of vae_decoder share tiles, and {self.name} has tiling: never; leave out tiling or placement_group_bundles"
         return super().sharing_error(stage)

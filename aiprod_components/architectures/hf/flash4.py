@@ -1,7 +1,7 @@
 """Compute the attention of selected layers with FlashAttention 4, from the package `flash-attn-4`.
 
-Diffusers offers it only as code downloaded from the hub, and PyTorch only for a whole process. So these layers keep PyTorch's backend, and
-their calls of `scaled_dot_product_attention` are intercepted while they run.
+Diffusers offers it only as code downloaded from the hub, and PyTorch can enable it only for a whole process. So these
+layers keep PyTorch's backend, and their calls of `scaled_dot_product_attention` are intercepted while they run.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -17,6 +17,7 @@ MODULE = "flash_attn.cute"
 
 
 def use_flash4(layer: nn.Module) -> None:
+    """Wrap a layer's `forward`, so that its attention runs in FlashAttention 4."""
     forward = layer.forward
 
     def with_flash4(*args: Any, **kwargs: Any) -> Any:
@@ -26,7 +27,7 @@ def use_flash4(layer: nn.Module) -> None:
     layer.forward = with_flash4
 
 
-# FlashAttention 4 has its own compiler.
+# `torch.compile` must not trace this call: FlashAttention 4 compiles its kernels itself.
 @torch.compiler.disable()  # pyright: ignore[reportUntypedFunctionDecorator]
 def attend_flash4(q: Tensor, k: Tensor, v: Tensor, *, scale: float | None = None) -> Tensor:
     """Compute attention over B x tokens x heads x width. Raises ImportError where the package is missing."""
@@ -35,6 +36,8 @@ def attend_flash4(q: Tensor, k: Tensor, v: Tensor, *, scale: float | None = None
 
 
 class _Flash4(TorchFunctionMode):
+    """A context that redirects `scaled_dot_product_attention` to `_attend`, and leaves other torch functions alone."""
+
     def __torch_function__(
         self, func: Callable[..., Any], types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None
     ) -> Any:

@@ -19,11 +19,13 @@ from aiprod_components.models.tensor_file import TensorFile
 Config = dict[str, Any]
 T = TypeVar("T")
 
-LICENCES = ("LICENSE", "LICENSE.txt", "LICENSE.md")
+LICENCES = ("LICENSE", "LICENSE.txt", "LICENSE.md")  # the names that a licence file may have
 UNKNOWN_LICENCE = "not said in the checkpoint's folder; see the terms under which it was published"
 
 # The prefixes of weight file names, in transformers and in diffusers.
 TRANSFORMERS_STEM, DIFFUSERS_STEM = "model", "diffusion_pytorch_model"
+# The parts that the transformers library loads, by name prefix. A part is a subfolder with one component, such as
+# `vae`.
 TRANSFORMERS_PARTS = ("text_encoder", "image_encoder")
 
 # The config file of each part that has no weights, by the prefix of the part's name.
@@ -43,10 +45,13 @@ INTEGERS = ("position_ids", "num_batches_tracked")  # integer tensors that no co
 # Files that transformers would load instead of the weights beside them, or on top of them.
 OVERRIDES = ("adapter_config.json", "shard-?????-model-*.safetensors")
 GGUF = ".gguf"
+# A hint that several error messages end with.
 AS_FILE = "for a transformer name the file as the family's arg transformer"
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
+# The JSON files that may begin with a byte order mark. The libraries refuse one in any other file.
 READ_ONLY_HERE = ("model_index.json", "scheduler_config.json")
 
+# The endings of the files that affect results, and so count in a model's fingerprint.
 HASHED_ENDINGS = (
     ".safetensors",
     ".json",
@@ -55,11 +60,11 @@ HASHED_ENDINGS = (
     ".tiktoken",
     "merges.txt",
     "vocab.txt",
-)  # files that affect results
+)
 # Config fields that do not affect results.
 IGNORED_FIELDS = ("_diffusers_version", "_name_or_path", "transformers_version", "torch_dtype", "dtype")
 
-KINDS: dict[type, str] = {int: "a whole number", list: "a list", dict: "an object"}
+KINDS: dict[type, str] = {int: "a whole number", list: "a list", dict: "an object"}  # how error messages name JSON types
 
 
 def read_json(file: Path) -> Config:

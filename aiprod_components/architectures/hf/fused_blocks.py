@@ -27,19 +27,22 @@ class FusedBlock(nn.Module):
 class Residual:
     """The residual stream within a block. Adding an update is deferred to the next norm, so that one kernel does both.
 
-    `groups` gives each token's modulation group, if the groups are not runs of equal length.
+    A group is a set of tokens with the same shift, scale and gate. `groups` has each token's group index. If it is
+    None, the groups are equally long runs of consecutive tokens.
     """
 
     def __init__(self, tokens: Tensor, groups: Tensor | None = None) -> None:
         self._tokens = tokens
         self._groups = groups
-        self._waiting: tuple[Tensor, Tensor | None] | None = None
+        self._waiting: tuple[Tensor, Tensor | None] | None = None  # the update and gate that are not added yet
 
     def add(self, update: Tensor, gate: Tensor | None = None) -> None:
+        """Add `gate * update` to the stream. The sum is computed by the next call of `normalized` or `total`."""
         self.total()
         self._waiting = update, gate
 
     def normalized(self, norm: Norm) -> Tensor:
+        """Return the normalized stream, after adding any deferred update in the same kernel."""
         if self._waiting is None:
             return normalize(self._tokens, norm, self._groups)
         self._tokens, normal = add_and_normalize(self._tokens, *self._waiting, norm, self._groups)
@@ -47,6 +50,7 @@ class Residual:
         return normal
 
     def total(self) -> Tensor:
+        """Return the stream with all updates added."""
         if self._waiting is not None:
             self._tokens = add_gated(self._tokens, *self._waiting, self._groups)
             self._waiting = None

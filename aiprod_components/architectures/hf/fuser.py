@@ -8,14 +8,16 @@ from aiprod_components.lora.fuser import LoraFuser
 
 
 def make_fuser(transformer: nn.Module, family: FolderFamily, *, device: torch.device) -> LoraFuser:
+    """Return a `LoraFuser` for the transformer, configured by the family's options."""
     options = family.options
     fuser = LoraFuser(
         transformer,
         device=device,
         dtype=options.dtype,
-        lean=not options.reference,
-        max_bytes=family.lora_gpu_bytes,
+        lean=not options.reference,  # apply unfused LoRAs with less memory traffic, which rounds differently
+        max_bytes=family.lora_gpu_bytes,  # the GPU memory that loaded LoRAs may take
     )
     if options.compile:
+        # Install the LoRA hooks on all layers now: compiled code would not notice a hook that is added later.
         fuser.watch_all()
     return fuser

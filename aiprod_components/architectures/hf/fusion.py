@@ -23,7 +23,11 @@ PART = 2**18  # values processed at a time, to fit the CPU's cache; also the sam
 
 @dataclass(frozen=True)
 class Fusion:
-    """A LoRA to fuse on a device. `read` returns the factors of one of its `layers`, and `lora` identifies its content."""
+    """A LoRA that is to be added to a network's weights.
+
+    `layers` names the layers that it changes, and `read` returns the low-rank factors for one of them. The sums are
+    computed on `device`. `lora` is a string that identifies the LoRA's content.
+    """
 
     layers: Collection[str]
     read: Callable[[str], LowRank]
@@ -32,7 +36,7 @@ class Fusion:
 
     @property
     def origin(self) -> str:
-        """The cache key of the fused weights. It includes the kind of device, since each sums in its own order."""
+        """The cache key of the fused weights. It includes the device's model, since devices round sums differently."""
         kind = torch.cuda.get_device_name(self.device) if self.device.type == "cuda" else self.device.type
         return f"{self.lora} {kind}"
 
@@ -45,7 +49,7 @@ class Fusion:
 
     def fuse_in_float8(self, layer: str, weight: Float[Tensor, "M K"]) -> tuple[Tensor, Float[Tensor, "M 1"]]:
         """Return a layer's weight with the LoRA added, in FP8 with its row scales, in RAM."""
-        if is_on_grid(weight[:1]):  # testing one row rules out most weights
+        if is_on_grid(weight[:1]):  # whether the weight came from an FP8 file; one row rules out most weights
             pair = self._factors(layer, weight.dtype)
             rounded = _fuse_if_erased(weight.to(self.device), pair.up, pair.down.double(), name=layer)
             if rounded is not None:
@@ -59,7 +63,10 @@ class Fusion:
 def _fuse_if_erased(
     weight: Float[Tensor, "M K"], up: Float[Tensor, "M R"], down: Float[Tensor, "R K"], *, name: str
 ) -> tuple[Tensor, Float[Tensor, "M 1"]] | None:
-    """Return the sum in float8 with its scales, rounded stochastically. None: nearest rounding keeps the change."""
+    """Return `weight + up @ down` in FP8 with its scales, rounded stochastically.
+
+    Return None if rounding to nearest would preserve the change, or if the weight is not on the FP8 grid.
+    """
 
     def change_of(rows: slice) -> Tensor:
         # In float32 the rounding errors depend on the processor and its threads, and replicas would round some weights differently.

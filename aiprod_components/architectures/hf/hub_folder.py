@@ -1,6 +1,8 @@
 """Download a diffusers model from the hub piece by piece: its configs at once, and a part's weights when a stage loads it.
 
-So each node gets only what its stages need, and the API's nodes get no weights at all.
+A part is a subfolder with one component, such as `vae`. The model's index file lists the parts: `model_index.json`
+for a standard pipeline, and `modular_model_index.json` for a modular one. Each node downloads only what its stages
+need, so the API's nodes get no weights at all.
 """
 
 import os
@@ -15,7 +17,8 @@ from aiprod_components.hub.repositories import COMMIT, HubName, find_name, repos
 INDEX = "model_index.json"
 UNLISTED = ("latent_upsampler", "temporal_latent_upsampler", "transformer_full")  # parts of LTX-2 that its index does not name
 SMALL = (".json", ".model", ".txt", ".jinja")  # extensions of the files that are downloaded at once: configs and tokenizers
-# Weight variants by preference; BF16 comes first, since a repository may have the same weights in FP32 too.
+# The variants of weight files, in order of preference; None means a file name without a variant. BF16 comes first,
+# because the plain files may hold the same weights in FP32.
 VARIANTS = ("bf16", None, "fp16")
 
 
@@ -26,6 +29,8 @@ def fetch_index(weights: str) -> Path | None:
     """
     standard = fetch_beside(weights, INDEX)
     is_file = standard is not None and os.path.isfile(standard)  # noqa: PTH113 - Path.is_file raises for a link that cannot be followed
+    # Prefer the standard index if it lists parts. One that is not a regular file is returned too, so that reading it
+    # reports the error.
     if standard is not None and (not is_file or any(map(_is_part, read_json(standard).values()))):
         return standard
     return fetch_beside(weights, MODULAR_INDEX) or standard
@@ -35,7 +40,7 @@ def fetch_beside(weights: str, file: str) -> Path | None:
     """Return a file in a model's top folder, downloading it if needed, or None if there is none. Raises CheckpointError."""
     if (name := find_name(weights)) is None:
         return Path(weights, file) if os.path.lexists(Path(weights, file)) else None
-    return name.fetch([file]) / file if file in name.sizes else None
+    return name.fetch([file]) / file if file in name.sizes else None  # `sizes` is keyed by the repository's file names
 
 
 def is_modular(weights: str) -> bool:

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 
     from aiprod_components.lora.files import Lora
 
+# Matches the key of a LoRA factor in any common spelling. The group `down` is set for a down factor, and unset for an
+# up factor.
 FACTOR = re.compile(r"\.((?P<down>lora_A|lora_down|down)|lora_B|lora_up|up)(\.default)?\.weight$")
 
 
@@ -39,7 +41,8 @@ FACTOR = re.compile(r"\.((?P<down>lora_A|lora_down|down)|lora_B|lora_up|up)(\.de
 class LibraryLoraReader:
     """Reads LoRAs for one transformer. Its methods raise CheckpointError.
 
-    `known` has the shapes of the transformer's weights by name, and `loader` names diffusers' LoRA loader class for it.
+    `known` has the shapes of the transformer's weights by name, and `loader` names diffusers' LoRA loader class for
+    it. `original` maps diffusers' layer names to those of the model's original code.
     """
 
     known: Shapes
@@ -47,12 +50,15 @@ class LibraryLoraReader:
     original: OriginalNames = NO_OTHER_NAMES
 
     def layout(self, file: Path) -> Layout:
+        """Return which layers the file changes, and which of its tensors are skipped, without reading any weights."""
         if (direct := self._direct(file)) is not None:
             return direct
+        # Let diffusers convert small dummy tensors, to learn the new names.
         outline = _outline(file)
         layout = self._converted(file, outline)[0]
         used_roles = {*NUMBERS, *(role for layer in layout.layers.values() for role in layer.keys)}
-        # Such as DoRA's magnitudes.
+        # A role is a kind of tensor, such as a down factor or an alpha. Report as skipped the tensors whose role is
+        # gone after diffusers' conversion, such as DoRA's magnitudes.
         dropped = [key for key in outline if (found := KEY.fullmatch(key)) and ROLES[found["role"]] not in used_roles]
         return replace(layout, skipped=(*layout.skipped, *dropped))
 
@@ -64,7 +70,8 @@ class LibraryLoraReader:
         if (direct := self._direct(file)) is not None:
             return lora_of(direct, stored.read, alphas, file)
         layout, tensors = self._converted(file, stored.read_all())
-        # Diffusers' loaders have already applied the alphas that are stored as tensors, but know of no others.
+        # If the file stores its alphas as tensors (`alphas.own`), diffusers' loader has applied them already. It
+        # knows no other source of alphas, so those still have to be applied.
         return lora_of(layout, tensors.__getitem__, replace(alphas, own={}, patterns={}, common=None) if alphas.own else alphas, file)
 
     def outline(self, file: Path) -> "Lora":

@@ -20,7 +20,7 @@ from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
 # Always PyTorch's own attention: a config could name an implementation that transformers would download and run.
 ATTENTION = "sdpa"
-UNUSED = re.compile(r"\.to_gate_compress\.")  # VSA's gate layers, which are not needed when a model is served with dense attention
+UNUSED = re.compile(r"\.to_gate_compress\.")  # the gate layers of Video Sparse Attention, which dense attention does not need
 # Our error message for each kind of problem that the libraries only list in their loading report.
 LOAD_ERRORS = {
     "missing_keys": "lacks {name}, which would be random numbers",
@@ -44,8 +44,9 @@ def load_network(
 ) -> nn.Module:
     """Load a network for inference. Raises CheckpointError when weights are missing or do not fit.
 
-    `kind` is its library and class. If `used` names a submodule, only that one's weights must be complete. `given` is for a transformers
-    network in the single file `path`: the folder of its config, and the file's tensors.
+    `path` is the network's folder, and `kind` its library and class name. If `used` names a submodule, only that
+    submodule's weights must be complete. To load a transformers network from a single file instead, pass the file as
+    `path`, and the folder of its config and the file's tensors as `given`.
     """
     library, name = kind
     options: dict[str, Any] = {"attn_implementation": ATTENTION, "trust_remote_code": False} if library == "transformers" else {}

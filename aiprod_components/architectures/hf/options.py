@@ -28,12 +28,13 @@ if TYPE_CHECKING:
 
 PRECISIONS = {"bfloat16": "bfloat16", "float32": "float32", FLOAT8: "bfloat16", PRODUCTS: "bfloat16"}  # the compute dtype of each precision
 
+# `PRECISION`, `FILE`, `OFFLOAD` and `REFERENCE` describe options in the config reference.
 PRECISION = (
     "bfloat16, float32; float8 stores the transformer's and the text encoder's weights in FP8, which halves their memory; "
     "float8_products also multiplies in FP8 in the transformer's blocks, on GPUs that can."
 )
 FILE = "A single file for this part's weights, here or as ORG/NAME/FILE: safetensors in the original names, scaled FP8, int8 or NVFP4."
-REPLACEABLE = ("transformer", "transformer_2", "text_encoder", "vae")
+REPLACEABLE = ("transformer", "transformer_2", "text_encoder", "vae")  # the parts whose weights a single file can replace
 OFFLOAD = "none; group keeps the transformer and the text encoder in RAM, and moves each block to the GPU when it is needed."
 REFERENCE = "Compute with diffusers' plain networks, to get its frames bit for bit: no fused kernels, no shared work, fixed VAE tiles."
 
@@ -42,7 +43,7 @@ REFERENCE = "Compute with diffusers' plain networks, to get its frames bit for b
 class ComputeOptions(Options):
     """How the networks are computed. Raises ConfigError for invalid values, and for combinations that work on no device."""
 
-    on_the_hub: ClassVar[tuple[str, ...]] = REPLACEABLE
+    on_the_hub: ClassVar[tuple[str, ...]] = REPLACEABLE  # the options whose values may name a file on the hub
     choices: ClassVar[dict[str, tuple[str, ...]]] = {
         "precision": tuple(PRECISIONS),
         "offload": ("none", GROUP),
@@ -71,7 +72,7 @@ class ComputeOptions(Options):
                 raise ConfigError(f"{option} {value!r} is unknown; it is one of {', '.join(values)}")
         check_cache_threshold(self.cache)
         if self.cache and self.offload == GROUP:
-            # The order is that of the first pass, and each block sends for the next.
+            # Offloading records the order of the blocks in the first pass, and each block prefetches the next one.
             raise ConfigError("cache and offload: group do not go together (blocks are fetched in their order); leave out one of them")
         if self.compile and self.offload == GROUP:
             raise ConfigError("compile and offload: group do not go together (blocks come and go between two steps); leave out one of them")

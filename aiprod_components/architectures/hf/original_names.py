@@ -1,6 +1,7 @@
 """Translate a LoRA from the layer names of a model's original code to diffusers' names.
 
-Where the original joins several layers into one, such as q, k and v, each of diffusers' layers gets its own rows of the joined one.
+Where the original joins several layers into one, such as q, k and v, each of diffusers' layers gets its own rows of
+the joined weight.
 """
 
 import re
@@ -11,7 +12,8 @@ from itertools import accumulate, pairwise
 from aiprod_components.lora.headers import Layer, Layout, Rows
 from aiprod_components.lora.layers import Shapes, rename
 
-# Name patterns, in the order in which diffusers' layers are stacked in a joined layer.
+# The order in which layers are stacked in a joined layer, as name patterns: q, k, v, and then any other ("" matches
+# all).
 JOINED = (r"_q(_proj)?$", r"_k(_proj)?$", r"_v(_proj)?$", "")
 
 
@@ -21,8 +23,8 @@ class OriginalNames:
 
     - `replacements`: regex replacements, in order, that turn diffusers' names into the original ones. Layers that end up with the same name
       are one layer in the original, stacked by rows.
-    - `swapped`: matches the original layers whose two halves of rows are in the opposite order.
-    - `by_head`: matches the keys of those trainers whose files interleave q, k and v head by head.
+    - `swapped`: a regex for the original layers whose upper and lower halves of rows are swapped, compared with diffusers.
+    - `by_head`: a regex that recognizes, by their tensor names, the LoRA files that interleave q, k and v head by head.
     """
 
     replacements: Mapping[str, str]
@@ -30,7 +32,7 @@ class OriginalNames:
     by_head: str | None = None
 
     def layers(self, known: Shapes) -> dict[str, list[str]]:
-        """Map each original layer name to the diffusers layers that it stands for."""
+        """Map each original layer name to the diffusers layers that it stands for. `known` has diffusers' layers by name."""
         found = dict[str, list[str]]()
         for name in dict.fromkeys(name for end in JOINED for name in known if re.search(end, name)):
             if (own := rename(name, self.replacements)) != name:

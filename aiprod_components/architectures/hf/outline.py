@@ -11,7 +11,7 @@ from torch import nn
 from aiprod_components.architectures.hf.networks import ATTENTION, network_class
 from aiprod_components.architectures.hf.placement import is_encoder
 
-Sizes = Mapping[str, Any]
+Sizes = Mapping[str, Any]  # a network's constructor arguments
 NOTHING: Sizes = {}
 OF_SLA = {"attention_type", "sla_topk"}  # config keys that TurboWan adds for its sparse attention
 WIDENING = 2  # temporary copies of a weight while it is dequantized from GGUF or rotated INT8
@@ -36,10 +36,11 @@ def build_network(library: str, kind: str, *, folder: Path | None = None, sizes:
             made = network(**sizes) if folder is None else build_from_config(network, folder)
     finally:
         torch.set_default_dtype(before)
-    if library != "transformers":  # transformers keeps its declared FP32 layers in FP32 only with FP16
+    # Keep in FP32 the layers that diffusers would load in FP32. Transformers does that only for FP16 networks.
+    if library != "transformers":
         for name, weight in made.named_parameters():
             if not set(name.split(".")).isdisjoint(made._keep_in_fp32_modules or ()):
-                weight.data = weight.data.float()  # as diffusers loads them
+                weight.data = weight.data.float()
         for stored in made.state_dict(keep_vars=True).values():
             if stored.dtype == torch.float64:  # CogVideoX computes its positions in FP64, but loads them like weights
                 stored.data = stored.data.to(dtype)
@@ -54,7 +55,10 @@ def build_from_config(kind: Any, folder: Path) -> Any:
 
 
 def as_quantized(network: Any, size: int | None) -> nn.Module:
-    """Let a quantized network take `size` bytes, and each layer those of its unpacked weight while it computes."""
+    """Make an outline use memory as a quantized network would: `size` bytes of weights (None: it is not quantized).
+
+    While a linear layer computes, it also allocates room for its dequantized weight.
+    """
     if size is None:
         return network
 

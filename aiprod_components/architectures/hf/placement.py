@@ -1,4 +1,8 @@
-"""Move a loaded network to its device, applying the options `precision` (FP8) and `offload`."""
+"""Move a loaded network to its device, applying the options `precision` (FP8) and `offload`.
+
+To "narrow" a layer is to quantize it to FP8; a "wide" layer keeps its dtype. With `precision: float8`, weights are
+only stored in FP8. With `float8_products`, the matmuls of the transformer's blocks run in FP8 too.
+"""
 
 import re
 from typing import Any
@@ -17,8 +21,8 @@ from aiprod_components.kernels.quantized import QuantizedLinear
 def check_device(options: ComputeOptions, device: torch.device) -> None:
     """Raise UnsupportedOptionError for options that the device does not support.
 
-    `float8` needs no GPU with FP8 support: weights are only stored in FP8, and dequantized before use. A CPU treats `float8_products` the
-    same way.
+    `float8` needs no GPU with FP8 support, since weights are dequantized before use. On a CPU, `float8_products`
+    dequantizes too.
     """
     if options.offload in (GROUP, CONDITIONING) and device.type != "cuda":
         raise UnsupportedOptionError(

@@ -10,15 +10,17 @@ from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.architectures.hf.placement import blocks_of, place_transformer
 from aiprod_components.kernels.graphs import graph_blocks
 
-# A block is compiled for each kind of pass, batch size, form of noise levels and set of LoRAs, then again for varying sizes.
-# Beyond PyTorch's default limit of 8, blocks would silently run uncompiled.
+# How often `torch.compile` may compile a block. It does so for each kind of pass, batch size, shape of timesteps and
+# set of LoRAs, and again with dynamic sizes. Beyond PyTorch's default limit of 8, blocks would silently run
+# uncompiled.
 RECOMPILE_LIMIT = 64
 
 
 def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: torch.device, moved: bool = True) -> Any:
     """Apply the options, except `cache`, in place and return the transformer. Raises ConfigError.
 
-    Unless `moved`, it stays in RAM, and the caller moves it to the device. Compiled blocks need `LoraFuser.watch_all`.
+    With `moved=False`, the transformer stays in RAM, and the caller moves it to the device. With the option
+    `compile`, the caller must install the LoRA hooks before the first pass (`LoraFuser.watch_all`).
     """
     backend = choose_attention(options.attention, device, dtype=options.dtype)
     place_transformer(transformer, options, device=device if moved else torch.device("cpu"))
@@ -31,10 +33,11 @@ def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: to
 
 
 def compile_blocks(transformer: nn.Module) -> None:
-    """Compile each block. Those of one class share their code.
+    """Compile each block. Blocks of the same class share their compiled code.
 
-    `compile_repeated_blocks` does the same, but Mochi and CogVideoX name no blocks for it. `fullgraph` is impossible: LTX-2 branches on a
-    tensor, and dropping a prompt's padding makes shapes depend on one.
+    Diffusers' `compile_repeated_blocks` does the same, but Mochi and CogVideoX declare no blocks for it. `fullgraph`
+    is impossible: LTX-2 branches on a tensor's value, and dropping a prompt's padding makes shapes depend on the
+    mask.
     """
     torch.compiler.config.recompile_limit = max(torch.compiler.config.recompile_limit, RECOMPILE_LIMIT)
     for block in blocks_of(transformer).values():

@@ -1,7 +1,8 @@
 """Make cheap previews of a sampler step, with a linear map from latents to RGB that is fitted to the model's own VAE.
 
-To fit it, the VAE encodes a few images of coloured noise with the spectrum of photographs, and least squares give the colour of a latent.
-If the fit explains too little of the colours, the model has no previews.
+To fit it, the VAE encodes a few images of coloured noise with the spectrum of photographs, and a least-squares fit
+predicts their colours from their latents. If the fit explains too little of the colours' variance, the model has no
+previews.
 """
 
 import json
@@ -28,7 +29,7 @@ from aiprod_components.start_cache import start_cache
 IMAGES, SIDE = 8, 128  # the number of noise images, and their side in pixels
 FOR_CHECK = 2  # images held out to validate the fit
 MIN_EXPLAINED = 0.5  # the fraction of their colour variance that the fit must explain
-MAX_FRAMES = 9  # in one preview
+MAX_FRAMES = 9  # frames in one preview
 MAX_MAP_BYTES = 1 << 15  # size limit of a map, stored as JSON
 
 
@@ -51,16 +52,17 @@ class ColourMap:
 
 
 def load_colours(family: FolderFamily, fit: Callable[[Any], ColourMap | None]) -> ColourMap | None:
-    """Return the colour map from the start cache, or else load the family's VAE and `fit` one.
+    """Return the colour map from the on-disk start cache, or else load the family's VAE and `fit` a map.
 
-    Returns None, and so gives no previews, if the VAE's weights are not on this node.
+    Return None, which means no previews, if the VAE's weights are not on this node.
     """
-    if isinstance(family, OutlinedLoras):
+    if isinstance(family, OutlinedLoras):  # a rehearsal, which has no weights
         return None
 
     @cache
     def describe() -> bytes:
         colours = fit(family.load("vae"))
+        # `origin_of` hashes the VAE's source. The map must not be cached under the key of other weights.
         if family.origin_of("vae") != origin:
             raise FileChangingError(f"the VAE of {family.name} changed while it was read")
         return_freed_memory()

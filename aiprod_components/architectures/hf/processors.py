@@ -1,6 +1,7 @@
 """Replace the attention processors of Mochi, CogVideoX and HunyuanVideo 1.5, which cannot use diffusers' attention backends.
 
-Those of Mochi and CogVideoX always call PyTorch. That of HunyuanVideo 1.5 builds masks of tokens x tokens: 52 GB at 720p (computed).
+Diffusers' processors for Mochi and CogVideoX always call PyTorch's attention. Its processor for HunyuanVideo 1.5
+builds masks of tokens x tokens, which would take 52 GB at 720p (calculated, not measured).
 """
 
 from collections.abc import Callable
@@ -28,7 +29,8 @@ def own_processor(processor: object, name: str, *, device: torch.device, has_gra
     """Return our replacement for one of diffusers' processors, using the backend `name`, or None if it needs none."""
     backend = AttentionBackendName(ATTENTIONS[name].name)
     if isinstance(processor, HunyuanVideo15AttnProcessor2_0):
-        # On a GPU, a mask also keeps PyTorch from using FlashAttention. Elsewhere it costs nothing, and matches diffusers bit for bit.
+        # Drop the prompt's padding instead of masking it: other backends take no mask, and on a GPU a mask keeps
+        # PyTorch from using FlashAttention. Elsewhere the mask costs nothing, and matches diffusers bit for bit.
         return JointAttention(backend, _rotate, drops_padding=name != NATIVE or device.type == "cuda")
     # Mochi's own processor reads the mask on the host, which no CUDA graph can capture.
     if (name != NATIVE or has_graphs) and isinstance(processor, MochiAttnProcessor2_0):

@@ -10,7 +10,8 @@ from torch import Tensor, nn
 
 from aiprod_components.stages.block_cache import BlockRunner, Streams
 
-Route = Callable[[Iterator[Any]], Iterator[Any]]  # given the blocks, yields what the transformer calls in their place
+# A route takes the real blocks, and yields the callables that the transformer's loop runs in their place.
+Route = Callable[[Iterator[Any]], Iterator[Any]]
 # The block arguments that hold tokens. As positional arguments, the video's come first and the prompt's second.
 VIDEO, AUDIO, PROMPT = "hidden_states", "audio_hidden_states", "encoder_hidden_states"
 
@@ -46,9 +47,10 @@ def intercepted(lists: Sequence[RoutedBlocks], call: Callable[..., Any]) -> Iter
 def running(
     runner: BlockRunner, lists: Sequence[RoutedBlocks], *, returns: Sequence[str], entering: Callable[[Streams], Streams] = tuple
 ) -> AbstractContextManager[None]:
-    """Inside this context, let `runner` skip these blocks or cache their result.
+    """Return a context in which `runner` (see `stages/block_cache.py`) skips these blocks or caches their result.
 
-    `returns` names the arguments whose new values a block returns. `entering` may change what counts as the first block's input.
+    `returns` names the token arguments that a block returns new values for, in order. `entering` maps the first
+    block's input to the input that the cache should record.
     """
     if runner.is_plain:
         return nullcontext()

@@ -1,7 +1,8 @@
 """Compute Video Sparse Attention (VSA, https://arxiv.org/abs/2505.13389), which groups video tokens into 4 x 4 x 4 tiles.
 
-Each tile of queries attends exactly to the key tiles whose means match best. The rest is estimated by attention between the means of all
-tiles, which a learned layer gates for each token. Heads are independent, so ranks can divide them.
+Each tile of queries computes exact attention only to the key tiles whose means match its own mean best. The other
+keys are covered by a coarse attention between the means of all tiles, weighted by a learned gate for each token.
+Heads are independent, so ranks can divide them.
 """
 
 import math
@@ -17,13 +18,13 @@ from aiprod_components.kernels.block_attention import KEYS, Heads, attend_blocks
 from aiprod_components.kernels.graphs import outside_graphs
 from aiprod_components.kernels.tiles import add_coarse, gather_tiles
 
-Means = Float[Tensor, "B H _ D"]
+Means = Float[Tensor, "B H _ D"]  # the mean of each tile: batch x heads x tiles x head width
 
 SIDE = 4  # a tile's side in tokens, in time, height and width; a tile is one attention block
 
 
 class Tiles(NamedTuple):
-    """The tile layout, in which each tile has a fixed number of slots.
+    """The tokens in tile order. Each tile has 64 positions ("slots"); a tile at the video's edge leaves some empty.
 
     `slots` has each token's slot, `members` each slot's token (0 if empty), and `sizes` each tile's number of tokens.
     """
@@ -34,7 +35,11 @@ class Tiles(NamedTuple):
 
 
 class TiledAttention:
-    """VSA for one transformer. Tokens before the video's, such as text and audio, stay dense: they see all tokens, and all see them."""
+    """VSA for one transformer. `sparsity` is the fraction of key tiles that a query tile skips.
+
+    Tokens that precede the video's in the sequence, such as text and audio, stay dense: they attend to all tokens,
+    and all tokens attend to them.
+    """
 
     def __init__(self, sparsity: float) -> None:
         self._sparsity = sparsity
@@ -50,7 +55,7 @@ class TiledAttention:
         """Return the extra argument of `attend`: the gate."""
         return (attn.to_gate_compress(tokens).unflatten(2, (attn.heads, -1)),)
 
-    @torch.compiler.disable  # compiled code would take the kernel's plain form
+    @torch.compiler.disable  # compiled code would use the PyTorch fallbacks instead of the Triton kernels
     @outside_graphs  # each pass has its own tiles
     def attend(self, attn: Any, q: Heads, k: Heads, v: Heads, gate: Heads) -> Heads:
         assert self._tiles is not None, "each pass is begun"

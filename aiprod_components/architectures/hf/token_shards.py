@@ -33,10 +33,12 @@ class Shards:
 
     @property
     def own(self) -> int:
+        """This rank's number of tokens."""
         return self.sizes[self.group.rank()]
 
     def divide(self, tokens: int) -> None:
         """Begin a pass, and divide its tokens evenly. Raises InvalidRequestError when there are fewer tokens than ranks."""
+        # A pass may run on only some of the replica's ranks.
         if (subgroup := computing_subgroup()) is not None:
             self.group = subgroup.group
             subgroup.exchanges.begin_pass()
@@ -44,6 +46,7 @@ class Shards:
             raise InvalidRequestError(f"{tokens} tokens are too few for {self.ranks} ranks to share; ask for a larger or a longer video")
         each, over = divmod(tokens, self.ranks)
         self.sizes = [each + (rank < over) for rank in range(self.ranks)]
+        # CUDA graphs are valid only for this group and these shard sizes.
         depend_on((id(self.group), *self.sizes))
 
     def of(self, whole: Tensor, *, dim: int) -> Tensor:
@@ -51,6 +54,7 @@ class Shards:
         return whole.split(self.sizes, dim=dim)[self.group.rank()]
 
     def heads_of(self, whole: Float[Tensor, "B T H D"]) -> Float[Tensor, "B T h D"]:
+        """Return this rank's attention heads of a tensor."""
         return whole.chunk(self.ranks, dim=2)[self.group.rank()]
 
     def over_all_tokens(self, attend: Callable[..., Tensor], *parts: Tensor) -> Tensor:

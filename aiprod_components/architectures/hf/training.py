@@ -22,7 +22,8 @@ Options = TypeVar("Options", bound=ComputeOptions)
 
 def place_for_training(transformer: Any, options: Options, placement: Placement) -> Options:
     """Apply offloading and gradient checkpointing as `placement` says. Return the options still to be applied by `prepare_transformer`."""
-    # Also for passes without gradients: on a GPU, autocast makes queries and keys FP32, which FlashAttention refuses.
+    # Training always uses PyTorch's attention, even in passes without gradients: on a GPU, autocast makes queries and
+    # keys FP32, which FlashAttention refuses.
     options = replace(options, attention=NATIVE)
     if placement.checkpointing:
         transformer.enable_gradient_checkpointing()
@@ -30,6 +31,7 @@ def place_for_training(transformer: Any, options: Options, placement: Placement)
         return options
     for block in blocks_of(transformer).values():
         _offload(block, options)
+    # `_offload` has applied any FP8 quantization already, so it must not be applied again.
     return replace(options, precision=options.dtype_name)
 
 
@@ -48,12 +50,14 @@ def _offload(block: nn.Module, options: ComputeOptions) -> None:
 
 
 def _multiply_offloaded(layer: Any, x: Tensor) -> Tensor:
+    """Compute a linear layer whose weight is in RAM: copy the weight to the device, and dequantize it if it is in FP8."""
     stored = layer.weight.to(x.device, non_blocking=True)
     weight = widen_weight(stored, layer.scale, x.dtype) if hasattr(layer, "scale") else stored.to(x.dtype)
     return F.linear(x, weight, layer.bias)
 
 
 def save_transformer(network: Any, weights: Mapping[str, Tensor], path: Path) -> None:
+    """Save `weights` as a diffusers folder at `path`, with the config of `network`."""
     with torch.device("meta"):
         whole = network.from_config(network.config)
     whole.load_state_dict(weights, assign=True)

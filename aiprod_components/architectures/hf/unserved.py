@@ -7,7 +7,8 @@ from aiprod_components.architectures.hf.folder import Config
 from aiprod_components.errors import CheckpointError
 
 MODULAR_INDEX = "modular_model_index.json"
-BLOCKS = "_blocks_class_name"
+BLOCKS = "_blocks_class_name"  # an index key that only modular pipelines have: the class of their steps ("blocks")
+# Pieces of the error messages.
 ELSEWHERE = "run it on another server behind AIPROD (docs/models/other-engines.md)"
 GUIDE = "(docs/internals/extending.md)"
 MAX_QUOTED = 80  # characters of a class name that an error quotes

@@ -1,4 +1,7 @@
-"""Decode a video's VAE tiles on several ranks. Each decodes some and sends them to rank 0, which blends them as one process would."""
+"""Decode a video's VAE tiles on several ranks.
+
+Each rank decodes some tiles and sends them to rank 0, which blends them just as a single process would.
+"""
 
 from collections.abc import Sequence
 
@@ -17,7 +20,7 @@ class MultiRankDecoder(VideoDecoder, RankHolder):
 
     def __init__(self, family: Family, factory: Factory, *, device: torch.device, ranks: Ranks | None) -> None:
         super().__init__(family, device=device)
-        self._hold(factory, ranks, device=device)
+        self._hold(factory, ranks, device=device)  # builds the object on every rank; this process's is `self._local`
 
 
 def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, group: dist.ProcessGroup) -> list[Tensor]:
@@ -25,6 +28,8 @@ def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, 
 
     `owners` has the rank of each tile, and `own` this rank's tiles in that order. All have the dimensions, dtype and device of `like`.
     """
+    # First share the tiles' shapes, so that rank 0 can allocate their memory. Before each exchange, `agree` waits for
+    # all ranks, and raises on all of them if one has failed, for example by running out of memory.
     rank, shapes = group.rank(), torch.zeros(len(owners), like.ndim, dtype=torch.int64)
     for number, tile in zip((number for number, owner in enumerate(owners) if owner == rank), own, strict=True):
         shapes[number] = torch.tensor(tile.shape)
@@ -43,6 +48,9 @@ def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, 
 
 
 def _exchange(transfers: list[dist.P2POp]) -> None:
-    """Run the transfers as one batch, on the group's communicator. Single ones would make NCCL create more, when the GPU is fullest."""
+    """Run the transfers as one batch, on the group's communicator.
+
+    For separate transfers, NCCL would create further communicators, just when GPU memory is fullest.
+    """
     for work in dist.batch_isend_irecv(transfers) if transfers else ():
         work.wait()

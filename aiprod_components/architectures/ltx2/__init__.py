@@ -1,7 +1,7 @@
 """Declare the `ltx2` architecture, which serves LTX-2 versions 2.0, 2.3 and 2.5 from a diffusers folder.
 
-Its stages answer the same calls as those of AIPROD v2. Its transformer predicts video and audio together, in diffusers' order of
-operations. Start at `family.py` and `denoiser.py`.
+Its stages answer the same calls as those of AIPROD v2. Its transformer predicts video and audio together, and the
+sampler follows diffusers' order of operations. Start at `family.py` and `denoiser.py`.
 """
 
 from typing import Any
@@ -14,7 +14,10 @@ from aiprod_components.stages import OPTICAL_FLOW, PROMPT_ENHANCER, REWARD
 
 
 def _fused_lora(family: Any) -> object:
-    """Identify the LoRA fused into the refiner's transformer, if any. With one, it is a different network from the denoiser's."""
+    """Return a key for the LoRA that is fused into the refiner's transformer, or None without one.
+
+    Stages share a loaded network only if these keys are equal, so a refiner with a fused LoRA loads its own copy.
+    """
     return ("fused", family.lora_files.get("distilled")) if family.refines_by_lora else None
 
 
@@ -42,6 +45,7 @@ ARCHITECTURE = Architecture[Family](
     },
     pipelines=SAMPLED,
     preloads=("diffusers.pipelines.ltx2.pipeline_ltx2",),
+    # Builds a family for planning, where the model's folder is not on this machine.
     without_weights=Lazy(f"{__name__}.family:guess_family"),
     outline=Lazy(f"{__name__}.outline:outline"),
     training=Lazy(f"{__name__}.training:TRAINING"),

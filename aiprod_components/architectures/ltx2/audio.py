@@ -15,16 +15,19 @@ from aiprod_components.stages.audio_encoder import BaseAudioEncoder
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import VideoShape
 
-WINDOW = 1024
+WINDOW = 1024  # samples per spectrogram window
 
 
 class LTX2AudioEncoder(BaseAudioEncoder):
+    """The audio encoder stage: turns stereo samples into a log-mel spectrogram, and encodes that with the audio VAE."""
+
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
         super().__init__(family, device=device)
         self._hop = int(self._vae.config.mel_hop_length)
         self._filters = mel_filters(rate=self._rate, window=WINDOW, bands=int(self._vae.config.mel_bins)).to(device)
 
     def _seconds_of(self, video: VideoShape) -> float:
+        """Return how many seconds of audio are needed for a video's audio latents."""
         shortest = WINDOW // 2 + 1  # shorter audio cannot be padded by reflection
         return max(self._frames_of(video) * self._hop, shortest) / self._rate
 
@@ -40,6 +43,8 @@ class LTX2AudioEncoder(BaseAudioEncoder):
 
 
 class LTX2AudioDecoder(BaseAudioDecoder):
+    """The audio decoder stage: the audio VAE decodes latents to a spectrogram, and the vocoder turns that into a waveform."""
+
     def _decode(self, audio: Float[Tensor, "1 A L F"]) -> Waveform:
         spectrogram = self._vae.decode(audio.to(self._device, self._vae.dtype), return_dict=False)[0]
         samples = self._vocoder(spectrogram.float()).float().cpu()

@@ -17,7 +17,11 @@ Arguments = dict[str, Any]  # a block's keyword arguments, as diffusers names th
 
 
 class Modulation(NamedTuple):
-    """A block's AdaLN shifts, scales and gates for video or for audio. LTX-2.0 has none for attention to the prompt."""
+    """A block's AdaLN shifts, scales and gates, for video or for audio.
+
+    There is a set for self-attention, one for the feed-forward (`ffn_*`), and one for attention to the prompt
+    (`text_*`). LTX-2.0 lacks the last.
+    """
 
     shift: Tensor
     scale: Tensor
@@ -44,10 +48,13 @@ class JointBlock(FusedBlock):
 
     def __init__(self, block: Any) -> None:
         super().__init__(block)
+        # The names of the arguments by which skip guidance (STG) turns this block's self-attention off, if it
+        # supports that.
         self._perturbation = ("perturbation_mask", "all_perturbed") if block.perturbed_attn else ()
         self._modulates_prompt = block.cross_attn_adaln
 
     def forward(self: Any, **given: Any) -> tuple[Tensor, Tensor]:
+        # `temb*` are the timestep embeddings, which are added to the block's learned tables.
         of_video = Modulation(*_rows(self.scale_shift_table, given["temb"]))
         of_audio = Modulation(*_rows(self.audio_scale_shift_table, given["temb_audio"]))
         video = self._attend_alone("", given, of_video, given["video_rotary_emb"], given["temb_prompt"])
@@ -57,7 +64,10 @@ class JointBlock(FusedBlock):
         return _feed_forward(video, self.norm3, self.ff, of_video), _feed_forward(audio, self.audio_norm3, self.audio_ff, of_audio)
 
     def _attend_alone(self, prefix: str, given: Arguments, by: Modulation, rotation: Rotation, prompt_time: Tensor | None) -> Residual:
-        """Let one stream attend to itself and to the prompt. The names of its layers and arguments begin with `prefix`."""
+        """Let one stream, video or audio, attend to itself and to the prompt, modulated `by` these shifts, scales and gates.
+
+        The names of the stream's layers and arguments begin with `prefix`.
+        """
         norm, attention, text_norm, text_attention = (getattr(self, prefix + name) for name in ("norm1", "attn1", "norm2", "attn2"))
         x = Residual(given[f"{prefix}hidden_states"])
         perturbation = {name: given[name] for name in self._perturbation}

@@ -1,7 +1,8 @@
 """Convert a single-file checkpoint of LTX-2 2.0 into a diffusers folder.
 
-Diffusers can translate the weight names, but only for 2.0, and not for every part. The other parts are copied from an existing diffusers
-folder (`base`). If the file holds them too, they must be identical.
+Diffusers can translate the original weight names into its own, but only for 2.0, and not for every part. The other
+parts are copied from an existing diffusers folder (`base`). If the file holds such a part too, its weights must equal
+those in `base`.
 """
 
 import hashlib
@@ -38,12 +39,13 @@ COMPARED = {"connectors": re.compile(r"(video|audio)_embeddings_connector\."), "
 # Other files of a folder, copied where they exist.
 OTHER_FILES = ("model_index.json", "README.md", *LICENCES)
 
-# What to write into the scheduler's config for each variant. A folder's variant is detected from it.
+# What to write into the scheduler's config for each variant: "dev" is the guided model, and "distilled" the few-step
+# one. A folder's variant is later detected from these values.
 SCHEDULERS: dict[str, dict[str, Any]] = {
     "dev": {"use_dynamic_shifting": True, "shift_terminal": 0.1},
     "distilled": {"use_dynamic_shifting": False, "shift_terminal": None},
 }
-SCRIPT = "scripts/convert_ltx2_to_diffusers.py of huggingface/diffusers"
+SCRIPT = "scripts/convert_ltx2_to_diffusers.py of huggingface/diffusers"  # what errors suggest for later versions
 
 Watch = Callable[[str, int, int], None]
 """Called with the current part, the bytes done, and all bytes."""

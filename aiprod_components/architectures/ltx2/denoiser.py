@@ -40,11 +40,13 @@ from aiprod_components.stages.sampler_checkpoint import make_checkpoint, resume
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import AudioLatents, Latents, TensorTree
 
-PREVIEW_SIDE = 256  # side in pixels of the images that preview colours are fitted to; gives three times as many latents as channels
+# The side in pixels of the images to which the preview's latent-to-colour map is fitted (see `hf/preview.py`). At
+# this size, the fit has three times as many latents as channels.
+PREVIEW_SIDE = 256
 
 
 class _SteppingNetwork(JointNetwork):
-    """One rank's transformer, able to take whole sampler steps, so that a subgroup of ranks can work on its own."""
+    """One rank's transformer. It can take whole sampler steps, so that a subgroup of the ranks can work without the others."""
 
     def step(self, states: Sequence[JointState]) -> list[JointState]:
         self.load_loras(tuple(use for state in states for use in state.loras))
@@ -57,21 +59,27 @@ class _SteppingNetwork(JointNetwork):
 
 
 class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
-    """Samples video and audio latents with one of LTX-2's transformers."""
+    """The sampler that the denoiser and the refiner share: it samples video and audio latents with one LTX-2 transformer."""
 
     stage = Denoise.stage
 
     def __init__(
         self, family: LTX2Family, *, transformer: str, device: torch.device, fused: str | None = None, ranks: Ranks | None = None
     ) -> None:
-        """Load the transformer, with the LoRA `fused` in its weights. With `ranks`, other processes compute a shard of the tokens."""
+        """Load the part named `transformer`, and fuse the LoRA named `fused` into its weights.
+
+        With `ranks`, other processes each compute a shard of the tokens.
+        """
         self._family, self._device = family, device
+        # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
         self._tiny = load_tiny_decoder(family, device=device)
         self._colours = None
         if self._tiny is None:  # do this before the transformer takes the GPU memory
             self._colours = load_colours(family, lambda vae: fit_colours(vae.to(device, torch.float32), side=PREVIEW_SIDE))
         self._placeholders = 1 if ranks is None else ranks.count  # dummy video tokens for audio-only requests; each rank needs one
         self._network: JointNetwork = self._hold(partial(_SteppingNetwork, family, transformer, fused=fused), ranks, device=device)
+        # Sizes for the estimate of a call's working memory: per token, and of offloaded weights while they are on the
+        # GPU.
         self._token_bytes = self._network.token_bytes
         self._arriving_bytes = arriving_bytes(family, self.stage)
         self._normalization = Normalization.of_audio(family, device=torch.device("cpu"))  # states start and finish on the CPU
@@ -83,6 +91,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         return choose_draft(self, asked, progress) if isinstance(asked, ChooseDraft) else run_steps(self, call, progress)
 
     def _draw(self, call: Denoise | Refine) -> Drawn:
+        """Draw the noisy tokens that a call starts from."""
         return draw_start(call, grid=self._family.grid, normalization=self._normalization)
 
     @torch.inference_mode()

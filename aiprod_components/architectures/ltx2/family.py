@@ -48,19 +48,21 @@ if TYPE_CHECKING:
 
     from aiprod_components.architectures.hf.weights.conversion import Conversion
 
+# The noise levels of the distilled model's 8 steps in stage 1, and of the 3 steps of stage 2.
 DISTILLED_SIGMAS = (1.0, 0.99375, 0.9875, 0.98125, 0.975, 0.909375, 0.725, 0.421875, 0.0)
 REFINEMENT_SIGMAS = (0.909375, 0.725, 0.421875, 0.0)
-DRAFT_SHIFT = 2.05  # the flow shift of a guided stage 1, whatever its number of tokens
+DRAFT_SHIFT = 2.05  # the flow shift of stage 1 for the guided (not distilled) model, at every video size
 MAX_TOKENS = 1024  # every prompt is padded or cut to this length
 AUDIO_RATE = 25.0  # audio latents per second
-CONNECTORS = 0.21  # fraction of the text encoder stage's weights that is in the connectors
+# The connectors turn the text encoder's states into embeddings. This is their fraction of that stage's weights.
+CONNECTORS = 0.21
 CONNECTORS_20 = 0.11  # the same for version 2.0
 BLOCKS_ON_GPU = 0.065  # fraction of an offloaded transformer on the GPU: two blocks, and the layers outside the blocks
 
 USED_HALF = "language_model"  # the only submodule of the text encoder that is used; the others read images and audio
 
 DISTILLED = "distilled"  # the name of the LoRA that makes a guided transformer refine in a few steps
-UPSAMPLER = "latent_upsampler"
+UPSAMPLER = "latent_upsampler"  # the folder of the spatial upsampler
 DEFAULT_VERSION = "2.3"  # assumed for a folder that is not on this machine, unless its name says otherwise
 # The folder of each network, by the name that pipelines use for it.
 COMPONENT_FOLDERS = {"denoiser": "transformer", "refiner": "transformer", "upsampler": UPSAMPLER, "temporal_upsampler": TEMPORAL}
@@ -86,7 +88,9 @@ class LTX2Family(FolderFamily):
 
     options: LTX2Options
     version: Version
-    distilled_lora: Path | None = None  # the file that the option names; one of that name among the other LoRAs replaces it
+    # The file that the option `distilled_lora` names. A LoRA called "distilled" among the model's other LoRAs takes
+    # precedence.
+    distilled_lora: Path | None = None
 
     @property
     def dtype(self) -> "torch.dtype":

@@ -1,8 +1,9 @@
 """Check a diffusers folder of LTX-2 and find out its version, variant and licence.
 
-Only configs and the headers of weights are read, never weights: this runs whenever a config is checked or a replica starts. Files that
-diffusers would not load are ignored: a folder may hold weights in other formats. Whether the names of weights fit is checked when a part is
-loaded, because only diffusers knows them, and importing it takes seconds.
+Only configs and the headers of weight files are read, because this runs whenever a config is checked or a replica
+starts. Files that diffusers would not load are ignored: a folder may hold weights in other formats. The names of the
+weights are checked only when a part is loaded, because that needs diffusers, whose import takes seconds. The variant
+is either "dev" (guided) or "distilled".
 """
 
 import re
@@ -14,8 +15,8 @@ from aiprod_components.architectures.hf.folder import GGUF, Config, check_tokeni
 from aiprod_components.errors import CheckpointError, repair_hint
 from aiprod_components.hub.catalogue import DISTILLED_20, DISTILLED_23, UPSAMPLER_23
 
-FULL = "transformer_full"  # the guided transformer, in a folder whose `transformer` is the distilled one
-TEMPORAL = "temporal_latent_upsampler"  # published with 2.5
+FULL = "transformer_full"  # the subfolder of the guided transformer, if `transformer` holds the distilled one
+TEMPORAL = "temporal_latent_upsampler"  # the subfolder of the frame-rate upsampler, published with 2.5
 
 BLOCKS = 48  # the number of transformer blocks, if the config does not state it
 BLOCK = re.compile(r"transformer_blocks\.(\d+)\.")  # the prefix of a block's weight names
@@ -42,7 +43,7 @@ class Version:
 
     - `skipped_block`: the block that skip guidance (STG) leaves out.
     - `image_crf`: the CRF at which conditioning images were compressed in training.
-    - `cross_timestep`: whether attention between video and audio gets the other's noise level.
+    - `cross_timestep`: whether, in the attention between video and audio, each is modulated by the other's noise level.
     - `upsampler`, `distilled_lora`: where these parts are published, since a folder may lack them.
     """
 

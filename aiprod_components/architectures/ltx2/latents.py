@@ -19,17 +19,17 @@ class Normalization:
 
     mean: Tensor
     std: Tensor
-    factor: float
+    factor: float  # multiplies the normalized latents: the VAE's `scaling_factor`
 
     @classmethod
     def of_video(cls, family: LTX2Family, *, device: torch.device) -> "Normalization":
-        """Make the normalization of video latents, B C T H W."""
+        """Return the normalization for video latents of the shape B x C x T x H x W."""
         mean, std = (rearrange(each, "c -> 1 c 1 1 1").to(device) for each in family.statistics("vae"))
         return cls(mean, std, float(family.config("vae").get("scaling_factor", 1.0)))
 
     @classmethod
     def of_audio(cls, family: LTX2Family, *, device: torch.device) -> "Normalization":
-        """Make the normalization of audio tokens, B L (C F)."""
+        """Return the normalization for audio tokens of the shape batch x length x (channels * mel bins)."""
         mean, std = (each.to(device) for each in family.statistics("audio_vae"))
         return cls(mean, std, 1.0)
 
@@ -45,7 +45,7 @@ def tokens_of(latents: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B S C"]:
 
 
 def grid_of(tokens: Float[Tensor, "B S C"], *, shape: tuple[int, int, int]) -> Float[Tensor, "B C T H W"]:
-    """Arrange tokens by latent frames, height and width. Further tokens, which are guides, are dropped."""
+    """Arrange tokens in a grid of `shape`: latent frames, height and width. Any guide tokens after the video's are dropped."""
     t, h, w = shape
     return rearrange(tokens[:, : t * h * w], "b (t h w) c -> b c t h w", t=t, h=h, w=w)
 

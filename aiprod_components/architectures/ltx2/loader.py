@@ -28,7 +28,10 @@ def load_transformer(family: LTX2Family, name: str, *, lora: str | None, device:
 
 
 def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion | None:
-    """Open a LoRA to be read layer by layer: the distilled one has 8 GB."""
+    """Open a LoRA for fusing, or return None if it has more than up and down factors.
+
+    The LoRA is read layer by layer, because the distilled LoRA has 8 GB.
+    """
     file = family.lora(name)
     path = file.fetch()
     with lora_errors(file):
@@ -43,6 +46,9 @@ def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion 
         with lora_errors(file):
             return lora_of(alone, tensors.read, alphas, path).factors[layer]
 
+    # The cache key of the fused weights needs the LoRA's identity: its pinned name on the hub, or else its digest.
     content = family.named.get(file.path) or digest_of_file(path)
-    configured = replace(alphas, own={})  # these alphas may come from a file beside the LoRA, which the digest does not cover
+    # The key also gets the alphas that are not tensors of the file. They may come from a config beside the LoRA,
+    # which the digest does not cover.
+    configured = replace(alphas, own={})
     return Fusion(layout.layers.keys(), read, device, lora=f"{content} {configured}")

@@ -1,6 +1,7 @@
 """Get LTX-2's default negative prompt from diffusers, without loading torch into a process that only plans.
 
-A child process imports it once for each version of diffusers, and the text is cached in the user's cache folder.
+A child process imports the prompt once for each version of diffusers, and the text is cached in the user's cache
+folder.
 """
 
 import json
@@ -15,6 +16,7 @@ from pathlib import Path
 from aiprod_components.errors import CheckpointError
 from aiprod_components.extras import install_command
 
+# The program that the child process runs.
 ASK = "import json; from diffusers.pipelines.ltx2.utils import DEFAULT_NEGATIVE_PROMPT as text; print(json.dumps(text))"
 
 

@@ -45,19 +45,19 @@ class Row:
     """One guidance pass of one request, as a row of the transformer's batch."""
 
     kind: Pass
-    pictures: Float[Tensor, "1 S C"]
-    sound: Float[Tensor, "1 L D"]
-    sigma: Float[Tensor, ""]
-    pinned: Pinned | None
+    pictures: Float[Tensor, "1 S C"]  # the video tokens
+    sound: Float[Tensor, "1 L D"]  # the audio tokens
+    sigma: Float[Tensor, ""]  # the noise level
+    pinned: Pinned | None  # the video tokens that conditioning holds fixed
     pinned_audio: Pinned | None
     prompt_embeds: PromptEmbeds
-    positions: Float[Tensor, "1 3 S 2"]
+    positions: Float[Tensor, "1 3 S 2"]  # each video token's start and end in time, height and width
     audio_positions: Float[Tensor, "1 1 L 2"]
-    skipped_blocks: tuple[int, ...]
-    computed: Computed | None
-    is_audio_alone: bool
+    skipped_blocks: tuple[int, ...]  # the blocks whose self-attention a perturbed pass skips
+    computed: Computed | None  # the cached result of this pass in an earlier step
+    is_audio_alone: bool  # whether the request wants only audio
     loras: tuple[LoraUse, ...]
-    isolated: str = "both"
+    isolated: str = "both"  # the directions of audio-video attention that an isolated pass turns off
     request: int = 0  # identifies the request; the same for all its rows
     remembers: bool = False  # whether to cache this pass, because the next step skips it
 
@@ -68,7 +68,7 @@ BATCHES: tuple[tuple[Pass, ...], ...] = (("unconditional", "conditional"), ("per
 
 @dataclass(frozen=True)
 class _Loaded:
-    """A transformer's fuser, and the LoRAs that every pass applies because they could not be fused."""
+    """A loaded transformer, inside its `LoraFuser`. `always` has the LoRAs that could not be fused, so every pass applies them."""
 
     fuser: LoraFuser
     always: tuple[LoraUse, ...]

@@ -14,8 +14,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.lora.description import LoraFile
 
-# EARLY (2.0) and LATE (2.3 and 2.5) describe each part of the published models: its library, its class, and the config values that differ
-# from the class's defaults.
+# The config of the text encoder, Gemma 3 12B.
 GEMMA: Sizes = {
     "text_config": {
         "vocab_size": 262_208,
@@ -28,6 +27,8 @@ GEMMA: Sizes = {
         "sliding_window": 1024,
     }
 }
+# `EARLY` (version 2.0) and `LATE` (2.3 and 2.5) describe each part of the published models: its library, its class,
+# and the config values that differ from the class's defaults.
 EARLY: Mapping[str, tuple[str, str, Sizes]] = {
     "text_encoder": ("transformers", "Gemma3ForConditionalGeneration", GEMMA),
     "connectors": ("ltx2", "LTX2TextConnectors", {"rope_type": "split"}),
@@ -37,6 +38,7 @@ EARLY: Mapping[str, tuple[str, str, Sizes]] = {
     "vocoder": ("ltx2", "LTX2Vocoder", {}),
     "latent_upsampler": ("ltx2", "LTX2LatentUpsamplerModel", {}),
 }
+# The config flags that the transformer of the later versions turns on.
 TRUE: Sizes = dict.fromkeys(("gated_attn", "audio_gated_attn", "cross_attn_mod", "audio_cross_attn_mod", "perturbed_attn"), True)
 LATE: Mapping[str, tuple[str, str, Sizes]] = {
     **EARLY,

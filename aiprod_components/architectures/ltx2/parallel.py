@@ -1,10 +1,11 @@
 """Add sequence parallelism to LTX-2's transformer, using `hf/token_shards.py`.
 
-Each rank computes a shard of the video tokens, and all of the few audio tokens. Where tokens attend to video tokens (`attn1`,
-`video_to_audio_attn`), ranks exchange them, so that each rank has all tokens for some of the attention heads.
+Each rank computes a shard of the video tokens, and all of the few audio tokens. Two layers attend to the video
+tokens: `attn1` and `video_to_audio_attn`. For these, the ranks exchange shards, so that each has all tokens for some
+of the heads.
 
-Diffusers' own plan (`_cp_plan`) splits rotary embeddings, and crashes for the form that LTX-2 uses. Here the positions are split instead,
-and each rank computes the embeddings of its own tokens.
+Diffusers' own context parallelism (`_cp_plan`) splits the rotary embeddings, and crashes on the layout that LTX-2
+uses for them. Here the positions are split instead, and each rank computes the embeddings of its own tokens.
 """
 
 from typing import Any
@@ -31,6 +32,7 @@ class ShardedAttention(LTX2Attention):
     def attend(self, query: Tensor, key: Tensor, value: Tensor, mask: Tensor | None) -> Tensor:
         if self._shards.ranks == 1:
             return super().attend(query, key, value, mask)
+        # Every rank has all audio queries, so it only picks its heads of them, and gathers all heads of the result.
         if self._from_audio:
             key, value = self._shards.by_heads(torch.cat([key, value])).chunk(2)
             return self._shards.all_heads(super().attend(self._shards.heads_of(query), key, value, mask))
@@ -55,7 +57,7 @@ def shard_tokens(transformer: nn.Module, group: dist.ProcessGroup) -> Shards:
         for attention in (block.attn1, block.video_to_audio_attn):
             backend = attention.processor._attention_backend
             attention.set_processor(ShardedAttention(shards, backend=backend, from_audio=attention is not block.attn1))
-    # Before equal timesteps are grouped.
+    # This hook is prepended, so that timesteps are sharded before `group_timesteps` merges equal ones.
     transformer.register_forward_pre_hook(
         lambda _module, args, kwargs: (args, _own_arguments(shards, kwargs)), with_kwargs=True, prepend=True
     )

@@ -1,6 +1,7 @@
 """Save work in skip guidance (STG): start the perturbed pass at its first perturbed block.
 
-Up to that block it equals the conditional pass, so it can reuse that pass's tokens.
+The perturbed pass skips self-attention in some blocks. Before the first of them it computes the same as the
+conditional pass, so it can start from that pass's tokens.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -11,13 +12,14 @@ import torch
 
 from aiprod_components.stages.block_cache import Streams
 
-Block = Callable[..., Streams]
+Block = Callable[..., Streams]  # a transformer block, which returns the video tokens and the audio tokens
 
 
 class SharedBlocks:
     """Saves tokens during the conditional passes of one step, and hands them to its perturbed passes.
 
-    `starts` maps each request to its first perturbed block. `keeping` and `resuming` are routes for `RoutedBlocks`.
+    `starts` maps each request's id to the index of its first perturbed block. `keeping` and `resuming` take the
+    transformer's blocks, and yield what its loop calls instead (see `hf/routed_blocks.py`).
     """
 
     def __init__(self, starts: Mapping[int, int]) -> None:
@@ -37,6 +39,7 @@ class SharedBlocks:
             return
         saved = tuple(map(torch.cat, zip(*(self._saved[request] for request in requests), strict=True)))
         for number, block in enumerate(blocks):
+            # A skipped block just returns the saved tokens.
             yield block if number >= self._starts[requests[0]] else lambda **_: saved
 
     def _keep(self, rows: Mapping[int, int], block: Block, **given: Any) -> Streams:

@@ -22,7 +22,7 @@ from aiprod_components.stages.block_cache import Computed
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
 
-AUDIO_CHANNELS, AUDIO_BINS = 8, 16  # of audio latents
+AUDIO_CHANNELS, AUDIO_BINS = 8, 16  # the channels and mel bins of an audio latent
 PassInputs = tuple[int, Tensor, Tensor, Tensor]  # the inputs of a cached pass: its step, video tokens, audio tokens and noise level
 
 
@@ -46,7 +46,10 @@ class Stream:
     momentum: Float[Tensor, "1 S C"] | None = None
 
     def start_step(self, sampling: Sampling, done: int, *, pinned: Pinned | None, generator: torch.Generator) -> Step:
+        """Start the request's sampler on the step after `done` finished ones."""
         sigma, following = (torch.tensor(level, device=self.x.device) for level in sampling.sigmas[done : done + 2])
+        # A stochastic sampler adds fresh noise, which pinned tokens must not get in full. `free` is each token's
+        # unpinned fraction.
         if pinned is not None and sampling.sampler in STOCHASTIC:
             return self._step_by_token(sampling, sigma, following, free=1 - pinned.strength, generator=generator)
         return self._step(sampling, sigma, following, generator=generator)

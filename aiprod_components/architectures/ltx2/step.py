@@ -13,7 +13,7 @@ from aiprod_components.stages.guided_step import GuidedStep, Predicted, StreamSt
 
 
 class RunningStep(GuidedStep):
-    """One request's sampler step in progress, for its video and audio streams."""
+    """One request's sampler step in progress, for its video and audio streams. `is_cached` turns the block cache on."""
 
     def __init__(self, state: JointState, *, is_cached: bool) -> None:
         def start(stream: Stream, pinned: Pinned | None, guidance: Guidance) -> StreamStep:
@@ -22,6 +22,7 @@ class RunningStep(GuidedStep):
 
         sampling = state.sampling
         self._state = state
+        # The inputs of each cached pass. A checkpoint stores these instead of the large results.
         self._asked: dict[Pass, PassInputs] = dict(state.asked)
         self._generator = state.generator
         self._images = start(state.pictures, state.pinned, sampling.guidance)
@@ -30,12 +31,13 @@ class RunningStep(GuidedStep):
 
     @property
     def _question(self) -> tuple[Tensor, Tensor, Tensor]:
-        """The samplers' current query: video tokens, audio tokens and noise level."""
+        """The point at which the samplers need the next prediction: video tokens, audio tokens and noise level."""
         return self._images.query.x, self._audio.query.x, self._images.query.sigma
 
     def rows(self) -> list[Row]:
         """Return one batch row for each guidance pass."""
         rows = [row_of(self._state, kind, *self._question) for kind in self.passes]
+        # Each row gets its cached result, if it may be skipped, and is told whether to cache its own.
         return [replace(row, computed=self.known(row.kind), remembers=self.remembers(row.kind)) for row in rows]
 
     def answer(self, predicted: Mapping[Pass, Predicted]) -> None:
@@ -55,12 +57,13 @@ class RunningStep(GuidedStep):
             noise_state=self._generator.get_state(),
             block_cache=self.block_cache,
             asked={kind: each for kind, each in self._asked.items() if kind in self.block_cache},
+            # The clean video tokens that this step predicts, for previews and drafts.
             heading=x - sigma * self._images.answers[-1],
         )
 
 
 def _guide(pinned: Pinned | None, stream: StreamStep, velocities: Velocities) -> Tensor:
-    """All tokens have one noise level, and pinned ones move to their clean value."""
+    """Combine the passes' velocities by guidance. All tokens have one noise level; pinned tokens head for their clean value."""
     x, sigma = stream.query
     clean = stream.estimate(velocities)
     if pinned is not None:

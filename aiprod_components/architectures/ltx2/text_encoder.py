@@ -1,6 +1,7 @@
 """Encode prompts for LTX-2 with Gemma and the connectors, which turn its hidden states into embeddings for video and for audio.
 
-The connectors run in this stage because their output has 6 MB per prompt, and their input 385 MB.
+The connectors run in this stage, so that only their output (6 MB per prompt) is sent on, and not their input (385
+MB).
 """
 
 from functools import partial
@@ -22,6 +23,8 @@ from aiprod_components.tensors import PromptEmbeds
 
 
 class LTX2PromptEncoder:
+    """The text encoder stage. Stages in one process share its networks (`load_once`)."""
+
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
         def load_encoder() -> Any:
             encoder = family.load("text_encoder", conversion=Conversion(family.options.precision))
@@ -42,11 +45,16 @@ class LTX2PromptEncoder:
 
     @torch.inference_mode()
     def run(self, call: EncodePrompt, progress: Progress) -> PromptEmbeds:
-        """Encode a prompt and its negative. The connectors get both as one batch, as in diffusers: another size rounds differently."""
+        """Encode a prompt and its negative prompt.
+
+        The connectors get both as one batch, as in diffusers, because another batch size would round differently.
+        """
         texts = [text for text in (call.negative_prompt, cast(str, call.prompt)) if text is not None]
         states, masks = zip(*(self._read(text) for text in texts), strict=True)
         parts = self._connectors(torch.cat(states), torch.cat(masks), padding_side="left")  # for video, for audio, and the mask
         progress.advance(1, 1)
+        # Regroup the results by text. The prompt is the last row; `steered_from` gets the negative prompt's row, if
+        # any.
         (embeds, audio_embeds, mask), *steered_from = reversed(list(zip(*(part.cpu().split(1) for part in parts), strict=True)))
         if not steered_from:
             return PromptEmbeds(embeds, mask.bool(), audio_embeds=audio_embeds)

@@ -1,7 +1,8 @@
 """Run large videos through LTX-2's VAE in overlapping tiles, and blend them.
 
-diffusers' own tiling is not used. In time (`use_framewise_decoding`) it shows every frame after the first tile one frame late and loses the
-last, and its last tiles can be narrower than the padding of 2.0's decoder.
+Diffusers' own tiling is not used, for two reasons. Its temporal tiling (`use_framewise_decoding`) delays every frame
+after the first tile by one frame, and loses the last frame. And its last tiles can be narrower than the padding of
+2.0's decoder.
 """
 
 import math
@@ -20,7 +21,7 @@ from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.media.frames import SENT_PIXELS, split_frames, widen
 from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Footprint, Size, choose_size, find_cuts
 
-Span = tuple[int, int]
+Span = tuple[int, int]  # a tile's start and end along one axis
 RunAll = Callable[[list[Tensor]], Iterable[Tensor]]  # runs all spatial tiles of one range of frames through a network
 
 
@@ -29,10 +30,10 @@ class TileSize:
     """The size of a tile and the minimum overlap of two tiles, in latents."""
 
     frames: int
-    side: int
-    shared_frames: int
-    shared_side: int
-    width: int | None = None  # None: `side`, like the height
+    side: int  # the height, and by default the width
+    shared_frames: int  # the overlap in time
+    shared_side: int  # the overlap in height and in width
+    width: int | None = None  # None: the same as `side`
 
 
 @dataclass(frozen=True)
@@ -43,13 +44,15 @@ class Unit:
     side: int
 
 
-LATENTS, PIXELS = Unit(1, 1), Unit(8, 32)  # the first latent frame is a single video frame
+LATENTS, PIXELS = Unit(1, 1), Unit(8, 32)  # a latent covers 8 frames (the first only one) of 32 x 32 pixels
 CHANNELS = {LATENTS: 128, PIXELS: 3}
-TILE = TileSize(frames=9, side=24, shared_frames=4, shared_side=4)  # 65 frames of 768 x 768
-WHOLE = TileSize(frames=10**6, side=10**6, shared_frames=0, shared_side=0)
-LARGE = 16 * 22 * 40  # latents above which fixed tiling begins: 121 frames of 1280 x 704
+TILE = TileSize(frames=9, side=24, shared_frames=4, shared_side=4)  # the fixed tile: 65 frames of 768 x 768
+WHOLE = TileSize(frames=10**6, side=10**6, shared_frames=0, shared_side=0)  # a tile that covers any video: no tiling
+LARGE = 16 * 22 * 40  # with fixed tiles, only videos with more latents are tiled: 121 frames of 1280 x 704
 MAX_PADDED = 2**31  # max elements of a padded tensor: LTX-2.0 pads by reflection, which CUDA indexes with 32 bits
-FOOTPRINT = Footprint(100, 345)  # memory needed by the encoder, and by the decoder
+# The peak activations of the encoder or the decoder, in values per pixel of a frame: 100 for the first latent frame,
+# and 345 for each further one.
+FOOTPRINT = Footprint(100, 345)
 
 
 def decode_tiled(

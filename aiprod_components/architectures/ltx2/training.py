@@ -1,7 +1,7 @@
 """Adapt LTX-2's transformer to the shared fine-tuning loop.
 
-Video and audio have the same noise level and attend to each other, as they do when served. In a clip without audio, the video attends only
-to itself, so that a muted clip does not teach silence.
+Video and audio have the same noise level and attend to each other, as they do when served. For a clip without audio,
+that cross-attention is turned off, so that a muted clip does not teach the model silence.
 """
 
 from collections.abc import Mapping, Sequence
@@ -25,6 +25,8 @@ from aiprod_components.families.training import NOTHING_GIVEN, AudioTokens, Plac
 from aiprod_components.tensors import Latents, PromptEmbeds
 from aiprod_components.values import VideoShape
 
+# Regexes for layer names within a block: the video's layers, the audio's layers, and the cross-attention between the
+# two.
 PROJECTIONS, FEED_FORWARD = r"to_(q|k|v|out\.0)", r"ff\.net\.(0\.proj|2)"
 VIDEO = rf"(attn[12]\.{PROJECTIONS}|{FEED_FORWARD})"
 AUDIO = f"audio_{VIDEO}"

@@ -1,4 +1,4 @@
-"""Double the height and width of LTX-2's latents, or their frames. Audio stays as it is."""
+"""Double the height and width of LTX-2's video latents, or their frame rate. Audio latents pass through unchanged."""
 
 from typing import cast
 
@@ -13,7 +13,10 @@ from aiprod_components.tensors import Latents
 
 
 class LTX2Upsampler:
+    """The upsampler stage, with the spatial upsampler and the temporal upsampler as far as the model has them."""
+
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
+        # If the model has neither, try the spatial one, so that loading reports the missing weights.
         networks = [name for name in ("upsampler", "temporal_upsampler") if family.has(name)] or ["upsampler"]
         self._networks = {name: load_shared(family, "upsampler", COMPONENT_FOLDERS[name], device=device) for name in networks}
         self._normalization = Normalization.of_video(family, device=device)

@@ -1,7 +1,7 @@
 """Load LTX-2's VAE, and on a GPU convert it to channels-last layout, which cuDNN's kernels read directly.
 
-With channels first, cuDNN needs a workspace for transposed copies. If memory for that is lacking once, PyTorch switches to a slow engine
-permanently.
+With channels first, cuDNN needs a workspace for transposed copies. If that workspace cannot be allocated even once,
+PyTorch switches to a slow cuDNN engine for the rest of the process.
 """
 
 from typing import Any
@@ -16,7 +16,7 @@ from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.stages.shared_networks import load_once
 
 CHANNELS_LAST = torch.channels_last_3d
-CAUSAL = "LTX2VideoCausalConv3d"
+CAUSAL = "LTX2VideoCausalConv3d"  # the class name of diffusers' causal convolution
 
 
 class PaddedConvolution(nn.Module):
@@ -29,6 +29,7 @@ class PaddedConvolution(nn.Module):
 
     def forward(self, x: Float[Tensor, "B C T H W"], causal: bool = True) -> Float[Tensor, "B D t h w"]:
         conv = self.conv
+        # The frames of padding in time: all before the video if the convolution is causal, else half on each side.
         reach = conv.kernel_size[0] - 1
         before, after = (reach, 0) if causal else (reach // 2, reach // 2)
         padded = _pad(x, before=before, after=after, border=int(self._reflects))

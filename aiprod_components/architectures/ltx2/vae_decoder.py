@@ -22,11 +22,14 @@ from aiprod_components.tensors import Latents
 
 
 class LTX2VAEDecoder(MultiRankDecoder):
+    """The VAE decoder stage. `_local` is this process's `TileDecoder`."""
+
     def __init__(self, family: LTX2Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the VAE. With `ranks`, other processes decode some of the tiles."""
         super().__init__(family, partial(TileDecoder, family), device=device, ranks=ranks)
         self._normalization = Normalization.of_video(family, device=device)
         self._dtype, self._tiling = family.dtype, family.options.tiling
+        # The memory budget decides the size of the tiles. With the option `reference`, the tiles are fixed.
         self._budget = None if family.options.reference else memory_budget_of(family, device)
         self._rank_count = 1 if ranks is None else ranks.count
 
@@ -42,6 +45,7 @@ class LTX2VAEDecoder(MultiRankDecoder):
             progress.advance(number, len(call.clips))
 
     def decoding_bytes(self, call: DecodeVideo) -> float:
+        """Estimate the working memory that decoding the longest clip takes."""
         frames, height, width = max(cast(Latents, clip).video.shape[2:] for clip in call.clips)
         dtype = self._local.vae.dtype
         return working_bytes(
@@ -61,6 +65,7 @@ class TileDecoder:
         self.vae: Any = load_vae(family, "vae_decoder", device=device)
 
     def share(self, group: dist.ProcessGroup) -> None:
+        """Join the process group whose ranks divide the tiles."""
         self._group = group
 
     def decode_shard(self, tiles: list[Tensor]) -> list[Tensor]:

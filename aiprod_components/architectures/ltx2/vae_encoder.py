@@ -30,28 +30,31 @@ from aiprod_components.tensors import Latents
 
 @dataclass(frozen=True)
 class PreparedImage:
-    """An image that is already resized for its call, and compressed like LTX-2's training images."""
+    """An image that is resized for its call, and has been through video compression, like LTX-2's training images."""
 
     pixels: UInt8[Tensor, "1 H W 3"]
 
 
 @dataclass(frozen=True)
 class WholeImage:
-    """A compressed image, with values from 0 to 255, that still has to be resized without antialiasing.
+    """A compressed image that still has to be resized to `height` x `width`, without antialiasing.
 
-    Resizing is quick, and is left to the compute thread because PyTorch's rounding depends on the number of threads.
+    Resizing is quick. It is left to the compute thread, because PyTorch's rounding depends on the number of threads.
     """
 
-    levels: Float[Tensor, "h w 3"]
+    levels: Float[Tensor, "h w 3"]  # pixel values from 0 to 255
     height: int
     width: int
 
 
+# What `prepare` returns. `EncodeTail` reads no file, so it is returned unchanged.
 _Prepared = PreparedImage | WholeImage | PreparedFrames | EncodeTail
 _Call = EncodeImage | FramesCall | _Prepared
 
 
 class LTX2VAEEncoder:
+    """The VAE encoder stage: `prepare` reads a call's media on the host, and `run` encodes them on the device."""
+
     def __init__(self, family: LTX2Family, *, device: torch.device) -> None:
         from diffusers.pipelines.ltx2.utils import apply_image_conditioning_crf
 
@@ -64,11 +67,13 @@ class LTX2VAEEncoder:
         self._images = ImageCache()
 
     def prepared_bytes(self, call: _Call) -> int:
+        """Estimate the RAM that `prepare` takes. An image is held in RGB twice: whole in FP32, and resized as uint8."""
         if isinstance(call, EncodeImage):
             return 3 * (FLOAT * guess_pixels(call.picture) + call.height * call.width)
         return count_frame_bytes(call) if isinstance(call, FramesCall) else 0
 
     def working_bytes(self, call: Any) -> float:
+        """Estimate the working memory on the device. `EncodeTail` decodes its clip first, so its input is latents."""
         _, frames, height, width = self._family.grid.shape_of(video_of(call))
         unit = LATENTS if isinstance(call, EncodeTail) else PIXELS
         return working_bytes((frames, height, width), unit, dtype=self._vae.dtype, tiling=self._tiling, budget=self._budget)
@@ -107,9 +112,10 @@ class LTX2VAEEncoder:
         return PreparedImage(torch.from_numpy(np.array(resized))[None])
 
     def _compress(self, call: EncodeImage) -> UInt8[np.ndarray, "h w 3"]:
-        """Read an image and compress it like those in training. One with a side of one pixel cannot be.
+        """Read an image and compress it like LTX-2's training images. An image with a side of one pixel stays uncompressed.
 
-        One of another aspect is cropped before, so that it gives what its crop would.
+        With `antialias`, an image of another aspect ratio is cropped first, so that it gives the same result as its
+        crop.
         """
         pixels = read_whole_image(as_image(call.picture))
         if call.antialias:

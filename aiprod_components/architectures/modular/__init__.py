@@ -16,6 +16,7 @@ ARCHITECTURE = Architecture[Family](
     name="modular",
     claims=lambda args: args.get("weights", RANDOM) != RANDOM and is_modular(args["weights"]),
     options=ModularOptions,
+    # The config args, common to all architectures, that this one accepts.
     extras=tuple(each for each in EXTRAS if each not in UNUSED),
     make=Lazy(f"{__name__}.folder:make"),
     stages={  # each model's row in `kinds.py` names the networks of its stages

@@ -18,8 +18,9 @@ class StageBlocks:
     """A modular pipeline that has only the given parts. Its blocks run on its networks' device, or on the CPU if it has none."""
 
     def __init__(self, family: ModularFamily, stage: str, parts: Mapping[str, Any]) -> None:
+        # `family.kind` is the model's row in `kinds.py`. It names the pipeline class, and the blocks of each stage.
         kind = network_class("diffusers", family.kind.pipeline)
-        self._all = network_class("diffusers", kind.default_blocks_name)()
+        self._all = network_class("diffusers", kind.default_blocks_name)()  # the blocks of all stages
         self._prefixes = tuple(f"{name}." for name in family.kind.blocks[stage])
         self.pipeline = kind(blocks=self._all, modular_config_dict=dict(family.settings))
         self.pipeline.update_components(**parts)
@@ -31,6 +32,7 @@ class StageBlocks:
 
     @torch.inference_mode()
     def run_some(self, blocks: Iterable[Any], values: Values) -> PipelineState:
+        """Run these blocks in order on the input `values`, and return the pipeline's state afterwards."""
         state = PipelineState(values=dict(values))
         for block in blocks:
             _, state = block(self.pipeline, state)
@@ -44,7 +46,10 @@ class StageBlocks:
 
 
 def hollow_network(family: ModularFamily, name: str) -> nn.Module:
-    """Build a network on the CPU whose weights take no memory, for blocks that need only its config, dtype and positions."""
+    """Build a network on the CPU whose weights take no memory: each is a single zero, expanded to the weight's shape.
+
+    It serves the blocks that read only a network's config and dtype, or have it compute token positions.
+    """
     network = family.outline(name)
     for layer in network.modules():
         for key, weight in list(layer.named_parameters(recurse=False)):

@@ -29,10 +29,11 @@ class TileDecoder:
 
     def __init__(self, family: ModularFamily, device: torch.device) -> None:
         self.networks = load_networks(family, "vae_decoder", device=device)
-        self._at_once = 1 if family.options.reference else TILES_AT_ONCE
+        self._at_once = 1 if family.options.reference else TILES_AT_ONCE  # tiles per batch
         self._group: dist.ProcessGroup | None = None
 
     def share(self, group: dist.ProcessGroup) -> None:
+        """Join the process group whose ranks divide the tiles."""
         self._group = group
 
     def decode_shard(self, tiles: Float[Tensor, "N C T h w"]) -> list[Tensor]:
@@ -45,13 +46,16 @@ class TileDecoder:
 
 
 class ModularVAEDecoder(MultiRankDecoder):
+    """The VAE decoder stage. `_local` is this process's `TileDecoder`."""
+
     def __init__(self, family: ModularFamily, *, device: torch.device, ranks: Ranks | None = None) -> None:
         """Load the VAE. With `ranks`, other processes decode some of each clip's tiles."""
         super().__init__(family, partial(TileDecoder, family), device=device, ranks=ranks)
-        self._decoding = family.kind.decoding.load()
+        self._decoding = family.kind.decoding.load()  # how this model decodes; see `decoding_modes.py`
         self._blocks = StageBlocks(family, "vae_decoder", self._local.networks)
 
     def decoding_bytes(self, call: DecodeVideo) -> float:
+        """Estimate the working memory that decoding takes. The factor `WORKSPACE` is a margin on top of the tensors."""
         return WORKSPACE * self._decoding.working_bytes(self._blocks.pipeline.vae, call.video)
 
     @torch.inference_mode()
@@ -71,10 +75,13 @@ class ModularVAEDecoder(MultiRankDecoder):
             report()
 
     def normalized(self, clip: object) -> Float[Tensor, "1 C T h w"]:
+        """Return a clip's latents, normalized as the transformer sees them. The denoiser's result has that form already."""
         return cast(TensorTree, clip).open(self._device)["latents"]
 
 
 class ModularAudioDecoder:
+    """The audio decoder stage, which runs the pipeline's audio decoding blocks."""
+
     def __init__(self, family: ModularFamily, *, device: torch.device) -> None:
         self._device = device
         self._sample_rate = family.kind.sample_rate

@@ -13,10 +13,12 @@ from aiprod_components.architectures.modular.inputs import Blocks
 from aiprod_components.calls import FLOAT
 from aiprod_components.values import VideoShape
 
-Watch = Callable[[], None]
+Watch = Callable[[], None]  # reports progress, and raises if the job is cancelled
 
 
 class Decoding(Protocol):
+    """A way to decode latents. `blocks` are the pipeline steps of the decoder stage (see `blocks.py`)."""
+
     def working_bytes(self, vae: Any, video: VideoShape) -> float:
         """Estimate the peak device memory of `frames`, in bytes."""
         ...
@@ -24,7 +26,8 @@ class Decoding(Protocol):
     def frames(self, blocks: Blocks, latents: Tensor, watch: Watch, decode_tiles: DecodeTiles) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         """Yield the decoded frames in pieces, with values from 0 to 1.
 
-        `watch` is called regularly during long work. `decode_tiles` is for a decoding that cuts its own tiles.
+        `watch` is called regularly during long work. A decoding that cuts its own tiles passes them to
+        `decode_tiles`, which may divide them among ranks.
         """
         ...
 
@@ -37,6 +40,7 @@ class ByBlock:
 
     def working_bytes(self, vae: Any, video: VideoShape) -> float:
         tile = video.num_frames * min(video.height, vae.tile_sample_min_height) * min(video.width, vae.tile_sample_min_width)
+        # The larger of two peaks: one tile's activations beside the RGB video, or all copies of that video.
         return vae.dtype.itemsize * max(self.TILE_NUMBERS * tile + 3 * video.pixels, 3 * self.COPIES * video.pixels)
 
     def frames(self, blocks: Blocks, latents: Tensor, watch: Watch, decode_tiles: DecodeTiles) -> Iterator[Float[Tensor, "1 3 t H W"]]:
@@ -52,6 +56,9 @@ class ByClips:
     TOKEN_NUMBERS = 24  # values that a decoder block holds for each latent, in multiples of the decoder's width
 
     def working_bytes(self, vae: Any, video: VideoShape) -> float:
+        # The larger of two peaks: all copies of a decoded RGB clip, or the activations of a batch of tiles beside two
+        # copies. `frames` is a clip's length with overlap and padding, `latents` counts the latents of one tile, and
+        # `clip` and `batch` are bytes.
         frames = vae.config.clip_length + vae.token_overlap * vae.temporal_compression_ratio + vae.frame_pre_padding
         clip = 3 * FLOAT * frames * video.height * video.width
         rows, columns = lay_tiles(vae, height=video.height, width=video.width)

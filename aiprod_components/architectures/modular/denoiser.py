@@ -1,7 +1,8 @@
 """Run the denoiser stage of a modular pipeline: the blocks before its loop, then one `loop_step` at a time, then the blocks after it.
 
-The blocks before the loop draw noise and arrange tokens. They run on the CPU while a call is prepared. `loops.py` describes each model's
-loop, and `step.py` takes its steps on each rank.
+A "block" here is a step of the diffusers pipeline, not a transformer block. The blocks before the loop draw noise and
+arrange tokens. They run on the CPU while a call is prepared. `loops.py` describes each model's loop, and `step.py`
+takes its steps on each rank.
 """
 
 from collections.abc import Hashable, Sequence
@@ -31,14 +32,16 @@ from aiprod_components.stages.prepared_sampling import PreparedSampling, Prepare
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.tensors import TensorTree
 
-FITTED_LATENTS = 8  # side, in latents, of the images that preview colours are fitted to
+FITTED_LATENTS = 8  # side, in latents, of the images to which the preview's colour map is fitted (see `hf/preview.py`)
 
 
 @dataclass(frozen=True)
 class LoopSetup:
     """The immutable output of the blocks before the loop, in RAM.
 
-    - `values`, `groups`: the values that the remaining blocks read, and diffusers' grouping of their names.
+    - `loop`, `after_loop`: the block that is the denoising loop, and the blocks that follow it.
+    - `values`: the values that these blocks read.
+    - `groups`: diffusers' `kwargs_mapping`, which groups the names of values that a block takes together.
     - `schedulers`: the schedulers before the first step.
     - `generator`: the generator's state after the initial noise.
     """
@@ -52,6 +55,8 @@ class LoopSetup:
 
 
 class ModularDenoiser(SamplerOnRanks, PreparesSampling):
+    """The denoiser stage, which runs on one GPU or on several ranks."""
+
     starts_with_latents = True  # so a warm-up can finish a state without steps
     _family: ModularFamily
 
@@ -62,10 +67,14 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         self._inputs = family.kind.inputs.load()
         self._loop = family.kind.loop
         self._schedulers = {name: _load_scheduler(family, name, kind) for name, kind in self._loop.schedulers.items()}
+        # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
         self._tiny = load_tiny_decoder(family, device=device)
         self._colours = None if self._tiny else load_colours(family, self._fit_colours)
+        # Stand-ins without weights for the networks, so that the blocks before the loop can run on the CPU.
         self._hollow = {name: hollow_network(family, name) for name in family.networks_of("denoiser")}
         self._stepper: Stepper = self._hold(partial(Stepper, family), ranks, device=device)
+        # Sizes for the estimate of a call's working memory: per token, and of offloaded weights while they are on the
+        # GPU.
         self._token_bytes = round(family.kind.memory_factor * count_token_bytes([self._stepper.transformer]))
         self._arriving_bytes = arriving_bytes(family, "denoiser")
 

@@ -14,7 +14,7 @@ from aiprod_components.lora.names import steps_in_name
 
 CONTRACT = "fastvideo_inference.json"  # at the top of FastVideo's model folders
 GATE = "to_gate_compress"  # the layer that sparse attention adds to each block
-USUAL_SPARSITY = 0.9
+USUAL_SPARSITY = 0.9  # the fraction of keys that sparse attention skips, if the model does not state it
 # Contract fields that change how the model must be computed, each with the only supported value. None means it must be absent.
 IMPLEMENTED = {"pdd_steps": None, "vsa_tile_size": 64, "transformer_component": "transformer", "guidance_scale": 1}
 
@@ -33,8 +33,9 @@ class Distillation(BaseModel, frozen=True, populate_by_name=True):
 
 
 UNDISTILLED = Distillation()
+# FastH3 is FastVideo's distillation of MiniMax-H3. Its single files have no contract, so they are recognized by name.
 FAST_H3_V2 = Distillation(num_inference_steps=8, flow_shift=10.0, sparsity=0.8)
-FAST_H3_NAME = re.compile(r"^(?!.*dense).*fasth3", re.IGNORECASE)  # except those preview releases that are named dense
+FAST_H3_NAME = re.compile(r"^(?!.*dense).*fasth3", re.IGNORECASE)  # a sparse FastH3; some preview releases are named dense
 FAST_H3_V2_NAME = re.compile(r"fasth3.*8[ _-]?step[ _-]?v2", re.IGNORECASE)
 
 

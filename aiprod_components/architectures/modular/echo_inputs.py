@@ -14,6 +14,8 @@ from aiprod_components.calls import Sample
 
 
 class EchoInputs(Inputs):
+    """JoyAI-Echo's inputs. Each `of_*` method returns values under the names that the pipeline's steps ("blocks") expect."""
+
     def load_text_parts(self, part: Callable[[str], Path], encoder: Any, *, device: torch.device) -> Values:
         return {"tokenizer": load_tokenizer(part("tokenizer"))}
 
@@ -21,6 +23,7 @@ class EchoInputs(Inputs):
         return {"prompt": prompt}
 
     def of_images(self, images: ReadImages) -> Values:
+        # Echo calls reference images "memory images".
         return {"image": images.first, "memory_images": list(images.references)}
 
     def of_sampling(self, call: Sample, encoded: Values) -> Values:

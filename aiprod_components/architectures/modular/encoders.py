@@ -1,6 +1,7 @@
 """Run the text encoder and VAE encoder stages of a modular pipeline, which turn a prompt and its media into the denoiser's inputs.
 
-Uploads are decoded on the CPU while a call is prepared. The blocks that a model lists under `PREPARING` run at that time too.
+Uploads are decoded on the CPU while a call is prepared. The pipeline steps ("blocks") that resize them run at that
+time too; `kinds.py` lists them under `PREPARING`.
 """
 
 from collections.abc import Callable
@@ -30,12 +31,16 @@ from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Footage, InputAudio
 
 Encode = EncodePrompt | EncodeImages
-Watch = Callable[[], None]
+Watch = Callable[[], None]  # called during long work; raises if the job is cancelled
 
 
 @dataclass(frozen=True)
 class PreparedImages:
-    """A prepared call: its inputs, what the preparing blocks `made` of them, and a coarse colour grid of its `first` frame."""
+    """A call whose uploads have been read.
+
+    `given` has the pipeline's inputs by name, and `made` the outputs of the preparing blocks. `first` is a coarse
+    grid of the first frame's colours, which the quality check compares with the finished video.
+    """
 
     given: Values
     made: Values
@@ -52,9 +57,12 @@ class _Encoder:
         self._preparing = StageBlocks(family, PREPARING, {}) if PREPARING in family.kind.blocks else None
 
     def prepared_bytes(self, call: Encode) -> int:
+        """Estimate the RAM that `prepare` takes, at 3 bytes per pixel."""
         if (images := _images_of(call)) is None:
             return 0
         pixels = images.frame_count * images.video.height * images.video.width
+        # A model without rules for references crops them to the video's size. Others hold each image whole and
+        # scaled.
         if (references := self._family.references_of(images)) is None:
             return 3 * (pixels + len(images.references) * images.video.height * images.video.width)
         scaled = references.image_tokens * references.grid.space**2
@@ -98,7 +106,7 @@ class _Encoder:
         return ReadImages(first, last, tuple(stills), tuple(videos), tuple(audios))
 
     def _timed_bytes(self, references: References) -> int:
-        """Count the bytes that are read of videos and audio."""
+        """Count the bytes of the reference videos and audio that this stage reads."""
         raise NotImplementedError
 
     def _read_frames(self, references: References, footage: Footage, watch: Watch) -> np.ndarray:

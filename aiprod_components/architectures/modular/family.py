@@ -1,4 +1,8 @@
-"""Describe the family of a modular pipeline: one workflow of one model in `kinds.py`, with its limits and its networks."""
+"""Describe the family of a modular pipeline: one workflow of one model in `kinds.py`, with its limits and its networks.
+
+A workflow is one way to serve a model, with its own transformer. For example, MiniMax-H3 has one for first and last
+frames, and one for references.
+"""
 
 import math
 import re
@@ -34,6 +38,7 @@ if TYPE_CHECKING:
     from aiprod_components.architectures.modular.h3_gates import Gates
     from aiprod_components.lora.files import Lora
 
+# The request fields that control guidance.
 GUIDANCE = ("negative_prompt", "guidance_scale", "guidance_scale_2", "guidance_interval", "guidance_reuse_after")
 # For each request field that these models do not support: the end of the error message, which follows the model's name.
 ABSENT = {
@@ -43,15 +48,16 @@ ABSENT = {
     "image_strength": "keeps the picture as it is; leave it out",
 }
 TEXT_PARTS = ("text_encoder", "tokenizer")  # the parts that the option `text_model` supplies
-IN_FLOAT32 = ("audio_vae", "vocoder")
+IN_FLOAT32 = ("audio_vae", "vocoder")  # the networks that compute in FP32 at every precision
 
 
 @dataclass(frozen=True, kw_only=True)
 class ModularFamily(FolderFamily):
     """A model that is served by a modular pipeline.
 
-    `settings` are the numbers in the folder's index, which blocks read as their config. `text_folder` is the folder of the option
-    `text_model`, and `text_hub` its repository if it is on the hub. A `sparsity` of 0 means dense attention.
+    `kind` is the model's row in `kinds.py`. `settings` are the numeric entries of the folder's index file, which the
+    pipeline reads as its config. `text_folder` is the folder of the option `text_model`, and `text_hub` its
+    repository if it is on the hub. A `sparsity` of 0 means dense attention.
     """
 
     architecture = ARCHITECTURE
@@ -67,9 +73,11 @@ class ModularFamily(FolderFamily):
 
     @property
     def prompt_form(self) -> str | None:
+        """The name of the structured format that this model's prompts should have, if any."""
         return self.kind.prompt_form
 
     def published_settings(self, pixels: float) -> Mapping[str, Any]:
+        """Return the request defaults that the model is published with. Here they do not depend on the frame's `pixels`."""
         return self.distillation.settings
 
     @property
@@ -77,7 +85,7 @@ class ModularFamily(FolderFamily):
         return self.distillation.settings
 
     def lora_settings(self, lora: LoraFile, *, is_guided: bool = False) -> Mapping[str, Any]:
-        """Add the few steps that a LoRA's name promises."""
+        """Return a LoRA's request defaults. A step count in its name, such as "4step", is added if it is within the limits."""
         if lora.few_steps is None or not self.limits.min_steps <= lora.few_steps <= self.limits.max_steps:
             return lora.settings
         return {"num_inference_steps": lora.few_steps, **lora.settings}

@@ -25,16 +25,21 @@ log = logging.getLogger(__name__)
 
 
 def make(name: str, weights: str, options: ModularOptions) -> ModularFamily:
-    """Make the family `name` of a folder. Raises CheckpointError, and ConfigError for an unknown workflow."""
+    """Build the family `name` from the model folder `weights`, which may be on the hub.
+
+    Raises CheckpointError for the folder, and ConfigError for options that the model does not support.
+    """
     check_packages(f"model {name}")
     file = fetch_index(weights)
     if file is None or not names_modular(file, index := read_json(file)):
         raise CheckpointError(f"{weights} has no {MODULAR_INDEX}; name the folder of {name} in the layout of diffusers")
     if (kind := KINDS.get(str(index.get("_class_name")))) is None:
         raise modular_error(weights, index, served=KINDS)
+    # A workflow chooses one of the model's transformers. The first is the default.
     workflow = options.workflow or next(iter(kind.workflows))
     if workflow not in kind.workflows:
         raise ConfigError(f"workflow {workflow!r} is unknown; it is one of {', '.join(kind.workflows)}")
+    # Only models with a `tuning` (see `passes.py`) can skip blocks.
     if options.cache and kind.tuning is None:
         raise ConfigError(f"cache cannot skip the blocks of {kind.title}; leave it out")
     folder, hub = open_folder(weights, takes_modular=True)
@@ -95,7 +100,11 @@ def _as_trained(family: ModularFamily, weights: str) -> ModularFamily:
 
 
 def _sparsity_of(family: ModularFamily, *, trained: float | None) -> float:
-    """Weights on the hub are known by their contract or name alone: all nodes must agree, whatever they have fetched."""
+    """Return the sparsity to serve with: the option's, else the `trained` one if the weights have sparse attention's gates.
+
+    Weights on the hub are judged by their contract or name alone, because all nodes must agree, whatever they have
+    downloaded.
+    """
     if family.options.sparsity is not None:
         return family.options.sparsity
     (name,) = family.networks_of("denoiser")

@@ -18,7 +18,7 @@ from aiprod_components.kernels.tokens import Norm, normalize_heads_and_rotate, s
 
 
 class H3Tuning:
-    """Implements `Tuning` (see `passes.py`) for MiniMax-H3."""
+    """MiniMax-H3's speed-ups. The protocol `Tuning` in `passes.py` describes each method."""
 
     def fuse_blocks(self, transformer: Any) -> None:
         for block in transformer.transformer_blocks:
@@ -35,6 +35,8 @@ class H3Tuning:
         """Tell sparse attention the token order: text, then given frames or references, then the new audio, then the new video."""
         if (sparse := getattr(transformer, "sparse", None)) is None:
             return
+        # Count the tokens of each run. `given` is all conditioning: what is neither text, nor new audio, nor new
+        # video.
         text = len(values["text_indices"])
         audio = len(values["audio_indices"]) - values["num_condition_audio_rows"]
         given = len(values["position_ids"]) - text - audio - math.prod(grid)
@@ -44,11 +46,14 @@ class H3Tuning:
         block.attn.set_processor(H3Attention(shards, backend=block.attn.processor._attention_backend))
 
     def own_arguments(self, shards: Shards, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Return a block's other arguments, with the per-token ones (`groups` and RoPE) cut to this rank's shard."""
         time, groups, rotation = arguments
         return time, shards.of(groups, dim=0), tuple(shards.of(part, dim=0) for part in rotation)
 
 
 class H3Block(FusedBlock):
+    """A fused replacement for one of diffusers' H3 blocks: self-attention, then a SwiGLU feed-forward."""
+
     def forward(self: Any, tokens: Tensor, time: Tensor, groups: Tensor, rotation: Rotation) -> Tensor:
         """Run the block. A token is modulated by its group: the tokens of one modality, such as audio, with one noise level."""
         shift, scale, gate, ffn_shift, ffn_scale, ffn_gate = (by_group[None] for by_group in self.adaln_proj(time))
@@ -69,7 +74,7 @@ class H3Attention:
         self._attention_backend = backend  # diffusers sets it here
 
     def __call__(self, attn: Any, tokens: Tensor, rotation: Rotation, mask: None = None) -> Tensor:
-        cos, sin = (part.chunk(2, dim=-1)[0] for part in rotation)  # the angles stand twice
+        cos, sin = (part.chunk(2, dim=-1)[0] for part in rotation)  # diffusers repeats the angles for both halves
 
         def heads(layer: nn.Module) -> Float[Tensor, "B N H D"]:
             return layer(tokens).unflatten(2, (attn.heads, -1))

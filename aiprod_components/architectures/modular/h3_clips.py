@@ -1,6 +1,7 @@
 """Encode a reference video to MiniMax-H3's latents clip by clip, to save memory.
 
-Diffusers' own block for references holds the whole video in FP32, up to 4.3 GB, and makes copies of it.
+Diffusers' own pipeline step ("block") for references holds the whole video in FP32, up to 4.3 GB, and makes copies of
+it.
 """
 
 import copy
@@ -19,12 +20,16 @@ from torch import Tensor
 def encode_reference(pipeline: Any, frames: UInt8[np.ndarray, "T H W 3"], *, watch: Callable[[], None]) -> Float[Tensor, "1 C t h w"]:
     """Return the same latents as diffusers' block. `watch` is called after each clip, and may raise to stop the work."""
     config = pipeline.vae.config
+    # H3 encodes videos of n * `length` + `rest` frames, where `length` is the frames of one clip. Cut the video to
+    # that.
     length, rest = pipeline.vae_frames_per_chunk, pipeline.vae_latents_per_chunk
     used = torch.from_numpy(frames[: max((len(frames) - rest) // length, 1) * length + rest])
-    vae = copy.copy(pipeline.vae)  # shares the weights, but will not drop latents at the end of each clip
+    # The VAE drops the last `token_drop` latents of whatever it encodes. That must happen once, at the end of the
+    # video, so encode the clips with a copy that drops none. The copy shares the weights.
+    vae = copy.copy(pipeline.vae)
     vae.register_to_config(token_drop=0)
 
-    moments: list[Tensor] = []
+    moments: list[Tensor] = []  # each clip's means and log-variances
     for clip in used.split(length):
         pixels = rearrange(clip.to(vae.device), "t h w c -> 1 c t h w").float() / 255
         pixels = (pixels - _by_channel(pipeline.pixel_mean, pixels)) / _by_channel(pipeline.pixel_std, pixels)

@@ -16,7 +16,8 @@ from aiprod_components.lora.layers import rename
 Tensors = dict[str, Any]  # lazy tensors by name
 
 TABLE, OWN_TABLE = "adaln_t_table", "time_embedder.table"  # the timestep table of a pruned file (see `h3_pruned.py`), and our name for it
-READ_LAYERS = 50  # H3 reads the language model's hidden state after this many layers, before any norm
+READ_LAYERS = 50  # H3 uses the text encoder's hidden state after this many layers, without a final norm
+# Regex replacements from ComfyUI's tensor names to those of the libraries: for the text encoder, and for the VAE.
 ENCODER_NAMES = {r"^model\.(?=embed_tokens\.|layers\.)": "model.language_model.", r"^visual\.": "model.visual."}
 VAE_NAMES = {
     r"^encoder\.down\.(\d+)\.block\.": r"encoder.down_blocks.\1.resnets.",
@@ -27,11 +28,12 @@ VAE_NAMES = {
     r"\.ff\.w1\.": ".ff.net.0.proj.",
     r"\.ff\.w2\.": ".ff.net.2.",
 }
-STATISTICS = ("latents_mean", "latents_std")
+STATISTICS = ("latents_mean", "latents_std")  # tensors in ComfyUI's VAE files that diffusers has in the config
 ROUNDING = 2**-8  # tolerance for latent statistics that were stored in BF16
 
 
 def _prune_by_table(transformer: Any, shapes: Shapes) -> None:
+    """Give the transformer the layers of a pruned checkpoint, if the file has a timestep table."""
     table = shapes.get(TABLE, ())
     if len(table) == 2 and table[0] > 1:
         prune(transformer, points=table[0], rank=table[1])
@@ -43,7 +45,7 @@ def _name_table(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
 
 
 def _stack_heads(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
-    """Rename the table, and reorder q, k and v rows that are interleaved by head into ComfyUI's stacked order."""
+    """Rename the timestep table, and reorder `qkv_proj` rows that are interleaved by head into all q, then all k, then all v."""
     heads = transformer.config.num_attention_heads
     named = _name_table(transformer, tensors, file)
     for key, tensor in named.items():
@@ -53,7 +55,7 @@ def _stack_heads(transformer: Any, tensors: Tensors, file: Path) -> Tensors:
 
 
 def _truncate_encoder(encoder: Any, shapes: Shapes) -> None:
-    """End the language model where ComfyUI's files do. Without its norm, its last state is the one that H3 reads."""
+    """Cut the language model to the layers that ComfyUI's files have. Without the final norm, its output is what H3 uses."""
     language_model = encoder.model.language_model
     del language_model.layers[READ_LAYERS:]
     language_model.norm = nn.Identity()

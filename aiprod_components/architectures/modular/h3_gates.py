@@ -1,4 +1,8 @@
-"""Add to diffusers' H3 transformer the gate layers of FastH3's sparse attention, which its own class lacks."""
+"""Add to diffusers' H3 transformer the gate layers of FastH3's sparse attention, which its own class lacks.
+
+FastH3 is a distillation of MiniMax-H3 that uses Video Sparse Attention. In each block, a gate layer weights the
+coarse part of that attention (see `hf/tiled_attention.py`).
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -34,7 +38,11 @@ class Gates:
         return shapes
 
     def fit(self, network: nn.Module, stored: Mapping[str, T]) -> dict[str, T]:
-        """Add the gates, and return the tensors to load. Raises CheckpointError if one is missing, or would be dropped unasked."""
+        """Add the gates, and return the tensors of the checkpoint (`stored`) to load.
+
+        Raises CheckpointError if a needed gate is missing, or if the checkpoint's gates would be dropped without
+        `may_drop`.
+        """
         if not self.is_sparse and not self.may_drop and any(GATE in key for key in stored):
             raise CheckpointError(f"{self.source} is trained for sparse attention; set its published sparsity, such as 0.9, or 0 for dense")
         added = self.add_to(network)

@@ -21,6 +21,8 @@ READ_STATE = 50  # the index of the text encoder's hidden state that H3 reads
 
 
 class H3Inputs(Inputs):
+    """MiniMax-H3's inputs. Each `of_*` method returns values under the names that the pipeline's steps ("blocks") expect."""
+
     def load_text_parts(self, part: Callable[[str], Path], encoder: Any, *, device: torch.device) -> Values:
         tokenizer = load_tokenizer(part("tokenizer"))
         processor = VisionProcessor(tokenizer)
@@ -47,7 +49,12 @@ class H3Inputs(Inputs):
         return {name: frame for name, frame in frames.items() if frame is not None}
 
     def prepare_media(self, blocks: Blocks, given: Values) -> Values:
-        """Prepare the media, but keep videos as they were read: the blocks would rescale or refuse some, as their size is rounded."""
+        """Run the blocks that normalize the media, but keep reference videos as they were read.
+
+        The videos have been resized already. Since their size was rounded, the blocks would rescale some again, or
+        refuse them. So the blocks get a one-pixel stand-in for each video, and the real frames are put back
+        afterwards.
+        """
         if (references := given.get("references")) is None:
             return blocks.run(given)
         brief = [replace(each, frames=each.frames[:1, :1, :1]) if each.kind == "video" else each for each in references]
@@ -58,7 +65,10 @@ class H3Inputs(Inputs):
         return made
 
     def encode_media(self, blocks: Blocks, values: Values, watch: Callable[[], None]) -> Values:
-        """Let the block encode images and all audio, and encode videos here. Their latents follow those of the images."""
+        """Encode images and all audio with the pipeline's block, and videos with `encode_reference`, which needs less memory.
+
+        The videos' latents follow those of the images.
+        """
         if (references := values.get("normalized_references")) is None:
             return blocks.run(values)
         others = [each for each in references if each.kind == "image"]

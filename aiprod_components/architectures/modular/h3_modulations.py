@@ -19,7 +19,7 @@ from aiprod_components.kernels.graphs import outside_graphs
 
 CACHE_BYTES = 4e9  # RAM for cached modulations; the default schedule takes 1 GB
 
-Modulation = Float[Tensor, "6 G D"]  # shift, scale and gate twice, for each group of tokens
+Modulation = Float[Tensor, "6 G D"]  # shift, scale and gate for attention and feed-forward x token groups x width
 Table = Sequence[Sequence[Modulation]]  # indexed by block, then by step
 
 
@@ -28,7 +28,7 @@ class PrecomputedProjection(nn.Module):
 
     def __init__(self, projection: Any) -> None:
         super().__init__()
-        self.linear: nn.Module = projection.linear  # under the name that LoRAs know
+        self.linear: nn.Module = projection.linear  # kept under this name, by which LoRAs address the layer
         self._projection = (projection,)  # in a tuple: as a submodule, its weights would be listed twice
         self.modulation: Modulation | None = None
 
@@ -38,7 +38,10 @@ class PrecomputedProjection(nn.Module):
         return self.modulation.unbind()
 
     def compute(self, embeddings: Sequence[Float[Tensor, "T E"]]) -> list[Modulation]:
-        """Return each step's modulation, in RAM. One matmul for all steps would round differently."""
+        """Return the modulation for each step's timestep embedding, in RAM.
+
+        Steps are computed one by one, because a single matmul for all would round differently from diffusers.
+        """
         (projection,) = self._projection
         own = (*projection.named_parameters(), *projection.named_buffers())
         weights = {name: each.to(embeddings[0].device) for name, each in own}
@@ -52,6 +55,7 @@ class Modulations:
         """Move all other weights of the transformer from RAM to the device."""
         blocks = list(transformer.transformer_blocks)
         self._projections = [PrecomputedProjection(block.adaln_proj) for block in blocks]
+        # Detach the projections while the transformer moves, so that their weights stay in RAM.
         for block in blocks:
             block.adaln_proj = None
         transformer.to(device)

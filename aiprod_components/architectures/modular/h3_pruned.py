@@ -1,8 +1,9 @@
 """Support "pruned" H3 checkpoints, which have 20 instead of 33 billion weights because their modulation layers are low-rank.
 
-As a function of the noise level, the timestep embedding is a curve that spans very few dimensions. A pruned file has a table of points on
-that curve (after the activation), and small projections from them. Both compute in FP32. The modules here have the same calls, results and
-weight names as those that they replace.
+As a function of the noise level, the timestep embedding is a curve that spans very few dimensions. A pruned file has
+a table of points on that curve (after the activation), and small projections from those points to the modulations.
+Table and projections compute in FP32. The modules here have the same signatures, results and weight names as the
+modules that they replace.
 """
 
 from typing import Any
@@ -15,7 +16,10 @@ MODULATIONS = 6  # shift, scale and gate, for attention and for the feed-forward
 
 
 def prune(transformer: Any, *, points: int, rank: int) -> None:
-    """Replace the timestep and modulation modules of a transformer without weights, to fit a table of `points` x `rank`."""
+    """Replace the timestep and modulation modules of a transformer whose weights are not loaded yet.
+
+    The new modules fit a table with `points` points on the curve, each of `rank` dimensions.
+    """
     transformer.time_proj = nn.Identity()
     transformer.time_embedder = CurveTable(points, rank)
     for block in transformer.transformer_blocks:
@@ -46,7 +50,7 @@ class CurveProjection(nn.Linear):
 
 
 class CurveModulation(nn.Module):
-    """Makes a block's modulations, each with a row for every pair of a time and a modality."""
+    """Replaces the block's `adaln_proj` (`whole`). Each modulation has a row for every pair of a timestep and a modality."""
 
     def __init__(self, whole: Any, rank: int) -> None:
         super().__init__()

@@ -1,6 +1,7 @@
 """Decode a clip of MiniMax-H3 in spatial tiles, in batches and on all ranks, and blend the tiles.
 
-Diffusers decodes one tile at a time, so a fast GPU waits for the CPU to launch kernels. The tiles and their blending are the same here.
+Diffusers decodes one tile at a time, so a fast GPU waits for the CPU to launch kernels. This module cuts and blends
+the same tiles as diffusers.
 """
 
 import copy
@@ -13,10 +14,10 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-TILES_AT_ONCE = 7  # one row of tiles at 1344x768; enough to keep a B200 busy for longer than the launches take
+TILES_AT_ONCE = 7  # tiles per batch: one row at 1344x768, which keeps a B200 busy for longer than the launches take
 
 Clip = Float[Tensor, "1 C T H W"]
-DecodeTiles = Callable[[Float[Tensor, "N C T h w"]], Sequence[Clip]]
+DecodeTiles = Callable[[Float[Tensor, "N C T h w"]], Sequence[Clip]]  # decodes a batch of latent tiles to pixels
 
 
 class Axis(NamedTuple):
@@ -40,7 +41,11 @@ def lay_tiles(vae: Any, *, height: int, width: int) -> tuple[Axis, Axis]:
 
 
 def _lay_axis(length: int, *, size: int, min_overlap: int, unit: int) -> Axis:
-    """Cover a length with the fewest tiles. Any excess widens the overlaps by whole latents, starting with the first."""
+    """Cover `length` pixels with the fewest tiles of `size`. `unit` is the pixels per latent.
+
+    The tiles usually cover more than needed. That excess is spread over the overlaps in whole latents: each overlap
+    grows by `each` latents, and the first `wider` overlaps by one more.
+    """
     if length <= size:
         return Axis(length, [])
     seams = math.ceil((length - size) / (size - min_overlap))

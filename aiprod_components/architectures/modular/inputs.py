@@ -1,6 +1,6 @@
 """Define the interface by which each modular model translates AIPROD's calls into the inputs of its pipeline blocks.
 
-`h3_inputs.py` and `echo_inputs.py` implement it.
+A block is one step of a modular diffusers pipeline. `h3_inputs.py` and `echo_inputs.py` implement the interface.
 """
 
 from collections.abc import Callable
@@ -21,6 +21,8 @@ Values = dict[str, Any]  # inputs and outputs of blocks, by the names that they 
 
 @dataclass(frozen=True)
 class ReadVideo:
+    """A decoded reference video, with its stereo audio if it has any."""
+
     frames: UInt8[np.ndarray, "T H W 3"]
     sound: Float[Tensor, "2 N"] | None
 
@@ -29,8 +31,9 @@ class ReadVideo:
 class ReadImages:
     """A request's decoded media.
 
-    The first and last frame have the output video's size, and reference images their own. Reference videos and audio are sized as
-    `References` says. For the text encoder, the video frames that it does not see are black, and audio is empty.
+    The first and last frame have the output video's size, and reference images their own. Reference videos and audio
+    are sized as `references.py` computes. The text encoder uses only some frames of a video, and no audio. So in its
+    copy, the other frames are black and audio is empty.
     """
 
     first: Image | None = None
@@ -50,10 +53,12 @@ class Blocks(Protocol):
 
 
 class Inputs(Protocol):
-    def load_text_parts(self, part: Callable[[str], Path], encoder: Any, *, device: torch.device) -> Values:
-        """Load the parts without weights for a text encoder that computes on `device`. Raises CheckpointError.
+    """Builds the inputs of one model's blocks from prompts, media and sampling calls."""
 
-        `part` returns the folder of a part.
+    def load_text_parts(self, part: Callable[[str], Path], encoder: Any, *, device: torch.device) -> Values:
+        """Load the text encoder's helpers that have no weights, such as its tokenizer. Raises CheckpointError.
+
+        `part` returns the folder of a named part. `encoder` is the text encoder, which computes on `device`.
         """
         ...
 

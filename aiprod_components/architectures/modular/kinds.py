@@ -1,4 +1,7 @@
-"""List the supported modular pipelines in the table `KINDS`, one row for each model. Nothing here imports torch."""
+"""List the supported modular pipelines in the table `KINDS`, one row for each model. Nothing here imports torch.
+
+A "block" is one step of a modular diffusers pipeline, and a "part" one subfolder of a model, such as `vae`.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -26,8 +29,9 @@ PREPARING = "preparing"  # a pseudo-stage: the blocks that resize a call's media
 class Workflow:
     """One way to serve a model, with its own transformer.
 
-    `networks` lists each stage's networks. `takes` and `needs` are the media fields that requests may and must have. `named` is a regex for
-    the names of its published files, since the shapes do not tell workflows apart.
+    `networks` lists each stage's networks. `takes` and `needs` are the media fields that requests may and must have.
+    `named` is a regex that recognizes this workflow's weight files by name, since the weights of all workflows have
+    the same shapes.
     """
 
     networks: Mapping[str, tuple[str, ...]]
@@ -46,23 +50,24 @@ class Kind:
     - `blocks`: for each stage, the names of its blocks or groups of blocks.
     - `loop`: how to run its loop one step at a time.
     - `decoding`: how to decode its latents to frames.
-    - `sample_rate`: that of the audio that it generates.
-    - `tuning`: its fused blocks, which also enable several ranks and step skipping.
+    - `sample_rate`: the sample rate of the audio that it generates.
+    - `tuning`: its speed-ups (see `passes.py`). Without them, it can neither use several ranks nor skip steps.
     - `tiny_latents`: its latent format, for a tiny preview decoder.
     - `workflows`: the ways to serve it. The first is the default.
-    - `configs`: values that the parts' configs must have, such as the geometry that blocks assume of other stages' networks.
+    - `configs`: values that the parts' configs must have. For example, a stage's blocks assume the compression ratios
+      of a VAE that only other stages load.
     - `unused`: for a network, a regex for the modules that no result depends on.
     - `references`: how it takes reference images, videos and audio, if it does.
-    - `memory_images`: otherwise, how many reference images it takes. These are cropped like frames, and the text encoder does not see
-      them.
+    - `memory_images`: how many reference images a model without `references` takes. These are cropped like frames,
+      and the text encoder does not see them.
     - `unsent`: encoder outputs that no later stage reads.
     - `absent`: request fields that it refuses in addition to those that all models refuse, each with the reason.
     - `text_tokens`: how many tokens of a prompt it reads, if not all.
-    - `prompt_form`: the name of the format, in sections, that its prompts should have.
+    - `prompt_form`: the name of the structured format that its prompts should have.
     - `original_names`: how its original code, and so most LoRAs, name the transformer's layers.
     - `file_forms`: a function that returns how a network's single files differ from its class.
     - `has_sparse_versions`: whether its transformer may be trained for sparse attention.
-    - `memory_factor`: a pass's memory according to `aiprod fit`, divided by the estimate of `count_token_bytes`.
+    - `memory_factor`: corrects the memory estimate of `count_token_bytes` to what `aiprod fit` counts for a pass.
     """
 
     title: str
@@ -95,7 +100,7 @@ class Kind:
     memory_factor: float
     float8_fractions: Mapping[str, float]
     offload_fractions: Mapping[str, float] = field(default_factory=dict[str, float])
-    precomputed: str | None = None  # a part of the names of the weights that `offload: conditioning` leaves in RAM
+    precomputed: str | None = None  # a substring of the names of the weights that `offload: conditioning` leaves in RAM
     tuning: "Lazy[Tuning] | None" = None
     tiny_latents: TinyLatents | None = None
 

@@ -10,12 +10,16 @@ if TYPE_CHECKING:
 
     from aiprod_components.calls import Sample
 
-Named = Mapping[str, Any]
-Latents = Mapping[str, "Tensor"]
+Named = Mapping[str, Any]  # values or schedulers, by name
+Latents = Mapping[str, "Tensor"]  # the video latents and the audio latents, by the pipeline's names for them
 
 
 class Loop(Protocol):
-    """One kind of denoising loop. In its methods, `schedulers` belong to one request, and `values` are what its blocks read or write."""
+    """One kind of denoising loop.
+
+    In its methods, `schedulers` are one request's copies of the model's schedulers. `values` is the pipeline's state:
+    the tensors and settings that its steps read and write, by name.
+    """
 
     @property
     def changes(self) -> Sequence[str]:
@@ -24,7 +28,7 @@ class Loop(Protocol):
 
     @property
     def schedulers(self) -> Mapping[str, str]:
-        """The parts that are schedulers, each with its class in diffusers."""
+        """The model's schedulers: the name of each subfolder, with its class in diffusers."""
         ...
 
     def levels(self, values: Named) -> Sequence[Any]:
@@ -50,7 +54,11 @@ class Loop(Protocol):
 
 @dataclass(frozen=True)
 class EulerLoop:
-    """Steps along `timesteps`. `stepped` maps each tensor to the part that steps it, which is a `scheduler` without a history."""
+    """A loop of Euler steps along `timesteps`.
+
+    `stepped` maps the name of each latent tensor to the name of the scheduler that steps it. All schedulers have the
+    class `scheduler`, which must keep no history between steps.
+    """
 
     scheduler: str
     stepped: Mapping[str, str]

@@ -26,9 +26,10 @@ def load_networks(family: ModularFamily, stage: str, *, device: torch.device) ->
         if name != "text_encoder":
             network: Any = family.load(name, conversion=Conversion())  # with a `Conversion`, INT8 weights stay quantized
             if name == "vae":
-                network.enable_tiling()  # as the models are published
+                network.enable_tiling()  # the published pipelines tile too
             return network.to(device)
         encoder = family.load(name, conversion=Conversion(family.options.precision))
+        # Drop the text encoder's modules that no result depends on, to save memory.
         if name in family.kind.unused:
             _drop_modules(encoder, family.kind.unused[name])
         return prepare_encoder(encoder, family.options, device=device)
@@ -41,10 +42,13 @@ def load_transformer(family: ModularFamily, name: str, *, device: torch.device) 
 
     def load() -> LoraFuser:
         transformer: Any = family.load(name, conversion=Conversion(family.options.precision))
+        # A model's `tuning` has its optional speed-ups (see `passes.py`).
         if family.kind.tuning is not None and not family.options.reference:
             family.kind.tuning.load().fuse_blocks(transformer)
         if family.kind.tuning is not None and family.sparsity:
             family.kind.tuning.load().attend_sparsely(transformer, family.sparsity)
+        # With `offload: conditioning`, the layers that compute the AdaLN modulations stay in RAM, and `Modulations`
+        # moves the rest to the device (see `h3_modulations.py`).
         if family.options.offload == CONDITIONING and family.kind.precomputed is not None:
             check_device(family.options, device)
             prepare_transformer(transformer, family.options.changed(offload="none"), device=device, moved=False)
@@ -57,6 +61,7 @@ def load_transformer(family: ModularFamily, name: str, *, device: torch.device) 
 
 
 def _drop_modules(network: nn.Module, pattern: str) -> None:
+    """Remove the modules whose paths match `pattern`. One that is not in a `ModuleList` becomes an identity."""
     paths = [path for path, _ in network.named_modules() if re.fullmatch(pattern, path)]
     for path in reversed(paths):
         parent, _, name = path.rpartition(".")

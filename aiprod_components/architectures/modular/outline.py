@@ -12,10 +12,13 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.lora.files import Lora
 
+# The text encoder's arguments that carry images and videos for its vision encoder.
 OF_IMAGES = ("pixel_values", "image_grid_thw", "pixel_values_videos", "video_grid_thw", "mm_token_type_ids")
 
 
 class OutlinedModular(OutlinedLoras, ModularFamily):
+    """A family whose networks and LoRAs are outlines: they have the real shapes, but no data."""
+
     def load(self, name: str, *, used: str | None = None, conversion: Conversion | None = None) -> nn.Module:
         network: Any = as_quantized(self.outline(name), self.quantized_bytes(name))
         if name == "text_encoder":
@@ -27,9 +30,13 @@ class OutlinedModular(OutlinedLoras, ModularFamily):
 
 
 def outline(family: ModularFamily) -> Family:
+    """Return a copy of the family that loads outlines instead of weights."""
     return family.recast(OutlinedModular, options=family.options.outlined())
 
 
 def _read_images_as_words(_: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
-    """Skip the small vision encoder, which reads sizes from tensor values that the meta device lacks. Its tokens still count."""
+    """Drop the image arguments, so that the text encoder treats image tokens as text and skips its small vision encoder.
+
+    That encoder reads sizes from tensor values, which the meta device lacks. The image tokens still count as work.
+    """
     return args, {name: value for name, value in kwargs.items() if name not in OF_IMAGES}

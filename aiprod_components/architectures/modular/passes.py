@@ -22,7 +22,8 @@ from aiprod_components.stages.block_cache import BlockRunner
 class Tuning(Protocol):
     """A model's optional speed-ups: fused blocks, sparse attention and sequence parallelism.
 
-    Its `transformer_blocks` must take one token stream first, and all arguments by position.
+    The model's `transformer_blocks` must take positional arguments only, the first of which is the single token
+    tensor.
     """
 
     def fuse_blocks(self, transformer: Any) -> None:
@@ -42,7 +43,7 @@ class Tuning(Protocol):
         ...
 
     def own_arguments(self, shards: Shards, arguments: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return a block's other arguments for this rank's tokens."""
+        """Return a block's arguments other than the tokens, with the per-token ones cut to this rank's shard."""
         ...
 
 
@@ -54,7 +55,7 @@ class Passes:
         self._tuning = tuning
         self._heads: int = transformer.config.num_attention_heads
         self._shards: Shards | None = None
-        if not isinstance(transformer.transformer_blocks, RoutedBlocks):  # two models may have one transformer
+        if not isinstance(transformer.transformer_blocks, RoutedBlocks):  # two served models may share a transformer
             transformer.transformer_blocks = RoutedBlocks(transformer.transformer_blocks)
         self._blocks: RoutedBlocks = transformer.transformer_blocks
 
@@ -67,7 +68,7 @@ class Passes:
 
     @contextmanager
     def making(self, runner: BlockRunner, values: Values, *, grid: tuple[int, ...]) -> Iterator[None]:
-        """Make this pass in the transformer's call inside."""
+        """Inside this context, the transformer's loop over its blocks is replaced by `_take`, which shards or skips them."""
         self._tuning.begin_pass(self._transformer, values, grid=grid)
         with self._blocks.routed(lambda blocks: iter([partial(self._take, runner, blocks)])):
             yield

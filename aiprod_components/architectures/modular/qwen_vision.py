@@ -1,6 +1,7 @@
 """Preprocess images and videos into the patches that Qwen3-VL's vision encoder reads.
 
-The processors in transformers need torchvision, and compute on the CPU. These compute on the network's device.
+The processors in transformers need torchvision, and compute on the CPU. These replacements compute on the network's
+device.
 """
 
 import math
@@ -21,6 +22,7 @@ from transformers import ProcessorMixin, Qwen2VLImageProcessorPil
 from aiprod_components.architectures.hf.folder import read_json
 from aiprod_components.devices.detection import CPU
 
+# The placeholder tokens that stand for an image or a video in a prompt.
 IMAGE_TOKEN = "<|image_pad|>"
 VIDEO_TOKEN = "<|video_pad|>"
 # What Qwen3VLVideoProcessor assumes where its config says nothing.
@@ -49,7 +51,11 @@ class _Patcher:
     dtype: torch.dtype
 
     def _patch_all(self, clips: Sequence[Frames], *, counted: Sequence[int]) -> tuple[Tensor, Tensor]:
-        """Return the patches of all clips, and each clip's grid. `counted` has the number of frames that share each clip's pixel budget."""
+        """Return the patches of all clips, and each clip's grid of patches (time, height, width). An image is a clip of one frame.
+
+        `size` limits the pixels of a whole clip. `counted` has, for each clip, the number of frames to assume for
+        that limit.
+        """
         patches: list[Tensor] = []
         grids: list[tuple[int, int, int]] = []
         for clip, frames in zip(clips, counted, strict=True):

@@ -13,21 +13,24 @@ from aiprod_components.media.audio import probe_audio
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.values import Footage, InputAudio, LatentGrid, VideoShape
 
-IMAGES, VIDEOS, AUDIOS = "reference_images", "reference_videos", "reference_sounds"
-USUAL_ASPECT = 114 / 64  # 16:9 in whole tokens
+IMAGES, VIDEOS, AUDIOS = "reference_images", "reference_videos", "reference_sounds"  # the request fields
+USUAL_ASPECT = 114 / 64  # the aspect ratio of a 16:9 image after rounding to whole tokens
 SEEN_TOGETHER = 2  # consecutive frames that the text encoder merges into one set of tokens
 
 
 @dataclass(frozen=True, kw_only=True)
 class ReferenceRules:
-    """How a model takes references. Its folder's index may override the two `canvas` numbers.
+    """How a model takes references. The model folder's index file may override the two `canvas_*` fields.
 
     - `max_by_field`, `max_in_all`: how many references a request may have, in each field and in total.
     - `widest`: the max ratio between the sides of an image or a video.
-    - `image_tokens`: the tokens that each encoder makes of a 16:9 image. Narrower images count as many, and wider ones more.
-    - `canvas_short_edge`: a video is scaled to this short side, or to `canvas_max_pixels` if that is smaller.
+    - `image_tokens`: the tokens that a 16:9 image takes, in the text encoder and again in the VAE. A squarer image
+      counts the same, and a more elongated one counts more.
+    - `canvas_short_edge`, `canvas_max_pixels`: a reference video is scaled so that its short side has this length, or
+      further down until a frame has at most that many pixels.
     - `seen_every`: the text encoder sees one in this many frames.
-    - `trained_seconds`: the shortest video or audio clip that the model's makers support, and the max total length of each kind.
+    - `trained_seconds`: the lengths that the model's makers support: the min of one video or audio clip, and the max
+      of all videos together, or of all audio clips together.
     """
 
     max_by_field: Mapping[str, int]
@@ -48,7 +51,7 @@ class ReferenceRules:
 class References:
     """The references of one request. Reference videos and audio are cut to the length of the output video."""
 
-    images: Images
+    images: Images  # all media of the request, videos and audio included
     rules: ReferenceRules
     grid: LatentGrid
 

@@ -28,7 +28,10 @@ PASS: Pass = "conditional"  # these models have no guidance, so a step has only 
 
 @dataclass(frozen=True)
 class Point:
-    """The part of a request's state that steps change. It includes the generator's state, on the CPU, since some loops draw noise."""
+    """The part of a request's state that each step changes: the number of finished steps, and the latents.
+
+    It includes the random generator's state, on the CPU, because some loops draw noise in every step.
+    """
 
     done: int
     latents: Latents
@@ -37,12 +40,16 @@ class Point:
 
 @dataclass(frozen=True)
 class LoopState:
-    """A request between two steps. The fields before `point` are derived from its call.
+    """A request between two steps. The fields from `loop` to `total` follow from its call, and never change.
 
-    - `fixed`: the values that no step changes.
+    - `loop`, `after_loop`: the pipeline's denoising loop, and the pipeline steps that follow it.
+    - `fixed`: the pipeline's values that no step changes.
+    - `groups`: diffusers' `kwargs_mapping`, which groups the names of values that are passed together.
+    - `total`: the number of sampler steps.
     - `heading`: the clean latents that the last step predicted.
-    - `computed`: the cached last full pass, with the option `cache` or before a skipped pass.
-    - `added_at`: the point from which one step recomputes that pass.
+    - `computed`: the result of the last full pass, cached if the option `cache` is on or the next pass is skipped.
+    - `added_at`: the `Point` before that pass. A checkpoint stores it, so that the pass can be recomputed.
+    - `rows`: the forward passes per step, which is always 1.
     """
 
     call: Sample
@@ -64,11 +71,12 @@ class LoopState:
 
     @property
     def remembered(self) -> Mapping[Pass, Tensor]:
+        """The cached residual of each kind of pass: what the transformer's blocks added to the tokens."""
         return {} if self.computed is None else {PASS: self.computed.added[0]}
 
 
 class Stepper:
-    """What each rank of a denoiser has. All ranks take the whole step, and share its pass."""
+    """One rank's transformer and LoRAs. Every rank runs the whole sampler step; only the transformer's blocks are sharded."""
 
     def __init__(self, family: ModularFamily, device: torch.device) -> None:
         self._family = family

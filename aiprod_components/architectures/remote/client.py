@@ -19,12 +19,12 @@ from aiprod_components.media.images import as_image, read_image
 from aiprod_components.retry_after import is_transient_status, read_retry_after
 from aiprod_components.values import InputImage, VideoShape
 
-CONNECT_SECONDS, ANSWER_SECONDS = 5.0, 60.0
+CONNECT_SECONDS, ANSWER_SECONDS = 5.0, 60.0  # timeouts for connecting, and for waiting on a response
 TIMEOUT = httpx2.Timeout(ANSWER_SECONDS, connect=CONNECT_SECONDS)
 NOT_TAKEN = (429, 503)  # statuses that mean the server is full or still loading, and has not started a job
-NOT_DELETED_YET = 409
-KEY_REFUSED = (401, 403)
-ENDED_BADLY = ("failed", "cancelled", "canceled", "deleted", "expired")
+NOT_DELETED_YET = 409  # the status with which a server refuses to delete a job for now
+KEY_REFUSED = (401, 403)  # statuses that mean the API key is missing or wrong
+ENDED_BADLY = ("failed", "cancelled", "canceled", "deleted", "expired")  # job statuses that mean it ended without a video
 MAX_QUOTED = 500  # characters of the server's error message that we quote
 MAX_LISTED = 100  # jobs to list at once; FastVideo refuses a higher limit
 
@@ -33,7 +33,8 @@ MAX_LISTED = 100  # jobs to list at once; FastVideo refuses a higher limit
 class Job:
     """A job on a remote server. `id` is empty while the request is sent but not answered.
 
-    `after` lists the ids of the earlier jobs, for servers on which jobs must not overlap.
+    `after` is used only for servers on which jobs must not overlap (see `overlaps.py`). It has the ids of the jobs
+    that the server listed before this one was created, joined by commas.
     """
 
     server: str
@@ -52,7 +53,7 @@ class Status:
     """
 
     percent: int
-    is_known: bool = True
+    is_known: bool = True  # False if the server says that it has no such job (404)
     failure: str | None = None
     url: str | None = None
 
@@ -68,9 +69,9 @@ class ListedJob:
 
 
 class Pauses:
-    """Remembers what servers have asked for by `Retry-After`.
+    """Remembers until when each server has asked, by `Retry-After`, not to be called.
 
-    Each method has its own pause: a server that takes no more videos still reports on those it has.
+    Each HTTP method has its own pause, since a server that accepts no more videos still reports on its running jobs.
     """
 
     def __init__(self) -> None:

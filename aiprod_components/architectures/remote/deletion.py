@@ -1,6 +1,6 @@
 """Delete a job on its remote server once it is not needed: AIPROD has stored its video, or AIPROD's job failed or was cancelled.
 
-Until then the server's copy is the only safe one: if a process is lost, the next attempt downloads it again.
+Until then, the video must stay on the server: if an AIPROD process dies, the next attempt downloads the video again.
 """
 
 import logging
@@ -14,7 +14,8 @@ from aiprod_components.errors import EngineError
 
 log = logging.getLogger(__name__)
 
-FIRST_PAUSE, LONGEST_PAUSE, MAX_TRIES = 0.25, 30.0, 240  # retries with exponential backoff, in seconds; two hours in all
+# Retries back off exponentially, from the first pause to the longest one, both in seconds. All tries take two hours.
+FIRST_PAUSE, LONGEST_PAUSE, MAX_TRIES = 0.25, 30.0, 240
 
 
 class Deleter:
@@ -28,6 +29,7 @@ class Deleter:
             Thread(target=self._go_on, args=(job, when), name="deleting", daemon=True).start()
 
     def _go_on(self, job: Job, when: Callable[[], bool]) -> None:
+        """Retry with backoff, until `when()` has become true and the deletion is settled, or the tries run out."""
         is_due = False
         for tries in range(MAX_TRIES):
             time.sleep(min(FIRST_PAUSE * 2**tries, LONGEST_PAUSE))
@@ -37,9 +39,11 @@ class Deleter:
             log.warning("job %s stays on %s, which has not let it be deleted", job.id, job.server)
 
     def _try(self, job: Job) -> bool:
-        """Try to delete a job. Return whether the matter is settled: the job is deleted, or must stay."""
+        """Try to delete a job. Return True if no retry is needed: the job is deleted, or it must stay on the server."""
         try:
             ran_alone = self._overlaps is None or self._overlaps.ran_alone(job.server, job.id, after=job.after)
+            # A job that overlapped with another (False) must stay, as evidence of the overlap (see `overlaps.py`). If
+            # that is not known yet (None), try again later.
             return self._client.delete(job.server, job.id) if ran_alone else ran_alone is not None
         except EngineError as error:
             log.warning("job %s stays on %s: %s", job.id, job.server, error.message)

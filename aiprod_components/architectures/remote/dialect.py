@@ -14,11 +14,12 @@ from aiprod_components.calls import RequestVideo
 from aiprod_components.errors import ConfigError, shown
 from aiprod_components.values import VideoShape
 
-Read = Callable[[RequestVideo], JsonValue]
+Read = Callable[[RequestVideo], JsonValue]  # gets one field's value from a call
+# Multipart form fields, as httpx takes them: (None, text), or (file name, content, media type).
 Form = dict[str, tuple[None, str] | tuple[str, bytes, str]]
 
-IMAGE_FIELD = "input_reference"
-# The aspect ratios that servers know by name. The nearest is sent: 1344x768 is 7:4, but they know it as 16:9.
+IMAGE_FIELD = "input_reference"  # the standard field for the first frame's image
+# The aspect ratios that servers know by name. The nearest is sent: for 1344x768, which is 7:4, that is 16:9.
 RATIOS = ((21, 9), (16, 9), (4, 3), (1, 1), (3, 4), (9, 16))
 
 FROM_CALL: Mapping[str, Read] = {  # how to get each standard field from a call
@@ -39,7 +40,7 @@ DERIVED: Mapping[str, Read] = {  # further values that a dialect can use as `$NA
     "seconds": lambda call: _rounded(call.video.num_frames / call.video.frame_rate),
 }
 FIELDS = (*FROM_CALL, "model", IMAGE_FIELD)  # the fields that are sent without a dialect
-VARIABLES = (*FIELDS, *DERIVED)
+VARIABLES = (*FIELDS, *DERIVED)  # all names that a dialect can use as `$NAME`
 
 
 def check_dialect(dialect: Dialect, engine: Engine) -> None:

@@ -1,8 +1,11 @@
 """Run the `engine` stage: create a job on one of the model's remote servers, follow its progress, download its video, and delete it.
 
-Each video is requested only once, even across attempts. For that, a durable note is written before the request, and the job's id is added
-after it. A later attempt that finds the id waits for that job. One that finds a note without an id cannot know whether a job exists, and
-reports that. A video is requested again only if its job is known to be lost, or to have overlapped with another (see `overlaps.py`).
+Each video is requested only once, even across attempts. For that, the stage keeps a "note": a short text that
+survives the process. It writes the server's address there before it sends the request, and adds the job's id
+afterwards. A later attempt that finds the id waits for that job. An attempt that finds a note without an id cannot
+know whether a job exists, and fails with an error that says so.
+
+A video is requested again only if its job is known to be lost, or to have overlapped with another (see `overlaps.py`).
 """
 
 import logging
@@ -27,18 +30,22 @@ from aiprod_components.values import Video
 
 log = logging.getLogger(__name__)
 
-POLL_SECONDS = 1.0
+POLL_SECONDS = 1.0  # the pause between two polls of a server
 SILENT_SECONDS = 900.0  # how long a server may be unreachable during a job, or withhold a finished file
-ASKING_SECONDS = ANSWER_SECONDS + 10.0  # by then, another process that sent the request has noted the id or died
+# How long to wait for the id in a note that has none. By then, the process that sent the request has added it or
+# died.
+ASKING_SECONDS = ANSWER_SECONDS + 10.0
 MAX_BEGUN = 5  # how often one call may start its video
-MAX_ENDINGS = 2  # if a server that exits on errors dies this often during one video, that video is taken to be the cause
+# Some servers exit when their model fails. If such a server loses one video this many times, that video is taken to
+# be the cause, and is not requested again.
+MAX_ENDINGS = 2
 
 
 class RestartReason(Enum):
     """Why a video must be started again."""
 
-    LOST = auto()
-    OVERLAPPED = auto()
+    LOST = auto()  # the server no longer has the job
+    OVERLAPPED = auto()  # it ran beside another job, so its result may be the other's
 
 
 class NoNotes:
@@ -51,6 +58,7 @@ class NoNotes:
         pass
 
     def is_over(self) -> bool:
+        """Return whether no later attempt can need the remote job, so that it may be deleted."""
         return True
 
 

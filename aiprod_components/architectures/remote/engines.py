@@ -1,4 +1,4 @@
-"""List the supported kinds of remote server, and how each takes a request at `POST /v1/videos`, as of one version.
+"""List the supported kinds of remote server, and how each takes a request at `POST /v1/videos`.
 
 All of them respond with a job: `GET /v1/videos/ID` has its status, `GET /v1/videos/ID/content` its file, and `DELETE /v1/videos/ID` ends
 it. Their synchronous routes are not used, since a broken connection would lose the video.
@@ -16,11 +16,11 @@ class Engine:
     - `always`: fields that every request must have.
     - `swaps_results`: it can give a job the video of another job that runs at the same time (see `overlaps.py`).
     - `uploads`: it may move a finished file into a bucket, and then reports it as the job's `url`.
-    - `ends_on_error`: its process exits when the model raises, even for a size that is not a multiple of what the model needs.
+    - `ends_on_error`: its process exits on any error in the model, even an unsupported width or height.
     """
 
     title: str
-    version: str
+    version: str  # the server's version or commit that this row describes
     image_field: str = "input_reference"
     always: Mapping[str, str] = field(default_factory=dict[str, str])
     swaps_results: bool = False

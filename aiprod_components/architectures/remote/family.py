@@ -15,13 +15,13 @@ from aiprod_components.families.base import Family, Limits, SamplingDefaults
 from aiprod_components.families.fingerprint import fingerprint_of
 from aiprod_components.values import LatentGrid, VideoShape
 
-ADDRESS = re.compile(r"https?://[^\s/?#@]+(/[^\s?#]*)?/v1")
-VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-USUAL = VideoShape(81, 480, 832, 16.0)  # the default video, if the config has no `defaults`
+ADDRESS = re.compile(r"https?://[^\s/?#@]+(/[^\s?#]*)?/v1")  # a valid server URL: it ends in /v1, and has no credentials
+VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")  # a valid name of an environment variable
+USUAL = VideoShape(81, 480, 832, 16.0)  # the default frames, height, width and frame rate, if the config has no `defaults`
 # Generous limits, so that a typo in a request cannot cost hours. Each server refuses by itself what its model cannot make.
 LIMITS = Limits(max_frames=3600, min_side=64, max_side=4096, max_pixels=4096 * 2304, max_steps=200, max_prompt_bytes=20_000)
-# For each request field, the field in which the server gets it. If a dialect omits that one, the request is refused rather than half
-# obeyed.
+# For each optional request field, the field in which the server receives it. If the config's `dialect` omits the
+# server's field, a request that sets the request field is refused, rather than having it silently ignored.
 SENT_IN = {
     "negative_prompt": "negative_prompt",
     "num_inference_steps": "num_inference_steps",
@@ -49,10 +49,12 @@ class RemoteFamily(Family):
         return model if model and not model.startswith("/") else None
 
     def replicas_error(self, stage: str) -> str | None:
+        """Return why a stage cannot have several replicas, or None if it can."""
         return f"{self.engine.title} swaps videos that overlap" if stage == "engine" and self.engine.swaps_results else None
 
     @property
     def absent_fields(self) -> Mapping[str, str]:
+        """The request fields that this model does not support, each with its error message."""
         omitted = {
             field: f"{self.name}'s server takes no {sent}; leave it out"
             for field, sent in SENT_IN.items()

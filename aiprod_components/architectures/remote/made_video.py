@@ -18,9 +18,11 @@ from aiprod_components.values import InputImage, Video, VideoShape
 
 
 def read_made_video(data: bytes, *, name: str, image: InputImage | None = None, mute: bool = False) -> Video:
-    """Return the video with its shape, its frames' digest and the technical check's findings. Raises EngineError if it is no video.
+    """Decode a returned file. Return it with its shape, a digest of its frames, and the findings of the technical check.
 
-    The check compares its first frame with the requested image, if there is one. With `mute`, the audio track is removed.
+    The technical check looks for defects such as black frames. It also compares the first frame with the request's
+    `image`, if there is one. With `mute`, the audio track is removed. Raises EngineError, which names the model
+    `name`, if the data is not a video.
     """
     digest, count = hashlib.sha256(), 0
     try:
@@ -39,6 +41,7 @@ def read_made_video(data: bytes, *, name: str, image: InputImage | None = None, 
             data = _without_audio(data)
     except (FFmpegError, IndexError) as error:
         raise EngineError(f"{name}'s server sent {len(data)} bytes that are no video; see that its url leads to its API") from error
+    # The check compares coarse grids of mean colours.
     first = None if image is None else cells_of(torch.from_numpy(read_image(image, height=shape.height, width=shape.width))[0])[0]
     return Video(data, shape, digest.hexdigest(), findings=check.findings(picture=first))
 

@@ -8,6 +8,7 @@ from pydantic import BaseModel, ConfigDict, Field, JsonValue
 from aiprod_components.families.options import Options
 from aiprod_components.files.written_values import matching
 
+# The name of a field in the request to the remote server.
 FieldName = Annotated[str, Field(min_length=1)]
 
 
@@ -35,6 +36,8 @@ class Dialect(BaseModel):
 
 @dataclass(frozen=True)
 class RemoteOptions(Options):
+    """The options of a model that runs on another server, or on several."""
+
     url: Annotated[str | list[str] | None, Field(description="The address of its server up to /v1, or a list of several.")] = None
     engine: Annotated[str | None, Field(description="What answers there, such as vllm-omni.")] = None
     model: Annotated[str | None, Field(description="The model's name there; by default the server's own.")] = None

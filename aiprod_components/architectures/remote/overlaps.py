@@ -1,8 +1,12 @@
 """Prevent and detect overlapping jobs on a remote server that can mix up the results of concurrent jobs.
 
-The server's own job list decides, since it also shows the jobs of cancelled calls, dead replicas and other clients. A job starts only when
-all listed jobs have ended. A replica and its successor can see that at the same moment, so a result counts only if the list shows that its
-job ran alone. Only such a job may be deleted: any other is the evidence from which its neighbour learns of the overlap.
+The checks use the server's own job list, since that also shows the jobs of cancelled calls, dead replicas and other
+clients. A job is started only when all listed jobs have ended. Two replicas, such as an old one and its replacement,
+can still find the server idle at the same moment. So a result is accepted only if the list later shows that its job
+ran alone.
+
+Only a job that ran alone may be deleted. A job that overlapped must stay listed, so that the owner of the other job
+can detect the overlap too.
 """
 
 import math
@@ -13,7 +17,7 @@ from collections import deque
 from aiprod_components.architectures.remote.client import MAX_LISTED, EngineClient
 
 CLOCK_SECONDS = 1.0  # the resolution of the times in the job list
-NO_JOB = "-"  # a placeholder id before the oldest job
+NO_JOB = "-"  # a placeholder id that precedes all real ids, so that even an empty list has a last id
 
 
 class Overlaps:
@@ -21,13 +25,14 @@ class Overlaps:
 
     def __init__(self, client: EngineClient) -> None:
         self._client = client
-        self._checked: dict[str, set[str]] = {}  # by server: the newest job known to have run alone, and those before it
+        self._checked: dict[str, set[str]] = {}  # by server: ids of the last job known to have run alone, and of earlier jobs
         self._alone = deque[tuple[str, str]](maxlen=MAX_LISTED)  # (server, id) of jobs known to have run alone
 
     def idle_after(self, server: str) -> str | None:
         """Return the ids of an idle server's jobs, joined by commas, or None if it is busy or unreachable.
 
-        All ids are needed, since the newest jobs may be deleted while the next one runs.
+        `ran_alone` later checks that the new job directly follows one of these. The newest id alone would not do,
+        since that job may be deleted while the new one runs.
         """
         if (ids := self._ids_if_idle(server)) is None:
             return None

@@ -4,11 +4,14 @@ import time
 from collections.abc import Sequence
 from threading import Lock
 
-AWAY_SECONDS = 5.0  # how long an unreachable server gets no new videos
+AWAY_SECONDS = 5.0  # how long a server that is "away" (unreachable, or refusing videos) gets no new ones
 
 
 class ServerSlots:
-    """Counts the free slots of the servers, which have `each` slots each. All threads of a replica share one instance."""
+    """Counts the free slots of each server. A slot is room for one running video, and every server has `each` of them.
+
+    All threads of a replica share one instance.
+    """
 
     def __init__(self, servers: Sequence[str], *, each: int) -> None:
         self._free = dict.fromkeys(servers, each)
@@ -16,7 +19,10 @@ class ServerSlots:
         self._lock = Lock()
 
     def take(self, server: str | None = None) -> str | None:
-        """Take a slot on the server with the most free ones, and return that server, or None. A given `server` is used even if full."""
+        """Take a slot on the server with the most free slots, and return that server. Return None if no server is available.
+
+        If `server` is given, as for a resumed job, a slot is taken there even if it is full.
+        """
         with self._lock:
             if server is None:
                 there = [name for name, free in self._free.items() if free > 0 and time.monotonic() >= self._away_until[name]]
@@ -27,6 +33,7 @@ class ServerSlots:
             return server
 
     def give_back(self, server: str, *, is_away: bool = False) -> None:
+        """Free a slot. With `is_away`, the server gets no new videos for `AWAY_SECONDS`."""
         with self._lock:
             self._free[server] += 1
             if is_away:

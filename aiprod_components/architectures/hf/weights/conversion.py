@@ -25,8 +25,8 @@ from aiprod_components.start_cache import start_cache
 
 ALIGNMENT = 64  # bytes, as for PyTorch's own tensors; on some CPUs, the rounding of a matmul depends on the alignment
 MIN_CACHED = 1 << 26  # bytes; smaller weights are converted as fast as they are looked up in the cache
-# A network larger than this fraction of RAM is loaded entirely through the start cache, whose pages replicas share and the system can
-# evict.
+# Weights that need no conversion are read straight into memory, up to this fraction of RAM. Beyond it, they go
+# through the start cache too, because replicas share its mapped pages, and the operating system can evict them.
 MAX_READ = 0.25
 
 
@@ -43,9 +43,9 @@ class _Recipe:
     """How to produce one weight. If `is_narrowed`, it is quantized to FP8 with one scale per row."""
 
     name: str
-    source: LazyTensor
+    source: LazyTensor  # the tensor in its file, not read yet
     dtype: torch.dtype
-    fusion: Fusion | None
+    fusion: Fusion | None  # the LoRA to add, if it changes this weight
     is_narrowed: bool
 
     @property
@@ -62,6 +62,7 @@ class _Recipe:
         return made
 
     def make(self) -> tuple[Tensor, ...]:
+        """Read and convert the weight. Return it, followed by its row scales if it is quantized to FP8."""
         weight = self.source.read().to(self.dtype)
         if self.fusion is None:
             return narrow_weight(weight) if self.is_narrowed else (weight,)

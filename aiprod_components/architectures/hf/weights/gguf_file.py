@@ -16,8 +16,8 @@ from aiprod_components.files.file_changes import SeenFiles, cut_off_error
 from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.models.tensor_file import read_tensor
 
-MAGIC = b"GGUF"
-HEAD = 1 << 24  # bytes of header to copy; enough for any transformer, whose file has no tokenizer
+MAGIC = b"GGUF"  # the first bytes of every GGUF file
+HEAD = 1 << 24  # bytes copied as the header; enough, since a diffusion transformer's header holds no tokenizer
 
 
 def read_gguf(file: Path) -> dict[str, Tensor]:
@@ -31,6 +31,7 @@ def read_gguf(file: Path) -> dict[str, Tensor]:
 
 
 def _list_entries(file: Path) -> list[Any]:
+    """Return the name, type, shape and offset of each tensor, as the `gguf` library reads them from a copy of the header."""
     from gguf import GGUFReader
 
     with file.open("rb") as content, NamedTemporaryFile() as copy:
@@ -41,6 +42,7 @@ def _list_entries(file: Path) -> list[Any]:
         try:
             return GGUFReader(copy.name).tensors
         except (ValueError, LookupError) as error:
+            # A file that begins like GGUF, but cannot be parsed, is reported as cut off.
             if MAGIC.startswith(head[: len(MAGIC)]):
                 raise cut_off_error(file, _describe_error(file, error), way_out=_hint_for(file)) from error
             raise

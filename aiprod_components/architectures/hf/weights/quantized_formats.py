@@ -25,9 +25,12 @@ INT8 = "int8_tensorwise"  # despite its name, it may have one scale per row
 NVFP4 = "nvfp4"
 GROUPS = (4, 16, 64, 256, 1024, 4096)  # the valid group sizes of the ConvRot rotation
 TILE_ROWS, TILE_BLOCKS = 128, 4  # cuBLAS stores NVFP4's block scales in tiles of this size, and so do the files
+# The hint at the end of each error message.
 WAY_OUT = f"name a file in bfloat16, float8, scaled float8, GGUF, or ComfyUI's {INT8} or {NVFP4}"
 
-Take = Callable[[str], LazyTensor | None]  # pops one of a layer's tensors from the file's, by its name within the layer
+# Takes a name within a layer, such as "weight_scale". Removes that tensor from the file's tensors and returns it, or
+# None.
+Take = Callable[[str], LazyTensor | None]
 
 
 class _Mark(BaseModel, extra="ignore"):
@@ -40,11 +43,14 @@ class _Mark(BaseModel, extra="ignore"):
     @model_validator(mode="before")
     @classmethod
     def _lift_params(cls, fields: Any) -> Any:
+        """Accept fields that are nested under `params` too. Top-level fields take precedence."""
         is_nested = isinstance(fields, dict) and isinstance(fields.get("params"), dict)
         return fields["params"] | fields if is_nested else fields
 
 
 class _Marks(BaseModel, extra="ignore"):
+    """The header's `_quantization_metadata`: a mark for each layer name."""
+
     layers: dict[str, _Mark] = {}
 
 

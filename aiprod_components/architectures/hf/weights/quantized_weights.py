@@ -1,4 +1,7 @@
-"""Represent an INT8 or NVFP4 weight as a lazy tensor that still has its codes and scales, so that its layer can stay quantized."""
+"""Represent an INT8 or NVFP4 weight as a lazy tensor that still has its codes and scales, so that its layer can stay quantized.
+
+A lazy tensor is read from its file only when it is needed. "Codes" are the quantized integer values.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -14,12 +17,13 @@ from aiprod_components.kernels.nvfp4 import Nvfp4Linear, widen_nvfp4
 from aiprod_components.kernels.quantized import QuantizedLinear
 from aiprod_components.models.lazy_tensors import LazyTensor
 
-SPLITS = (torch.chunk, torch.split, Tensor.chunk, Tensor.split)
+SPLITS = (torch.chunk, torch.split, Tensor.chunk, Tensor.split)  # the splitting functions that keep a weight quantized
 
 
 class Format(Protocol):
     """A quantized format. A weight's `parts` are its tensors (codes and scales), by their names in the layer."""
 
+    # Returns the number of columns of the dequantized weight.
     def count_columns(self, codes: Tensor) -> int: ...
 
     def widen(self, parts: Mapping[str, Tensor]) -> Tensor:
@@ -49,6 +53,8 @@ class Int8:
 
 @dataclass(frozen=True)
 class Nvfp4:
+    """NVFP4, which packs two 4-bit values into each byte (see `kernels/nvfp4.py`)."""
+
     def count_columns(self, codes: Tensor) -> int:
         return 2 * codes.shape[1]
 
@@ -60,10 +66,11 @@ class Nvfp4:
 
 
 class QuantizedWeight(LazyTensor):
-    """A lazy weight in floating point. Its parts are `by_rows`, with a row for each of its own, and `shared` by all rows.
+    """A lazy tensor that looks like the dequantized weight, but keeps its quantized parts.
 
-    Tables of names split, join and reorder weights by rows, which keeps the parts. Any other operation
-    gives a plain lazy tensor.
+    The parts in `by_rows` have one row for each row of the weight. Those in `shared` apply to all rows. Converting a
+    checkpoint's layer names may split, join and reorder weights by rows, and these operations keep the parts. Any
+    other operation gives a plain lazy tensor.
     """
 
     format: Format

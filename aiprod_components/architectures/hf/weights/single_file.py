@@ -22,9 +22,10 @@ from aiprod_components.architectures.hf.weights.weight_sources import Extension,
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.lazy_tensors import LazyTensor, open_lazily
 
-SCALES = ("scale_weight", "weight_scale")
+SCALES = ("scale_weight", "weight_scale")  # the names that a layer's scale tensor has in scaled FP8 files
 LANGUAGE_MODEL = ("model.embed_tokens.", "model.layers.", "model.norm.")  # key prefixes of a language model, as ComfyUI names them
-# Classes without a renaming table in diffusers, each with the class whose table fits.
+# Diffusers has a table for each class that translates the original tensor names into its own. These classes have
+# none, so each is mapped to another class whose table fits.
 NAMED_LIKE = {"AutoencoderKLQwenImage": "AutoencoderKLWan"}
 # Renamings that diffusers' tables lack for the blocks of Wan 2.2's VAE. They are applied before the table.
 NESTED = {
@@ -54,7 +55,11 @@ def open_single_file(
     extension: Extension | None = None,
     form: FileForm | None = None,
 ) -> LazyNetwork:
-    """Open a safetensors file, as `open_network` does a folder. Raises CheckpointError unless it fits the config in `part`."""
+    """Open a safetensors file lazily. Raises CheckpointError unless it fits the config in the folder `part`.
+
+    `kind` is the network's library and class. If `used` names a submodule, only its weights are needed. `extension`
+    adds layers that the class lacks, and `form` describes other differences between the file and the class.
+    """
     tensors: dict[str, Any] = _open_scaled(file, part.name, form, dtype=dtype)
     for pattern, error in UNREAD.items():
         if any(re.search(pattern, key) for key in tensors):

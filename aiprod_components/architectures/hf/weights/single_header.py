@@ -21,12 +21,13 @@ WHOLE, WHOLE_VAE = "model.diffusion_model.", "vae."
 NO_WEIGHTS = re.compile(r"(^|\.)(scaled_fp8|comfy_quant|scale_input|input_scale|spiece_model|tekken_model|tokenizer_json)$")
 # Other networks in ComfyUI's files, also ignored: LTX-2's connectors, which come from the folder, and Gemma's unused encoders.
 OTHER_NETWORKS = re.compile(r"_embeddings_connector\.|^(text_embedding_projection|vision_model|audio_model)\.")
+# The weights inside a network's numbered blocks. Only these may stay quantized.
 BLOCK_WEIGHT = re.compile(r"(blocks?|layers)\.\d+\..*\.weight$")
-VAE_BLOCK_WEIGHT = re.compile(r"^decoder\.transformer_blocks\.\d+\..*\.weight$")  # H3's decoder is a transformer
+VAE_BLOCK_WEIGHT = re.compile(r"^decoder\.transformer_blocks\.\d+\..*\.weight$")  # MiniMax-H3's VAE decoder is a transformer
 SCALE_BYTES = 4  # size of one row's or column's scale
 NVFP4_BLOCK = 16  # values that share one FP8 scale
 
-Header = Mapping[str, Entry]
+Header = Mapping[str, Entry]  # a safetensors header: the dtype and shape of each tensor, by key
 Shapes = Mapping[str, tuple[int, ...]]
 
 
@@ -53,7 +54,7 @@ class QuantizedSize:
 
 
 def select_keys(header: Header, part: str, form: FileForm | None = None) -> dict[str, str]:
-    """Return the file's keys of a part's weights and scales, by their names within that part."""
+    """Map the name of each weight and scale within a part, such as `vae`, to its key in the file."""
     prefix = WHOLE_VAE if part == "vae" else WHOLE
     keys = [key for key in header if not NO_WEIGHTS.search(key) and not OTHER_NETWORKS.search(key)]
     prefixed = [key for key in keys if key.startswith(prefix)]

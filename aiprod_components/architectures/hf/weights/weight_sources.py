@@ -1,7 +1,8 @@
 """Open a part's weight files lazily: build its network without weights, and pair each weight with the stored tensor that will fill it.
 
-This lets `conversion.py` convert one weight at a time, whereas the libraries' own loaders convert all at once. Those loaders are still used
-for files that need more than renaming, and to explain what is wrong with files that do not fit.
+This lets `conversion.py` convert one weight at a time, whereas the libraries' own loaders convert all at once. Those
+loaders are still used for files that need more than renaming, and to explain what is wrong with files that do not
+fit. A part is one component of a model folder, such as `transformer`.
 """
 
 import logging
@@ -23,7 +24,7 @@ from aiprod_components.models.lazy_tensors import LazyTensor, as_lazy, open_lazi
 
 logger = logging.getLogger(__name__)
 
-IN_A_BLOCK = re.compile(r"\.\d+\.")
+IN_A_BLOCK = re.compile(r"\.\d+\.")  # matches the names of weights inside numbered blocks
 
 T = TypeVar("T", bound=Tensor)
 
@@ -47,7 +48,10 @@ class LazyNetwork:
 def open_network(
     part: Path, kind: tuple[str, str], *, dtype: torch.dtype, used: str | None = None, extension: Extension | None = None
 ) -> LazyNetwork:
-    """Open the network in a part's folder; the arguments are those of `load_network`. Raises CheckpointError."""
+    """Open the network in the folder `part`. Raises CheckpointError.
+
+    `kind` is its library and class name. If `used` names a submodule, only that submodule's weights must be complete.
+    """
     tensors = {key: tensor for file in weight_files(part) for key, tensor in open_lazily(open_weights(file)).items()}
     if kind[0] == "transformers":
         return open_encoder(tensors, part, kind, path=part, dtype=dtype, used=used)
