@@ -1,7 +1,9 @@
 """Coordinate the autoscaling policies of all Serve applications, so that they can divide a fixed number of GPUs.
 
-Serve gives each application its own policy object, and calls them one after the other in its controller. Each posts its state to a
-shared board in this module. A new controller begins with Serve's current targets.
+Serve gives each application its own policy object, and calls them one after the other in its controller. So that
+they can see each other, each policy writes the state of its deployments (a `Post` for each) into one shared object,
+the `Board`.
+A restarted controller has an empty board, and begins with Serve's current replica targets.
 Deployments are named APPLICATION.DEPLOYMENT.
 """
 
@@ -19,34 +21,32 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 GONE_SECONDS = 30.0  # a deployment without a post for this long counts as deleted
-OVERDUE_STARTS = 10  # after this many start times without a first replica, some GPUs count as lost
+OVERDUE_STARTS = 10  # if a needed deployment has no replica after this many times `start_seconds`, some GPUs count as lost
 HOLD_SECONDS = 600.0  # max time that a new cluster's other applications wait for a deployment's first replicas
-BACKOFF = 8  # the wait grows by this factor each time a deployment fails to start on a freed GPU
+BACKOFF = 8  # multiplies OVERDUE_STARTS each time a deployment fails to start on a GPU that was freed for it
 
 
 @dataclass(frozen=True)
 class Post:
-    """Describes a deployment as its policy last saw it. The replica counts mean the same as in `Bid`.
+    """Describes a deployment as its policy last saw it."""
 
-    `work` maps each horizon (time until due) to seconds of pending work, or is None if unknown. It starts with `first` replicas.
-    """
-
-    at: float
-    target: int
-    ready: int
+    at: float  # the time of this post
+    target: int  # the number of replicas that Serve aims for
+    ready: int  # the number of replicas that are serving
     min_replicas: int
     max_replicas: int
-    useful: int
-    is_needed: bool
-    work: Mapping[float, float] | None
-    first: int = 1
+    useful: int  # the number of replicas that the pending jobs can keep busy
+    is_needed: bool  # some job or call needs the deployment
+    work: Mapping[float, float] | None  # seconds of pending work, by the seconds until it is due; None: unknown
+    first: int = 1  # the number of replicas that the deployment starts with
 
 
 class Start:
     """Tracks which deployments still wait for their first replicas.
 
-    Replicas that are added meanwhile compete with these, and Serve counts an application as running only when they run too.
-    So an upgrade under a backlog would need every GPU before it had proven that its stages load.
+    Autoscaling pauses meanwhile. Added replicas would compete with the first ones for GPUs, and Serve counts an
+    application as running only when the added replicas run too. So an upgrade under a backlog would need every GPU
+    before it had proven that its stages load.
     """
 
     def __init__(self) -> None:
@@ -54,12 +54,16 @@ class Start:
         self._have_started: set[str] = set()
 
     def note(self, posts: Mapping[str, Post], *, now: float) -> None:
+        """Record which deployments have got their first replicas."""
         self._began_at = min(self._began_at, now)
         self._have_started &= posts.keys()
         self._have_started.update(name for name, post in posts.items() if post.ready >= min(post.first, post.target))
 
     def holds(self, posts: Mapping[str, Post], own: Collection[str], *, now: float, timeout: float) -> bool:
-        """Return whether the `own` deployments must not grow. Where jobs cannot end without a waiting one, that has no time limit."""
+        """Return whether the `own` deployments must not grow, because some deployment still waits for its first replicas.
+
+        This ends after `timeout` seconds, unless jobs need one of the `own` deployments that has no replica at all.
+        """
         waiting = {name: post for name, post in posts.items() if name not in self._have_started}
         stops_jobs = any(name in own and post.is_needed and not post.ready for name, post in waiting.items())
         return stops_jobs or (bool(waiting) and now - self._began_at <= timeout)

@@ -1,7 +1,8 @@
 """Estimate the seconds of work that queued and running jobs still need of each stage, from the timings of completed jobs.
 
-Work is counted in the units of `deployments/jobs/work.py`. The capacity planner does not use these estimates: it needs times of a stage
-alone on its device, while these are the times of today's replicas, slowed down by whatever shares their machines.
+Work is counted in the units of `deployments/jobs/work.py`, where a `Task` is the work of one step.
+The capacity planner does not use these estimates. It needs the times of a stage that has its device to itself,
+while these times come from the running replicas, which are slowed down by whatever shares their machines.
 """
 
 from collections.abc import Iterable, Mapping
@@ -12,21 +13,23 @@ from deployments.autoscaling.live_work import Group, LiveWork
 from deployments.jobs.records import StepReceipt
 from deployments.jobs.work import Task
 
-NEWEST = 0.05  # weight of the latest call in the average
-FLOOR_SECONDS = 0.02  # min time of a call
+NEWEST_WEIGHT = 0.05  # weight of the latest call in the exponential moving average
+FLOOR_SECONDS = 0.02  # no call is estimated to take less than this
 
 
 @dataclass
 class Rates:
     """Tracks seconds per unit of work, by family and stage, as a moving average over finished calls."""
 
-    floor: float = FLOOR_SECONDS
-    _sums: dict[tuple[str, str], tuple[float, float]] = field(default_factory=dict)  # seconds, units
+    floor: float = FLOOR_SECONDS  # min estimate for a call, in seconds
+    # By (family, stage): the average seconds and the average units of a call.
+    _sums: dict[tuple[str, str], tuple[float, float]] = field(default_factory=dict)
 
     def note(self, family: str, stage: str, *, units: float, seconds: float) -> None:
+        """Add one finished call to the averages."""
         if units > 0:  # a call without work tells nothing about speed
             spent, done = self._sums.get((family, stage), (seconds, units))
-            self._sums[family, stage] = spent + NEWEST * (seconds - spent), done + NEWEST * (units - done)
+            self._sums[family, stage] = spent + NEWEST_WEIGHT * (seconds - spent), done + NEWEST_WEIGHT * (units - done)
 
     def learn(self, tasks: Iterable[Task], receipts: Iterable[StepReceipt]) -> None:
         """Add the calls of a job. Cached results are left out, because they took no time."""
@@ -40,7 +43,7 @@ class Rates:
         return any(known == family for known, _ in self._sums)
 
     def seconds(self, task: Task) -> float:
-        """Estimate the time of a call. An unknown stage counts as fast as the family's other stages together."""
+        """Estimate the time of a call. A stage without timings gets the combined rate of the family's other stages."""
         if (known := self._sums.get((task.family, task.stage))) is None:
             sums = [each for (family, _), each in self._sums.items() if family == task.family]
             known = sum(spent for spent, _ in sums), sum(done for _, done in sums)
@@ -51,7 +54,8 @@ class Rates:
 def replica_seconds(receipt: StepReceipt) -> float:
     """Return how much of a replica's time a call has used.
 
-    That is its time on the device, unless the host, which works for several calls at once, cannot keep up.
+    That is its time on the device, unless its CPU work is the bottleneck. A replica does the CPU work of HOST_CALLS
+    calls at once.
     """
     whole = receipt["run_seconds"] + receipt.get("host_seconds", 0.0)
     return max(receipt["run_seconds"], whole / HOST_CALLS)

@@ -2,17 +2,17 @@
 
 The rules, in this order:
 
-1. A deployment that a job needs has a replica.
+1. Each deployment that some job needs has at least one replica.
 2. No GPU is left empty.
-3. A GPU moves to the deployment that would finish last, if that repays the start of a replica.
-4. GPUs that no job needs move to batches that are not due yet.
+3. A GPU moves to the deployment that would finish last, if there is enough work to make up for a new replica's start time.
+4. GPUs that no interactive or due job needs go to the work of batches that is not due yet.
 """
 
 import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
-# A move must pay off within this many replica start times: one to start, and as long again at work.
+# A GPU moves only if the work lasts this many times a replica's start time: once to start, and as long again at work.
 PAYBACK_STARTS = 2
 
 ReplicaCounts = dict[str, int]  # replicas by deployment
@@ -24,9 +24,9 @@ class Bid:
 
     gpus          the GPUs that one replica takes
     ready         its replicas that are serving
-    min_replicas  the replicas that it always has
-    max_replicas  the replicas that it may have
-    useful        the replicas that its jobs and their other stages can keep busy
+    min_replicas  the lower limit of its replica count
+    max_replicas  the upper limit of its replica count
+    useful        the number of replicas that its jobs can keep busy, given the limits of their other stages
     seconds       seconds of work that is due
     deferred      seconds of work that batches need later
     is_idle       whether no job has needed it recently
@@ -43,10 +43,15 @@ class Bid:
 
 
 def divide(gpus: int, bids: Mapping[str, Bid], counts: ReplicaCounts, *, start: float) -> ReplicaCounts:
-    """Return the next replica counts, given the current ones. A replica takes `start` seconds to start."""
+    """Return the next replica counts, given the current `counts` and the number of `gpus`.
+
+    A replica takes `start` seconds to start.
+    """
+    # First divide the GPUs by the work that is due.
     due = _Division(gpus, bids, start)
     counts = due.fill(due.bound(counts))
     counts = due.balance(counts, givers=bids.keys())
+    # Then count the deferred work too, but take GPUs only from idle deployments.
     whole = {name: replace(bid, seconds=bid.seconds + bid.deferred) for name, bid in bids.items()}
     idle = [name for name, bid in bids.items() if bid.is_idle]
     return due.fill(_Division(gpus, whole, start).balance(counts, givers=idle))
@@ -54,6 +59,8 @@ def divide(gpus: int, bids: Mapping[str, Bid], counts: ReplicaCounts, *, start: 
 
 @dataclass(frozen=True)
 class _Division:
+    """Holds the inputs of `divide`. Its methods take replica counts, and return improved ones."""
+
     gpus: int
     bids: Mapping[str, Bid]
     start: float

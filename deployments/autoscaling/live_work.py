@@ -1,9 +1,10 @@
 """Pass the pending work of queued and running jobs from dispatchers to Serve's controller, through Ray's key-value store.
 
-Each application has one record. It names its own deployments by their plain names, and those of other applications that its jobs need as
-APPLICATION.DEPLOYMENT.
+"Live work" is that pending work, in seconds for each deployment. Each Serve application has one record of it. The
+record names the application's own deployments by their plain names. Deployments of other applications that the same
+jobs need are named APPLICATION.DEPLOYMENT.
 
-The controller has no access to the database, and imports this module: keep it free of torch and plans.
+The controller has no access to the database. It imports this module, so import neither torch nor the pipelines here.
 """
 
 import json
@@ -21,7 +22,7 @@ log = logger(__name__)
 class Group(NamedTuple):
     """Describes jobs that still need the same stages: their number, and their total seconds of work at each stage.
 
-    The jobs of a batch have a `horizon` of their own: the seconds in which they should be done.
+    `horizon` is the seconds within which the jobs of a batch should be done. It is 0 for other jobs.
     """
 
     jobs: float
@@ -33,6 +34,7 @@ LiveWork = tuple[Group, ...]  # each job is in one group; a stage that no job ne
 
 
 def to_text(work: LiveWork, *, at: float) -> str:
+    """Serialize a record as JSON. The time `at` makes each write differ, so a reader can tell that the record is fresh."""
     groups = [[jobs, {stage: round(spent, 3) for stage, spent in seconds.items()}, horizon] for jobs, seconds, horizon in work]
     return json.dumps({"at": at, "work": groups})
 

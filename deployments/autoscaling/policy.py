@@ -1,7 +1,11 @@
 """Compute each deployment's replica count from the pending work. This is the autoscaling policy that serve_config.yaml can name.
 
-It is a policy of the application, not of single deployments, because how many replicas a stage needs depends on what the others let
-through. Serve pickles this module by value for its controller.
+One policy decides for a whole Serve application, because the replicas that a stage needs depend on the throughput
+of the other stages. Serve pickles this module by value for its controller.
+
+A stage's "need" is the number of replicas, with fractions, that would be busy if all pending work were to end
+within the horizon (`horizon_seconds`). Pending work comes in groups of jobs that still need the same stages
+(`live_work.py`).
 """
 
 import math
@@ -18,9 +22,9 @@ from deployments.autoscaling.live_work import LiveWork, LiveWorkReader
 from deployments.config.autoscaling import PolicyArgs
 from deployments.config.defaults import FAMILY
 
-READ_SECONDS = 1.0
+READ_SECONDS = 1.0  # interval between reads of the pending work
 SLACK = 0.1  # a need that exceeds the replica count by less than this starts no further replica
-EDGE = 1e-9  # rounding error of sums
+EDGE = 1e-9  # tolerance for the rounding error of sums
 NEED, AT = "aiprod_need", "aiprod_at"  # keys in Serve's state of a deployment: the smoothed need, and its time
 
 Contexts = Mapping[str, AutoscalingContext]  # by the name of the deployment
@@ -28,7 +32,10 @@ Contexts = Mapping[str, AutoscalingContext]  # by the name of the deployment
 
 @dataclass(frozen=True)
 class Stage:
-    """Holds a stage's target replica count, its limits, and the smoothed remainder of an earlier, larger need."""
+    """Holds a stage's current target replica count and its limits.
+
+    `smoothed_need` is an earlier, larger need that decays exponentially, so that the stage scales down gradually.
+    """
 
     replicas: int
     min_replicas: int
@@ -37,12 +44,14 @@ class Stage:
 
 
 def needs_of(work: LiveWork, limits: Mapping[str, int], *, horizon: float) -> dict[str, float]:
-    """Return the busy replicas (fractions included) that each stage needs to finish all known work within the horizon, or a batch's own.
+    """Return each stage's need: the replicas that finish all work within `horizon` seconds, or within a batch's own horizon.
 
-    If a stage may not have that many, the jobs that still need it take longer, so their other stages need fewer; jobs that are past it are
-    not affected. A stage never needs more replicas than it has jobs, because a job is at one stage at a time.
+    `limits` has each stage's max replicas. If a stage needs more than its limit, the jobs that still need it take
+    longer, so their other stages need fewer replicas. Jobs that are past that stage are not affected.
+    A stage never needs more replicas than it has jobs, because a job is at one stage at a time.
     """
-    spans = [max(horizon, group.horizon, max(group.seconds.values()) / group.jobs) for group in work]  # seconds until each is done
+    # A group's span is the seconds until it is done: the horizon, but at least the time of one job at its slowest stage.
+    spans = [max(horizon, group.horizon, max(group.seconds.values()) / group.jobs) for group in work]
     for _ in limits:  # each round settles the tightest remaining bottleneck
         loads = {stage: _load(stage, work, spans) / limit for stage, limit in limits.items()}
         narrowest = max(loads, key=loads.__getitem__)

@@ -11,30 +11,32 @@ from deployments.jobs.live import LiveJobs, NewJobs, StartedJob, Unread
 from deployments.jobs.work import Task, from_text
 from deployments.scheduling.policy import family_of
 
-LEARNED_AT_ONCE = 200  # completed jobs read at once; a new dispatcher learns stage speeds from this many
+LEARNED_AT_ONCE = 200  # max completed jobs read in one query; a new dispatcher learns the stages' speeds from this many
 DEADLINE_FRACTION = 0.9  # aim to finish a batch within this fraction of the time to its deadline; the rest covers wrong estimates
-NO_HOSTS: Mapping[str, str] = {}
+NO_HOSTS: Mapping[str, str] = {}  # the default of `hosts`: no stage runs in a shared process
 
 
 class LiveWorkPublisher:
-    """Reads the job table and writes one record for each application.
+    """Reads the job table, and writes one record of pending work for each Serve application.
 
-    Every dispatcher has one. They read the same table, so it does not matter which of them wrote last, or that one stops.
+    Every dispatcher has a publisher. All read the same table, so it does not matter which of them wrote last, or if one stops.
     """
 
     def __init__(self, jobs: LiveJobs, families: Collection[str], write: Callable[[str, LiveWork], None]) -> None:
         self._write = write
         self._jobs, self._families = jobs, families
-        self._rates, self._learned_at = Rates(), 0.0
+        self._rates, self._learned_at = Rates(), 0.0  # `_learned_at`: completion time of the last job in `_rates`
 
     def publish(self, hosts: Mapping[str, str] = NO_HOSTS) -> None:
         """Update the records. Blocks: call it in a thread.
 
-        `hosts` has the application of each FAMILY.STAGE that is in a shared process.
-        A family without a completed job gets no record, since nobody knows how fast its stages are. Serve's own policy decides then.
+        `hosts` maps each stage (FAMILY.STAGE) that runs in a shared process to that process's application.
+        A family without a completed job gets no record, since the speed of its stages is unknown. Serve's own
+        policy decides then.
         """
         self._learn()
         work = self._live_work()
+        # The families whose stages each application runs. A family's own application has the family's name.
         served = {family: {family} for family in self._families}
         for place, host in hosts.items():
             served.setdefault(host, set()).add(family_of(place))
@@ -48,11 +50,13 @@ class LiveWorkPublisher:
                 self._write(application, tuple(groups))
 
     def _learn(self) -> None:
+        """Update the stages' speeds from the jobs that have completed since the last call."""
         for job in self._jobs.completed_since(self._learned_at, limit=LEARNED_AT_ONCE):
             self._rates.learn(from_text(job.family, job.work), job.receipts)
             self._learned_at = job.at
 
     def _live_work(self) -> Mapping[str, LiveWork]:
+        """Return the pending work by family: of new jobs, of started jobs, and of batch lines that have no job yet."""
         new, started = self._jobs.read()
         unread = self._jobs.unread() if any(job.deadline is not None for job in (*new, *started)) else {}
         horizons: dict[float | None, float] = {deadline: max(DEADLINE_FRACTION * rest.seconds, 0.0) for deadline, rest in unread.items()}

@@ -18,26 +18,29 @@ class State(Enum):
     """Says how far an attempt has got."""
 
     WORKING = auto()  # a cancellation or a lost lease stops it
-    ENDING = auto()  # its outcome is being written; the next heartbeat finds the lease gone, but nothing is left to stop
+    ENDING = auto()  # its outcome is being written, which ends the lease; a heartbeat that then misses the lease stops nothing
     LOST = auto()  # the job belongs to another attempt, or has ended
 
 
 class Attempt:
-    """Holds one attempt at a job. `run` is set once the job is planned. Before that, `asked` names the stage that it waits for."""
+    """Holds one attempt at a job, and starts `work(attempt)` as its asyncio task.
+
+    An attempt can have several tries: after a transient error, it may run the job's plan again without requeueing the job.
+    """
 
     def __init__(self, job: Job, priority: JobPriority, work: Callable[["Attempt"], Coroutine[Any, Any, None]]) -> None:
         self.job, self.claim = job, Claim.of(job)
-        self.run: JobRun | None = None
+        self.run: JobRun | None = None  # set once the job is planned
         self.priority = priority
-        self.workers_lost = job.workers_lost
-        self.failed_tries = job.workers_lost  # includes this attempt's tries that do not count
+        self.workers_lost = job.workers_lost  # the failed tries that count toward `max_attempts`
+        self.failed_tries = job.workers_lost  # also includes this attempt's failed tries that do not count toward that limit
         self.state = State.WORKING
         self.began_at = time.monotonic()
-        self.has_reported = False
-        self.settled: Job | None = None  # the row, as this attempt left it
-        self.asked: str | None = None
-        self._calling: asyncio.Timeout | None = None
-        self._reason = ""
+        self.has_reported = False  # whether a stage has sent a progress report
+        self.settled: Job | None = None  # the job's row after this attempt wrote its outcome
+        self.asked: str | None = None  # during planning: the stage (FAMILY.STAGE) that is being asked for its fingerprint
+        self._calling: asyncio.Timeout | None = None  # the timeout by which `give_back` interrupts the block in `calling`
+        self._reason = ""  # the reason that `give_back` was called with
         self.task = asyncio.create_task(work(self))
 
     @property
@@ -47,12 +50,13 @@ class Attempt:
     @property
     def awaited(self) -> set[str]:
         """The stages that the attempt waits for, as FAMILY.STAGE."""
+        # During planning, that is the stage that is being asked. Afterwards, the stages that were called and have not begun.
         places = [self.asked] if self.asked else [] if self.run is None else self.run.awaited_stages()
         return {".".join(split_place(place, family=self.job.family)) for place in places}
 
     @asynccontextmanager
     async def calling(self) -> AsyncIterator[None]:
-        """Run a block that calls stages. `give_back` cancels it, and it then raises NotReadyError."""
+        """Surround a block that calls stages. `give_back` cancels the block, which then raises NotReadyError."""
         try:
             async with asyncio.timeout(None) as self._calling:
                 yield
@@ -70,7 +74,7 @@ class Attempt:
             self._calling.reschedule(0)
 
     def limit_wait(self, hours: float) -> None:
-        """Requeue an interactive job if no step has advanced within the time limit. It is overdue then, and fails."""
+        """Interrupt an interactive job if no step has advanced for `hours`. The job is overdue then, so it fails."""
         advanced_at = self.began_at if self.run is None else self.run.advanced_at
         if self.job.job_class is JobClass.INTERACTIVE and time.monotonic() - advanced_at > hours * 3600:
             silent = ", ".join(sorted(self.awaited)) or self.job.family

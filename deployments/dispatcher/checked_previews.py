@@ -1,6 +1,6 @@
 """Have the moderator check a job's latest preview, and copy it to the file that the ingress serves if it passes.
 
-This is used only where images are moderated.
+This is used only on servers that moderate images.
 """
 
 import asyncio
@@ -21,19 +21,23 @@ from deployments.storage.threads import in_store_thread
 
 
 class CheckedPreviews:
-    """Checks one preview of a job at a time, and skips those that come meanwhile. `on_shown` is called for each that has passed."""
+    """Checks a job's previews one at a time, and skips previews that arrive during a check.
+
+    `on_shown` is called for each preview that has passed.
+    """
 
     def __init__(
         self, job: Job, priority: JobPriority, artifacts: ArtifactStore, moderator: DeploymentHandle, on_shown: Callable[[], None]
     ) -> None:
         self._job = job
-        self._standing = priority
+        self._standing = priority  # the job's tenant, class and priority
         self._artifacts = artifacts
         self._moderator = moderator
         self._on_shown = on_shown
         self._checking: asyncio.Task[None] | None = None
 
     def look(self) -> None:
+        """Start to check the latest preview, unless a check is running."""
         if self._checking is None or self._checking.done():
             self._checking = asyncio.create_task(self._check(), context=Context())  # it outlives the report that starts it
 
@@ -42,7 +46,10 @@ class CheckedPreviews:
             self._checking.cancel()
 
     async def _check(self) -> None:
-        """Check the latest preview, and skip it if it is refused or gets no verdict. The job continues: early previews are mostly noise."""
+        """Check the latest preview.
+
+        A refusal or an error hides only the preview, not the job: early previews are mostly noise.
+        """
         job = self._job
         with suppress(AiprodError, RayError, RayServeException):
             data = await in_store_thread(self._artifacts.get, preview_key(job.id, job.attempt))

@@ -1,6 +1,7 @@
 """Poll the job queue, and claim jobs for a dispatcher's free slots in fair order among tenants.
 
-A dispatcher claims only as many jobs as it has slots, and only jobs whose stages are available. The others wait in the database.
+A slot is the capacity to run one job. A dispatcher claims only as many jobs as it has free slots, and only jobs
+whose stages are available. The other jobs wait in the database.
 Each job class and each model family has its own slots, so a family whose stages do not respond blocks no other.
 """
 
@@ -24,14 +25,19 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-# The next poll is fair only if it sees what the previous one has charged. After this long it continues without the tenants whose claims
-# have not committed.
+# How long the next poll waits for the claims of the previous poll to commit. Fair order depends on the costs that
+# those claims charge to their tenants. After this time, polling continues without the tenants whose claims have not
+# committed.
 TIMEOUT_SECONDS = 0.2
 REMINDER_SECONDS = 60.0  # interval between log reminders that the queue is paused, since a pause outlasts restarts
 
 
 class ClaimLoop:
-    """Claims the jobs of one dispatcher, and hands each to `begin`. Calls `notice_batches` when it sees a live batch."""
+    """Claims the jobs of one dispatcher, whose name is `owner`.
+
+    `stages` returns which stages are available now. `begin` is called with each claimed job.
+    `notice_batches` is called when a poll finds an unfinished batch.
+    """
 
     def __init__(
         self,
@@ -45,21 +51,21 @@ class ClaimLoop:
     ) -> None:
         self.config = DispatcherConfig()
         self.listener = Listener(storage.database, QUEUED, lambda payload: self.expect_jobs())
-        self.under_way: dict[asyncio.Task[bool], TenantTurn] = {}
+        self.under_way: dict[asyncio.Task[bool], TenantTurn] = {}  # the running claim transactions, each for one tenant's jobs
         self._owner = owner
         self._jobs = storage.jobs
         self._limits = limits
         self._stages = stages
         self._begin = begin
         self._notice_batches = notice_batches
-        self._taken = {job_class: Counter[str]() for job_class in JobClass}
+        self._taken = {job_class: Counter[str]() for job_class in JobClass}  # slots in use, by job class and family
         self._woken = asyncio.Event()
-        self._may_find_jobs = True
-        self._looked_at = 0.0
-        self._remind_at = 0.0
+        self._may_find_jobs = True  # False while the queue is known to have no job to claim
+        self._looked_at = 0.0  # time of the last poll
+        self._remind_at = 0.0  # time of the next reminder that the queue is paused
 
     def expect_jobs(self) -> None:
-        """Check the queue at the next poll. Every dispatcher is notified of a new job, but only one is woken at once."""
+        """Make the next poll query the database. All dispatchers are notified of a new job this way; only one gets `wake`."""
         self._may_find_jobs = True
 
     def wake(self) -> None:

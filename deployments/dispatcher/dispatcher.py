@@ -1,7 +1,8 @@
 """Define the Serve deployment that claims jobs from the database, runs their plans on the stages, and records their outcome.
 
 `claim_loop.py` claims the jobs, and `job_worker.py` runs them.
-Heartbeats renew its claims. Once a claim is lost, the database refuses what the dispatcher writes, and the job's calls are cancelled.
+A claim is a lease on a job, which the dispatcher renews with heartbeats. Once a claim is lost, the database refuses
+the dispatcher's writes for that job, and the job's calls are cancelled.
 """
 
 import asyncio
@@ -52,15 +53,16 @@ log = logger(__name__)
 
 POLL_SECONDS = 0.5  # interval between polls of the queue, unless `wake` is called
 FLUSH_SECONDS = 0.5  # interval between writes of the jobs' progress; a job that ends sooner writes none
-SURVEY_SECONDS, MISSING_SECONDS = 5.0, 1.0  # interval between cluster surveys: normally, and while a stage is missing
+# Interval between queries to Serve for which stages are available: normally, and while some stage is missing.
+SURVEY_SECONDS, MISSING_SECONDS = 5.0, 1.0
 LAST_SECONDS = 2.0  # at shutdown, max wait for job outcomes that are being written; they take milliseconds unless the database is down
 
 
 class Dispatcher(Stoppable):
-    """Works on jobs. Any number of dispatchers share the queue."""
+    """Claims and runs jobs. Any number of dispatchers share the queue. Its loops start in the first `reconfigure`."""
 
     def __init__(self, args: ApiArgs, moderator: DeploymentHandle | None = None, cluster: Cluster = RAY) -> None:
-        start()
+        start()  # sets up this process's telemetry
         check_shared_storage(args, machines=cluster.count_machines())
         if args.provenance is not None:
             check_provenance(args.provenance)
@@ -68,17 +70,17 @@ class Dispatcher(Stoppable):
         loaded = call_with_retries(load_families, args)
         self._stages = KnownStages(loaded.families, cluster)
         self._config = DispatcherConfig()
-        self.owner = f"{os.uname().nodename}-{os.getpid()}-{os.urandom(4).hex()}"
+        self.owner = f"{os.uname().nodename}-{os.getpid()}-{os.urandom(4).hex()}"  # names this dispatcher in its claims
         self._attempts: dict[Claim, Attempt] = {}
-        self._loops: list[asyncio.Task[None]] = []
-        self._heart: asyncio.Task[None] | None = None
+        self._loops: list[asyncio.Task[None]] = []  # the periodic tasks, except for the heartbeat
+        self._heart: asyncio.Task[None] | None = None  # the heartbeat task, which renews the claims
         self._heart_thread = ThreadPoolExecutor(1, "heart")  # a dedicated thread, so that claims are renewed whatever else hangs
         self._telemetry = DispatcherTelemetry(self.owner, loaded.families.values())
         self._load = StageLoad()
-        self._ingress = cluster.peer(INGRESS)
+        self._ingress = cluster.peer(INGRESS)  # a handle to the ingress, to tell it about ended jobs
         self._notices = Notices(self._tell_ingresses, about="ended jobs")
         self._maintenance = Maintenance(args, self.storage, self._telemetry, cluster=cluster, stages=self._stages)
-        self._feeder = Feeder(args, loaded, self.storage, self._wake_claims)
+        self._feeder = Feeder(args, loaded, self.storage, self._wake_claims)  # turns the lines of batches into jobs
         self._claims = ClaimLoop(
             self.owner,
             self.storage,
@@ -99,9 +101,11 @@ class Dispatcher(Stoppable):
         )
 
     async def reconfigure(self, user_config: Mapping[str, Any]) -> None:
+        """Apply the deployment's `user_config`, and start the loops on the first call. Serve calls this."""
         self._config = DispatcherConfig.model_validate(user_config)
         self._claims.config = self._maintenance.config = self._worker.config = self._config
         if not self._loops:
+            # Each entry is a function to call repeatedly, with the pause in seconds between two calls.
             rounds = (self._claim_due, 0), (self._flush, FLUSH_SECONDS), (self._watch, 0), (self._feeder.feed, 0), *self._maintenance.rounds
             self._loops = [asyncio.create_task(self._repeat(act, pause)) for act, pause in rounds]
             self._heart = asyncio.create_task(self._repeat(self._beat, 0))

@@ -1,7 +1,7 @@
-"""List the values that the labels of a dispatcher's counters and histograms can take.
+"""List the Prometheus series of a dispatcher's counters and histograms: every combination of label values that can occur.
 
-Prometheus counts only what a series gains between two scrapes. One that appeared with its first
-burst of failures would hide that burst, so each exists beforehand with the value 0.
+The dispatcher creates each series in advance, with the value 0. Prometheus counts only what a series gains between
+two scrapes, so a series that first appeared with a burst of failures would hide that burst.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -16,11 +16,11 @@ from deployments.telemetry.metric_table import DISPATCHER_METRICS, FINDING_KINDS
 
 PUT_BACK = "put_back"  # outcome label of an attempt whose job is requeued
 
-Series = tuple[Metric, dict[str, str]]
+Series = tuple[Metric, dict[str, str]]  # a metric, and a value for each of its labels
 
 
 def _failure_codes() -> set[str]:
-    """Return the error codes that a job can fail with: those of bad requests and of transient errors."""
+    """Return the error codes that a job can fail with: the codes of bad requests and transient errors, and their subclasses."""
     transient = [kind for kind, failure in FAILURES.items() if failure is not Failure.PERMANENT]
     codes = {errors.AiprodError.code, "worker_lost"}
     kinds = [errors.InvalidRequestError, *transient]
@@ -32,7 +32,8 @@ def _failure_codes() -> set[str]:
     return codes
 
 
-# The values of labels other than family, pipeline and stage. All of one row occur together.
+# For each metric, the values of its labels other than family, pipeline and stage.
+# Each dict stands for all combinations of its values. Values from different dicts never occur together.
 VALUES: Mapping[Metric, Sequence[Mapping[str, Collection[str]]]] = {
     metric_table.JOBS_ENDED: [
         {"status": (COMPLETED, CANCELLED), "reason": ("",)},

@@ -18,10 +18,16 @@ from deployments.storage.stores import Storage
 def plan_job(
     job: Job, weights: Weights, *, args: ApiArgs, families: Mapping[str, Family], storage: Storage, count: CountBytes | None = None
 ) -> JobResults:
-    """Plan a claimed job, and name its results. Raises InvalidRequestError when its family cannot make it any more."""
+    """Plan a claimed job, and compute the cache keys of its steps. The returned object holds the plan and these keys.
+
+    `count` is called with sizes in bytes as the job's uploads are loaded, to limit their memory.
+    Raises InvalidRequestError if the job's family can no longer serve the request.
+    """
     family = families[job.family]
     request = load_job_request(job, family=family, storage=storage, count=count)
     plan = plan_video(request, family=family, families=families)
+    # Add the steps that encode a stream's parts, and the moderator's checks.
     plan = moderated(with_parts(plan) if job.is_streamed else plan, request, args=args)
+    # If the job extends an earlier video: the steps that yield the frames and audio of that video.
     seen = source_chunks(plan, request, family) if job.extended_from else ()
     return JobResults(job, plan, weights, args=args, storage=storage, source_chunks=seen)

@@ -33,7 +33,12 @@ from deployments.storage.threads import in_store_thread
 
 
 class JobRun:
-    """Runs one attempt at a job. Holds no tensors. The dispatcher writes its progress and receipts (step timings) into the job's row."""
+    """Runs the plan of one attempt at a job; `walk` is the entry point. It holds no tensors.
+
+    `results` has the job, its plan and its steps' cache keys. `handles` are the stages' Serve handles.
+    After a transient error, `walk` may be called again; each call is one "try".
+    The dispatcher writes `progress` and `receipts` (step timings) into the job's row.
+    """
 
     def __init__(
         self, results: JobResults, priority: JobPriority, *, args: ApiArgs, storage: Storage, handles: Mapping[str, DeploymentHandle]
@@ -41,33 +46,36 @@ class JobRun:
         self.job = job = results.job
         self.plan = plan = results.plan
         self._results = results
-        self._standing = priority
+        self._standing = priority  # the job's tenant, class and priority
         self._args, self._storage, self._handles = args, storage, handles
-        self.prefix = video_prefix(job.id, job.attempt)
+        self.prefix = video_prefix(job.id, job.attempt)  # of the output files' keys in the artifact store
         self.receipts: list[StepReceipt] = list(job.receipts)
         self.hits: list[StepReceipt] = []  # receipts of cache hits, including an earlier attempt's results
         self.progress: dict[str, Any] = dict(job.progress)
         self.is_dirty = False  # whether some progress is not written to the row yet
-        context = attempt_of(job)
+        context = attempt_of(job)  # the attempt's trace context, if it has one
         self._traceparent = None if context is None else str(context)
         works = {step.name: plan.work_of(step) for step in plan.steps}
+        # Two measures of each step's size: `_work` weights the progress percentage, and `_costs` is for scheduling and routing.
         self._work = {name: work.network_calls * work.tokens for name, work in works.items()}
         self._costs = {step.name: call_cost(step.call, works[step.name]) for step in plan.steps}
         self._began_at = time.monotonic()
-        self._previews: dict[str, int] = {}
+        self._previews: dict[str, int] = {}  # the number of previews that each step has written
+        # Names of steps: those that have begun, have ended, or were cached; and those that were sent to their stage.
         self._begun, self._ended, self._cached = set[str](), set[str](), set[str]()
         self._sent: set[str] = set()
-        self._carriers: dict[str, str] = {}  # for each step, the first consumer of its result, which forwards its unsent reports
+        # A short step sends no report itself. This maps each step to the first consumer of its result, which forwards the report.
+        self._carriers: dict[str, str] = {}
         self.unrecorded: list[Report] = []  # final reports of steps that arrived with the last result
-        self.is_watched, self.dispatcher = job.watched, ""
+        self.is_watched, self.dispatcher = job.watched, ""  # `dispatcher`: replica id that stages report to
         self.gates: BatchGates | None = None  # set only for a batch job
-        self.is_suspect = job.workers_lost > 0
+        self.is_suspect = job.workers_lost > 0  # the job may have crashed a replica, so it gets each replica to itself
         self._is_to_blame = False  # whether this try has broken a replica
-        self._left: set[str] = set()  # steps of this try that have left their replica unharmed
+        self._left: set[str] = set()  # steps of this try that have ended without harming their replica
         self._tries = 0
         self._output: dict[str, Any] | None = None  # set once the video is published; a later try only checks it
         self._checked_previews: CheckedPreviews | None = None
-        self.advanced_at = time.monotonic()
+        self.advanced_at = time.monotonic()  # when a step last made progress
         self.times = StepTimer(job.family)
 
     def order(self, step: Step) -> Order:
@@ -101,7 +109,10 @@ class JobRun:
         return Order(name, step.call, whose, demand=Demand(f"{whose.family}.{step.call.stage}", loras, self._costs[name] or 1.0))
 
     def _age_and_other_cost(self, step: Step) -> tuple[float, float]:
-        """Return what a shared process ranks the whole job by."""
+        """Return the attempt's age in seconds and the cost of its other unfinished steps.
+
+        A shared process ranks jobs by these.
+        """
         if self.job.is_streamed:
             return 0.0, 0.0  # a viewer waits for the next part, so each call counts alone
         unfinished = steps_to_run(self.plan, cached=self._ended | self._cached)

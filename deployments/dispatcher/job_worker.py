@@ -49,12 +49,15 @@ from deployments.telemetry.logs import log_context, logger
 
 log = logger(__name__)
 
-RETRY_SECONDS = 1.0  # pause after a loop or a write has failed
+RETRY_SECONDS = 1.0  # pause before a failed database write or a failed round of a dispatcher's loop is repeated
 UPLOAD_BYTES = 4_000_000_000  # max total size of the running jobs' uploads; a job beyond it waits in the queue
 
 
 class JobWorker:
-    """Runs the attempts of one dispatcher. `on_settled` gets each attempt once the database has accepted or refused its outcome."""
+    """Runs the attempts of one dispatcher.
+
+    `on_settled` is called once the database has accepted or refused an attempt's outcome.
+    """
 
     def __init__(
         self,
@@ -75,19 +78,22 @@ class JobWorker:
         self._stages = stages
         self._telemetry = telemetry
         self._on_settled = on_settled
+        # The moderator's handle, as a mapping that is merged into each job's stage handles.
         self._moderator = {} if moderator is None else {MODERATOR: cluster.connected(moderator)}
         self._weights = {name: KnownWeights(name, stages_of(family), cluster) for name, family in families.items()}
+        # Limits the calls of batch jobs at each stage (`place`, as FAMILY.STAGE), so that interactive calls find free slots.
         self._gates = BatchGates(
             lambda place: stages.now.spare.get(place, 1),
             host_of=lambda place: stages.now.hosts.get(place),  # noqa: PLW0108 - `now` changes
         )
-        # One gate per job class, since a batch job holds its uploads while it waits behind interactive ones.
-        self._rooms = {job_class: UploadBudget(UPLOAD_BYTES, small_bytes=MAX_BYTES) for job_class in JobClass}
+        # The memory budget for uploads. Each job class has its own, since a batch job holds its uploads while it
+        # waits behind interactive jobs.
+        self._upload_budgets = {job_class: UploadBudget(UPLOAD_BYTES, small_bytes=MAX_BYTES) for job_class in JobClass}
         self._replica = replica_id()
         self._started_at = time.time()
 
     async def work(self, attempt: Attempt) -> None:
-        """Make one attempt at a job, and count how it ended."""
+        """Make one attempt at a job, with as many tries as the retry rules allow, and record its outcome in the metrics."""
         job, began = attempt.job, time.time()
         self._telemetry.claimed(job)
         with log_context(**claim_fields(attempt.claim, job.traceparent)), ExitStack() as uploads:
@@ -99,8 +105,8 @@ class JobWorker:
                 await self._count(attempt, began)
 
     async def _count(self, attempt: Attempt, began: float) -> None:
-        """Count the attempt by what the job's row says now."""
-        with suppress(UnavailableError):  # then it is not counted: no attempt lasts longer for that
+        """Record the attempt's outcome, as the job's row shows it now, in the metrics and the log."""
+        with suppress(UnavailableError):  # while the database is down, skip this rather than prolong the attempt
             now = attempt.settled or await in_database_thread(self._storage.jobs.get, attempt.job.id)
             hits = [] if attempt.run is None else attempt.run.hits
             self._telemetry.attempt_ended(attempt.job, now, began, hits=hits, is_lost=attempt.state is State.LOST)
@@ -141,7 +147,7 @@ class JobWorker:
             except (UnavailableError, RayError, RayServeException) as error:
                 raise NotReadyError(f"model {job.family} is not ready ({type(error).__name__})") from error
             uploads.close()  # what an earlier try has counted
-            count = uploads.enter_context(self._rooms[job.job_class].hold(job.tenant))
+            count = uploads.enter_context(self._upload_budgets[job.job_class].hold(job.tenant))
             plan = partial(plan_job, job, weights, args=self._args, families=self._families, storage=self._storage, count=count)
             attempt.run = JobRun(await in_store_thread(plan), attempt.priority, args=self._args, storage=self._storage, handles=handles)
             attempt.run.dispatcher = self._replica

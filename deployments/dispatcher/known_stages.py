@@ -24,14 +24,14 @@ SILENT_SECONDS = 10.0  # Ray's head counts as lost after this long without a res
 
 @dataclass(frozen=True)
 class Stages:
-    """Describes which stages are available. Stages are named FAMILY.STAGE.
+    """Describes which stages are available. A stage is named FAMILY.STAGE, which the code calls its `place`.
 
-    absent    stages that cannot respond, each with the reason: a job that waits for one is requeued
-    missing   the absent stages, and those that load for the first time: a job that needs one is not claimed
-    empty     stages without a replica, which only the head can start
+    absent    the stages that cannot respond, each with the reason; a job that waits for such a stage is requeued
+    missing   the absent stages, plus those that are loading for the first time; a job that needs such a stage is not claimed
+    empty     the deployed stages that have no replica now; starting a replica needs Ray's head
     families  the families with at least one stage that is not missing
-    spare     how many calls this dispatcher's batch jobs may have at each stage
-    hosts     the application of each stage that is in a shared process
+    spare     for each stage: how many calls of batch jobs this dispatcher may send to it at once
+    hosts     for each stage that runs in a shared process: that process's Serve application
     """
 
     absent: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -44,24 +44,24 @@ class Stages:
 
 
 class KnownStages:
-    """Caches the latest survey of these families' stages."""
+    """Caches the availability of these families' stages, as Serve's controller last reported it."""
 
     def __init__(self, families: Mapping[str, Family], cluster: Cluster) -> None:
         self._cluster = cluster
         self._answer = LastAnswer(self._look, unknown=Stages())
         self._stages = {name: stages_of(family) for name, family in families.items()}
         self._handles: dict[str, dict[str, DeploymentHandle]] = {}
-        self._hosts: dict[str, dict[str, str]] = {}  # the applications in which the handles were looked up
-        self._started: set[str] = set()
+        self._hosts: dict[str, dict[str, str]] = {}  # by family: the `hosts` for which its handles were looked up
+        self._started: set[str] = set()  # the stages that have been seen serving
 
     async def get(self) -> Stages:
-        """Ask the head, and return `now`."""
+        """Query Ray's head, and return the updated `now`."""
         await self._answer.get()
         return self.now
 
     @property
     def now(self) -> Stages:
-        """The last answer, and what follows if the head is lost since."""
+        """The last known availability. If the head has been lost since, stages without a replica count as absent."""
         last = self._answer.value
         if self._answer.silent_seconds < SILENT_SECONDS:
             return last
@@ -101,6 +101,10 @@ class KnownStages:
 
 
 def _spare(place: str, survey: Survey) -> int:
-    """Return this dispatcher's share of half of the calls that each replica accepts: at least one, which starts a stage without any."""
+    """Return how many batch calls this dispatcher may send to a stage at once.
+
+    Batch jobs may use half of each replica's `max_ongoing_requests`, divided among the dispatchers. The result is at least 1, so
+    that a call can start a stage that has no replica.
+    """
     calls = survey.replicas.get(place, 0) * max(survey.accepted.get(place, 1) // 2, 1)
     return max(math.ceil(calls / survey.replicas.get(f"{API}.{DISPATCHER}", 1)), 1)

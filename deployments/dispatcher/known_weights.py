@@ -1,10 +1,12 @@
 """Track which weights a family's stages have loaded, so that a dispatcher plans its next jobs for those weights.
 
-There are three sources, because each can be wrong:
+A dispatcher combines three sources, because each can be wrong:
 
-1. A replica is asked for the family's fingerprint, which also shows that the family responds.
-2. Stages publish their own weights. During a rollout, replicas overwrite each other's entry.
-3. A stage refuses a call for other weights. This wins until the stage publishes something new, or for REFUSAL_SECONDS.
+1. It asks one replica for the family's fingerprint, which also shows that the family responds.
+2. It reads the fingerprints that stages publish in Ray's key-value store. During a rollout, old and new replicas overwrite
+   each other's entry.
+3. A stage refuses a call that was planned for other weights, and names its own fingerprint in the error. That fingerprint
+   overrides source 2 until the stage publishes something new, or for REFUSAL_SECONDS at most.
 
 Only the second source needs Ray's head. While the head is down, the last value is used.
 """
@@ -22,11 +24,14 @@ from deployments.messages.weights import StageWeights, Weights
 
 FAMILY_SECONDS, PUBLISHED_SECONDS = 10.0, 1.0  # how long the values of sources 1 and 2 are cached
 REFUSAL_SECONDS = 10.0
-LONG_AGO = float("-inf")
+LONG_AGO = float("-inf")  # a time that makes a cached value count as expired
 
 
 def stage_to_ask(stages: Container[str]) -> str:
-    """Return the stage to ask for the fingerprint, one with capacity to spare. A model on remote servers has only one stage."""
+    """Return the stage to ask for the family's fingerprint.
+
+    That is the text encoder, which has capacity to spare. A model that runs on remote servers has only the stage `engine`.
+    """
     return "engine" if "engine" in stages else "text_encoder"
 
 
@@ -36,11 +41,11 @@ class KnownWeights:
     def __init__(self, family: str, stages: Iterable[str], cluster: Cluster = RAY) -> None:
         self._family, self._fingerprint, self._asked_at = family, "", LONG_AGO
         self._head = LastAnswer(partial(cluster.fetch_weights, family, tuple(stages)), unknown=dict[str, StageWeights]())
-        self._published: dict[str, StageWeights] = {}
-        self._refused: dict[str, tuple[float, str]] = {}
+        self._published: dict[str, StageWeights] = {}  # source 2, by stage
+        self._refused: dict[str, tuple[float, str]] = {}  # source 3, by stage: the time of the refusal, and the fingerprint
 
     async def fetch(self, handles: Mapping[str, DeploymentHandle]) -> Weights:
-        """Ask the sources again whose answers are too old, and return the weights of all stages."""
+        """Refresh the sources whose cached values have expired, and return the weights of all stages."""
         if time.monotonic() - self._asked_at > FAMILY_SECONDS:
             self._fingerprint = await handles[stage_to_ask(handles)].fingerprint.remote(self._family)
             self._asked_at = time.monotonic()
@@ -48,23 +53,24 @@ class KnownWeights:
         return self.of_family(self._fingerprint)
 
     def forget(self) -> None:
-        """Ask the family again before the next job."""
+        """Expire the family's cached fingerprint, so that the next job asks a replica again."""
         self._asked_at = LONG_AGO
 
     def update(self, published: Mapping[str, StageWeights]) -> None:
+        """Store what the stages have published. A stage's new entry cancels its earlier refusal."""
         for stage, weights in published.items():
             if weights != self._published.get(stage):
                 self._refused.pop(stage, None)
         self._published = dict(published)
 
     def note_refusal(self, refusal: WeightsChangedError) -> None:
-        """Plan the next jobs for the weights of the replica that refused: the more replicas have them, the likelier it was one of those."""
+        """Plan the next jobs for the weights of the replica that refused a call. Most replicas probably have those weights."""
         self.forget()
         if refusal.stage:
             self._refused[refusal.stage] = time.monotonic(), refusal.fingerprint
 
     def of_family(self, fingerprint: str) -> Weights:
-        """Ignore what replicas of the family published under another fingerprint."""
+        """Return the weights of all stages, given the family's fingerprint. Entries published under another one are ignored."""
         now = time.monotonic()
         own = {stage: weights.fingerprint for stage, weights in self._published.items() if weights.family == fingerprint}
         own |= {stage: refused for stage, (at, refused) in self._refused.items() if now - at <= REFUSAL_SECONDS}

@@ -20,14 +20,16 @@ from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import logger
 
+# Intervals between runs of `reap`, `sweep`, webhook delivery, `clear` and `publish`.
 REAP_SECONDS, SWEEP_SECONDS, DELIVERY_SECONDS, CLEARING_SECONDS, PUBLISHING_SECONDS = 2.0, 30.0, 1.0, 3600.0, 1.0
-# Pause after publishing: this multiple of the time it took, up to seconds well below autoscaling's `stale_seconds`.
+# Publishing reads the whole queue. So it pauses for PUBLISHING_PAUSES times as long as it took, but for
+# LONGEST_PAUSE seconds at most. That limit is well below `stale_seconds`, after which autoscaling ignores a record.
 PUBLISHING_PAUSES, LONGEST_PAUSE = 30, 6.0
-DELIVERY_RETENTION_SECONDS = 7 * 86_400.0
+DELIVERY_RETENTION_SECONDS = 7 * 86_400.0  # how long the records of webhook deliveries are stored
 
 log = logger(__name__)
 
-Round = tuple[Callable[[], Awaitable[object]], float]
+Round = tuple[Callable[[], Awaitable[object]], float]  # a periodic task, and its interval in seconds
 
 
 class Maintenance:
@@ -44,7 +46,7 @@ class Maintenance:
         self._deliverer = Deliverer(storage.outbox, Outgoing(args.outgoing), storage.webhook_secret, telemetry.delivered)
         self._publisher = LiveWorkPublisher(storage.live, families, cluster.publish_work)
         self._publishing = ThreadPoolExecutor(1, "live-work")  # a dedicated thread: it blocks while Ray's head is down
-        self._was_cut_off = False
+        self._was_cut_off = False  # whether the last `reap` failed to reach the database
         self.config, self.is_draining = DispatcherConfig(), False
 
     @property
@@ -55,7 +57,9 @@ class Maintenance:
 
     async def reap(self) -> None:
         """Take back the jobs of dispatchers whose leases have expired."""
-        if self._was_cut_off:  # perhaps all dispatchers were, and none could renew its leases: give them the time
+        # After a database outage, perhaps no dispatcher could renew its leases. Wait until the database answers a
+        # query, and then give the dispatchers one lease period to renew them.
+        if self._was_cut_off:
             await in_database_thread(self._storage.jobs.counts)
             await asyncio.sleep(self.config.lease_seconds)
         self._was_cut_off = True
@@ -73,6 +77,7 @@ class Maintenance:
         await in_store_thread(self._sweep, seconds=None)
 
     async def publish(self) -> None:
+        """Publish the pending work for autoscaling."""
         if not self.is_draining:  # else the work in the table is another cluster's, and no reason to start replicas here
             began = time.monotonic()
             hosts = self._stages.now.hosts

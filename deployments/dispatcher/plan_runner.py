@@ -21,14 +21,15 @@ from deployments.config.defaults import API, MODERATOR
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import CachedStep, Order
 
+# Ray's errors for a replica or result that is gone.
 REPLICA_LOST = (RayActorError, ObjectLostError, NodeDiedError, WorkerCrashedError, ReplicaUnavailableError)
-NODE_ENDED = "node was terminated expectedly"  # Ray has no other sign of a node that got SIGTERM
-MAX_SENT_BYTES = 1_000_000_000  # total size of the uploads in one plan's pending calls
+NODE_ENDED = "node was terminated expectedly"  # text in Ray's error for a node that got SIGTERM; Ray gives no other sign
+MAX_SENT_BYTES = 1_000_000_000  # max total size of the uploads in one plan's unfinished calls
 STOP_SECONDS = 30.0  # time that cancelled stages get to end their current step
 
 
 def plain_order(step: Step) -> Order:
-    """Return the order for a step of a plan that belongs to no job."""
+    """Return the message (`Order`) that asks a stage to run a step, for a plan that belongs to no job."""
     return Order(step.name, step.call)
 
 
@@ -49,23 +50,30 @@ async def run_plan(
 ) -> Sealed:
     """Run a plan on Ray Serve, whose router chooses a replica for each call.
 
-    `handles` are the stages, keyed by the `place` of their steps. `cached` are the steps whose results are already stored.
-    `order` is called when a step's inputs are ready and it is sent. Each step waits for `admit` first.
-    `ended` is called when a step's call has ended, perhaps with its stage's error.
-    `take` gets the results of the output step and of the side steps, before any step that waits for them begins. If it raises, the plan
-    ends.
+    `handles` are the stages' Serve handles, keyed by `Step.place` (the stage's name, prefixed by its family if that
+    is not the plan's). `cached` has the results that already exist, by step name.
+
+    The callbacks, in the order in which a step meets them:
+    - `admit(deployment, cost)` is awaited before the step is sent. It returns a function to call when the call has ended.
+    - `order(step)` builds the message for the stage.
+    - `ended(step)` is called when the call has ended, even if the stage raised an error.
+    - `take(step, result)` gets the results of the output step and of side steps such as moderation checks, before
+      any step that waits for them begins. If it raises, the plan ends.
 
     Raises what a stage raised, and ReplicaLostError when any call has lost its replica.
     Raises NotReadyError when a stage is full or not deployed, or its node was drained.
-    When it ends early, its caller's cancellation included, it first waits until all stages have stopped.
+    If it ends early, also by cancellation, it first waits until all stages have stopped.
     """
+    # By step name. Most values are Serve responses: references into the object store, which are passed on without being fetched.
     results: dict[str, Any] = dict(cached or {})
-    unsent, refused = steps_to_run(plan, cached=results.keys()), list[Step]()
+    unsent, refused = steps_to_run(plan, cached=results.keys()), list[Step]()  # `refused`: steps that a full stage has rejected
+    # The running calls: for each task that waits for a call's end, the step and its Serve response.
     calls: dict[asyncio.Task[BaseException | None], tuple[Step, Any]] = {}
-    lost = list[str]()
+    lost = list[str]()  # the step whose call could not be sent or lost its replica
     try:
         while unsent or refused or calls:
-            # No input whose replica was lost: Serve's router would take that for an outage of the next one, and resend for ever.
+            # Send a step only after its inputs' calls have ended. If an input's replica were lost later, Serve's
+            # router would mistake that for an outage of the receiving replica, and resend the call for ever.
             for step in [step for step in unsent if results.keys() >= {*step.inputs, *step.after}]:
                 if not _can_send(step, beside=(sent for sent, _ in calls.values())):
                     continue

@@ -1,8 +1,10 @@
 """Decide how to retry a job after a transient error: when, in this attempt or through the queue, and whether the try counts.
 
-A job fails when `max_attempts` tries have counted, or when it has waited for `max_wait_hours`.
-A job that has lost a replica is a suspect, and gets each replica to itself (`replica/execution/suspects.py`).
-If a replica dies while the suspect still waits for it, another job is to blame.
+A try is one run of the job's plan. A job fails when `max_attempts` failed tries have counted, or when it has waited
+for `max_wait_hours`.
+A job whose replica died is a "suspect": its next tries get each replica to themselves (`replica/execution/suspects.py`).
+If a replica dies while the suspect only waits for it, another job is to blame. The suspect was a "bystander", and
+that try does not count.
 """
 
 from dataclasses import dataclass
@@ -12,21 +14,26 @@ from deployments.config.settings import DispatcherConfig
 from deployments.failures import Failure, failure_of, requested_pause
 from deployments.scheduling.job_priority import JobClass
 
-WAIT_SECONDS = 3.0
-REPLAN_SECONDS = 0.1  # doubled for every attempt
-REPLICA_SECONDS = 1.0  # tripled for every try: a lost replica is back after two seconds and the time to load its weights
-MAX_SECONDS = 30.0
-MAX_EXCUSES = 20  # lost replicas per attempt that are blamed on others: a call may kill its replica before that reports its start
-MAX_PAUSES = 20  # max pause between two tries, as a multiple of `refused_seconds`
+WAIT_SECONDS = 3.0  # delay before a requeued job runs again, as after an outage
+# Delay before planning again for changed weights, doubled for every attempt; also the delay after a missing cached
+# result.
+REPLAN_SECONDS = 0.1
+# Delay after a lost replica, tripled for every try; a replica is back after two seconds plus the time to load its
+# weights.
+REPLICA_SECONDS = 1.0
+MAX_SECONDS = 30.0  # upper limit of that tripled delay
+# After this many failed tries, a bystander's tries count too: a call may kill its replica before the replica reports its start.
+MAX_EXCUSES = 20
+MAX_PAUSES = 20  # max delay for a batch job that meets a lasting obstacle, as a multiple of `refused_seconds`
 
 
 @dataclass(frozen=True)
 class Retry:
-    """Describes the next try, after a delay in seconds. With `is_here` the same attempt continues; otherwise the job is requeued."""
+    """Describes the next try of a job."""
 
-    seconds: float
-    counts: bool
-    is_here: bool = False
+    seconds: float  # the delay before it
+    counts: bool  # whether the failed try counts toward `max_attempts`
+    is_here: bool = False  # True: the same attempt continues; False: the job is requeued
 
 
 def retry_after(
@@ -34,13 +41,15 @@ def retry_after(
 ) -> Retry:
     """Return how to retry a job that had `tries` failed tries before this one."""
     if was_bystander and tries < MAX_EXCUSES:
-        return Retry(REPLICA_SECONDS, counts=False, is_here=True)  # sooner than the job that was to blame
+        return Retry(REPLICA_SECONDS, counts=False, is_here=True)  # so it retries sooner than the job that was to blame
     if isinstance(error, MissingArtifactError) and error.location is not None:
-        # That result was dropped, so the next try gets further. A power cut may damage more than a job has attempts.
+        # The missing result was removed from the cache's index, so the next try computes it again and gets further.
+        # The try does not count, because a power cut may damage more results than a job has attempts.
         return Retry(REPLAN_SECONDS, counts=False, is_here=True)
     failure = failure_of(error)
+    # An OBSTACLE lasts for hours or until an operator acts (`failures.py`). Only a batch job has the time to wait for that.
     counts = failure is Failure.LOSS or (failure is Failure.OBSTACLE and job_class is JobClass.INTERACTIVE)
-    # Only this attempt has the video that waits for its check.
+    # After a moderator's error, stay in this attempt: only it has the finished video that still needs its check.
     is_here = failure is Failure.LOSS or isinstance(error, ModeratorError)
     if is_here:
         seconds = min(REPLICA_SECONDS * 3 ** min(tries, 10), MAX_SECONDS)

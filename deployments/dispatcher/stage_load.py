@@ -15,14 +15,14 @@ from aiprod_components.plan import split_place
 from deployments.jobs.records import StepReceipt
 from deployments.messages.activity import WINDOW_SECONDS, Activity, SentStep, StepState
 
-# A step reports its start with a delay, so a shorter wait shows only in its receipt.
+# A running step sends its first report only after a delay. So a shorter silence than this is not counted as waiting.
 SURE_WAIT_SECONDS = 1.0
 
 Location = tuple[str, str]  # a family and its stage
 
 
 class Mark(NamedTuple):
-    """Records how many seconds a step had spent on its device at a given time."""
+    """Records one report of a step: by the time `at`, the step had spent `worked` seconds on its device."""
 
     at: float
     worked: float
@@ -30,16 +30,16 @@ class Mark(NamedTuple):
 
 @dataclass
 class TimedStep:
-    """One call to a stage. `heard_at` is the time of its last report."""
+    """Holds the timing of one call to a stage."""
 
     name: str
     family: str
     stage: str
     sent_at: float
-    heard_at: float | None = None
+    heard_at: float | None = None  # the time of its last report
     ended_at: float | None = None
-    marks: list[Mark] = field(default_factory=list[Mark])
-    receipt: StepReceipt | None = None
+    marks: list[Mark] = field(default_factory=list[Mark])  # its progress over time
+    receipt: StepReceipt | None = None  # its final timings, once it has ended
 
     @property
     def state(self) -> StepState:
@@ -48,6 +48,7 @@ class TimedStep:
         return "waiting" if self.heard_at is None else "running"
 
     def mark(self, at: float, worked: float) -> None:
+        """Add a report. With the first report, also add the step's estimated start, `worked` seconds earlier."""
         if not self.marks:
             self.marks.append(Mark(at - worked, 0.0))
         self.marks.append(Mark(at, worked))
@@ -57,7 +58,7 @@ class TimedStep:
         marks = self.marks
         if self.receipt is not None:  # reports may have included work on the host
             marks = [Mark(at, min(worked, self.receipt["run_seconds"])) for at, worked in marks]
-        elif marks and self.ended_at is None:  # expect a next report that is like the last
+        elif marks and self.ended_at is None:  # still running: extrapolate from the last two reports
             before, last = marks[-2:]
             marks = [*marks, Mark(2 * last.at - before.at, 2 * last.worked - before.worked)]
         seconds = 0.0

@@ -1,7 +1,8 @@
 """Fail queued jobs that have waited too long for a model or stage that this cluster lacks.
 
-Another cluster may share the queue and have what this one lacks, as during an upgrade. So a wait counts only while no such job is
-worked on anywhere. It also counts only while this dispatcher runs, so a server that was stopped for days fails nothing at its start.
+Another cluster may share the queue and have what this one lacks, as during an upgrade. So no job fails while a job
+that needs the same model or stage is running anywhere, or has recently completed.
+Waiting time counts only while this dispatcher runs, so a server that was stopped for days fails no job at its start.
 """
 
 import time
@@ -22,26 +23,26 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-AT_ONCE = 200
+AT_ONCE = 200  # max jobs that are failed in one database call
 
 
 @dataclass(frozen=True)
 class Lack:
-    """Describes a model or stage that this cluster lacks, the jobs that need it, and the hours after which they fail."""
+    """Describes a model or stage that this cluster lacks."""
 
-    code: str
-    reason: str
-    needed_by: ColumnElement[bool]
-    hours: float
+    code: str  # the error code that its jobs fail with
+    reason: str  # for the error message, such as "model X does not start"
+    needed_by: ColumnElement[bool]  # SQL condition that selects the jobs that need it
+    hours: float  # how long these jobs may wait before they fail
 
 
 class StrandedJobs:
-    """Tracks since when each model or stage has been missing."""
+    """Tracks since when each model or stage has been missing. `configured` names the families in this server's config."""
 
     def __init__(self, storage: Storage, *, configured: Collection[str]) -> None:
         self._storage = storage
         self._configured = configured
-        self._since: dict[str, float] = {}
+        self._since: dict[str, float] = {}  # by `Lack.reason`: when it was first seen
         self.unserved: list[str] = []  # missing models that had queued jobs at the last check
 
     def fail_overdue(self, stages: Stages, config: DispatcherConfig) -> list[Job]:

@@ -19,38 +19,42 @@ from deployments.telemetry.registry import Registry
 
 
 class DispatcherTelemetry:
-    """Counts events of one dispatcher, and records the spans of its jobs and attempts."""
+    """Counts the events of the dispatcher named `owner`, and records the spans of its jobs and attempts."""
 
     def __init__(self, owner: str, families: Iterable[Family] = ()) -> None:
         self._registry = Registry(metric_table.DISPATCHER_METRICS, label=metric_table.DISPATCHER)
         self._owner = owner
         for family in families:
-            pipelines = family.architecture.pipelines  # also those that a new LoRA would allow
+            # Create all series with the value 0 (`first_series.py`), also for pipelines that only a later LoRA would enable.
+            pipelines = family.architecture.pipelines
             self._registry.start(list_series(family.name, pipelines, stages_of(family)))
 
     def expect_stranded(self, families: Iterable[str]) -> None:
-        """Start the series of models that are not served, before their queued jobs fail."""
+        """Create the JOBS_ENDED series of families that are not served, so that Prometheus sees it when their queued jobs fail."""
         for family in families:
             series = list_series(family, PIPELINES, stages=())
             self._registry.start(each for each in series if each[0] is metric_table.JOBS_ENDED)
 
     def figures(self) -> list[Collected]:
+        """Return the current values of all metrics, for a scrape."""
         return self._registry.collect(self._owner)
 
     def claimed(self, job: Job) -> None:
+        """Record how long a job waited in the queue. The histogram gets only the first attempts of interactive jobs."""
         job_spans.record_queue(job)
         if job.attempt == 1 and job.started_at is not None and job.job_class is JobClass.INTERACTIVE:
             self._registry.observe(metric_table.WAIT_SECONDS, job.started_at - job.queued_at, family=job.family)
 
     def reported(self, report: Report) -> None:
-        """Count a finished step, also after the job's end."""
+        """Record the timings and sizes in a step's final report, even if its job has already ended."""
         receipt = report.receipt
         if receipt is None:
             return
-        whose = {"family": report.job.family, "stage": report.stage}
+        whose = {"family": report.job.family, "stage": report.stage}  # the metrics' labels
         self._registry.observe(metric_table.STAGE_SECONDS, receipt["run_seconds"], **whose)
         self._registry.observe(metric_table.HOST_SECONDS, receipt.get("host_seconds", 0.0), **whose)
-        if report.job.priority.job_class is JobClass.INTERACTIVE:  # the call of a batch is meant to wait, and an alert reads this
+        # Only interactive calls: an alert reads this metric, and the calls of batch jobs are meant to wait.
+        if report.job.priority.job_class is JobClass.INTERACTIVE:
             self._registry.observe(metric_table.STAGE_WAIT, receipt["queued_seconds"], **whose)
         self._registry.add(metric_table.GPU_SECONDS, receipt["run_seconds"] * receipt["gpus"], **whose)
         for size in report.batches:

@@ -22,21 +22,25 @@ from deployments.telemetry.traces import is_recorded, record
 log = logger(__name__)
 
 MAX_CONCURRENT = 128  # concurrent deliveries; a receiver that does not respond holds its slot until the timeout
-TIMEOUT_SECONDS = 15.0
+TIMEOUT_SECONDS = 15.0  # for one POST to a receiver
 LEASE_SECONDS = 60.0  # no other dispatcher takes a delivery for this long: the timeout, plus time for the database
 MAX_TRIES = 12  # spread over about five hours, unless the receiver asks for longer pauses
 GONE = 410  # the HTTP status by which a receiver stops the retries of an event
 
 
 def sign(payload: bytes, *, id: str, timestamp: int, secret: str) -> dict[str, str]:
-    """Return the headers by which a receiver knows that the payload is ours, and new (standardwebhooks.com)."""
+    """Return the headers that let a receiver verify the payload's origin and age (standardwebhooks.com)."""
     key = base64.b64decode(secret.removeprefix(WEBHOOK_SECRET_PREFIX), validate=True)
     signature = hmac.digest(key, f"{id}.{timestamp}.".encode() + payload, hashlib.sha256)
     return {"webhook-id": id, "webhook-timestamp": str(timestamp), "webhook-signature": f"v1,{base64.b64encode(signature).decode()}"}
 
 
 class Deliverer:
-    """Delivers many events at once, so that a slow receiver does not delay the others. `note` gets the result of each delivery."""
+    """Delivers many events at once, so that a slow receiver does not delay the others.
+
+    `outbox` is the database's table of pending events, and `outgoing` the HTTP client. `secret_of(tenant)` returns
+    the signing secret. `note` is called with the result of each delivery: "delivered", "put_off" or "given_up".
+    """
 
     def __init__(
         self, outbox: Outbox, outgoing: Outgoing, secret_of: Callable[[str], str], note: Callable[[str], None] = lambda result: None

@@ -15,39 +15,46 @@ from deployments.messages.weights import StageWeights, fetch_weights, publish_we
 
 
 class Cluster:
-    """Represents this process's Ray cluster. All methods but `peer` block on its head, so call them at startup or in a thread."""
+    """Represents this process's Ray cluster. All methods but `peer` block on Ray's head: call them at startup or in a thread."""
 
     def survey(self) -> Survey:
+        """Return the status of all applications and deployments."""
         return take_survey()
 
     def is_draining(self) -> bool:
+        """Return whether an operator has told the dispatchers to claim no more jobs."""
         return is_draining()
 
     def set_draining(self, is_draining: bool) -> None:
         set_draining(is_draining)
 
     def count_machines(self) -> int:
-        """Count machines by address: one can be several nodes, one for each pool of its GPUs."""
+        """Count machines by their address. One machine can run several Ray nodes, one for each pool of its GPUs."""
         return len({node["NodeManagerAddress"] for node in ray.nodes() if node["Alive"]})
 
     def find_stages(self, family: str, *, stages: Iterable[str], hosts: Mapping[str, str]) -> dict[str, DeploymentHandle]:
+        """Return handles to a family's stages. `hosts` names the Serve application of each stage in a shared process."""
         return find_stages(family, stages=stages, hosts=hosts)
 
     def peer(self, name: str) -> Peer:
+        """Start to look up a deployment of the API, such as the dispatcher, in the background."""
         return Peer(name)
 
     def connected(self, handle: DeploymentHandle) -> DeploymentHandle:
+        """Return the handle with its router already created, so that its calls do not need the head."""
         return connected(handle)
 
     def fetch_weights(self, family: str, stages: Iterable[str]) -> dict[str, StageWeights]:
+        """Return the weight fingerprints that a family's stages have published."""
         return fetch_weights(family, stages)
 
     def publish_weights(self, family: str, stage: str, weights: StageWeights) -> None:
-        if replica_context() is not None:  # a replica that was made by hand serves no job
+        if replica_context() is not None:  # a replica that was created outside of Serve serves no job
             publish_weights(family, stage, weights)
 
     def publish_work(self, application: str, work: LiveWork) -> None:
+        """Publish the pending work of a Serve application for its autoscaling policy."""
         write_live_work(application, work)
 
 
-RAY = Cluster()
+RAY = Cluster()  # the real cluster; the default wherever a `Cluster` is an argument

@@ -1,6 +1,7 @@
 """Store an operator's order to drain the cluster: its dispatchers then finish their jobs and claim no more.
 
-The flag is in the key-value store of this cluster's head. It outlives the dispatchers and, with Redis, the head.
+The flag is in the key-value store of this cluster's head node. It survives a restart of the dispatchers, and also
+of the head if Ray keeps that store in Redis.
 """
 
 from typing import NamedTuple

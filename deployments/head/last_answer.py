@@ -20,12 +20,15 @@ T = TypeVar("T")
 
 
 class LastAnswer(Generic[T]):
-    """Runs one query at a time. `value` is `unknown` until the first response. Use it in one event loop."""
+    """Calls `ask` in a thread, one call at a time, and caches its last result in `value`.
+
+    Until the first result arrives, `value` is the argument `unknown`. Use an instance in one event loop only.
+    """
 
     def __init__(self, ask: Callable[[], T], *, unknown: T) -> None:
         self._ask, self.value = ask, unknown
         self._thread = ThreadPoolExecutor(1, "head")
-        self._asking: asyncio.Future[None] | None = None
+        self._asking: asyncio.Future[None] | None = None  # the latest query
         self._asked_at = self._answered_at = -math.inf
         self._made_at, self._is_failing = time.monotonic(), False
 
@@ -37,7 +40,7 @@ class LastAnswer(Generic[T]):
         return self.value
 
     def refresh(self) -> asyncio.Future[None]:
-        """Send the question, unless it is under way."""
+        """Start a query unless one is running, and return its future."""
         if self._asking is None or self._asking.done():
             self._asked_at = time.monotonic()
             self._asking = asyncio.get_running_loop().run_in_executor(self._thread, self._update)

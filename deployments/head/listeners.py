@@ -1,6 +1,6 @@
-"""Close the ports that Serve opens on all addresses, in a cluster of one machine.
+"""Close the ports that Serve opens on all network interfaces, in a single-machine cluster that AIPROD has started.
 
-Serve has no option for the address of its gRPC proxy, nor for the port on which each replica takes pickled calls.
+Serve has no option for the address of its gRPC proxy, nor for the port on which each replica accepts pickled calls.
 """
 
 import os
@@ -9,7 +9,9 @@ from functools import cache
 
 from deployments.addresses import is_wildcard
 
-HOST = "AIPROD_LISTEN_HOST"  # environment variable; set in a single-machine cluster, whose replicas call each other through Ray itself
+# The environment variable with the address that the API listens on. It is set only in a single-machine cluster.
+# There replicas are called through Ray itself, so they do not need their gRPC ports.
+HOST = "AIPROD_LISTEN_HOST"
 
 
 def own_host() -> str | None:
@@ -30,7 +32,8 @@ def close_wide_listeners() -> set[int]:
 
     listening = [each for each in psutil.Process().net_connections("tcp") if each.status == psutil.CONN_LISTEN]
     wide = [each for each in listening if each.laddr and is_wildcard(each.laddr.ip)]
-    # gRPC closes its descriptors when it ends. So they stay taken, by a socket that nothing can reach.
+    # gRPC closes these descriptors itself when it ends, so their numbers must not be reused before.
+    # Instead of closing them, point them at an unbound socket, which nothing can reach.
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as idle:
         idle.setblocking(False)
         for each in wide:

@@ -11,26 +11,30 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-ANSWER_SECONDS = 2.0
+ANSWER_SECONDS = 2.0  # timeout for one call to the receiver
 PAUSE_SECONDS = 0.05  # pause after a call, so that a busy server batches many jobs into the next one
 
 
 class Notices:
-    """Sends job ids without waiting. A receiver that misses them finds the change in its next poll of the database."""
+    """Sends job ids without waiting. A receiver that misses them finds the change in its next poll of the database.
+
+    `call` delivers a list of ids to the receiver. `about` names the kind of change in the log, such as "ended jobs".
+    """
 
     def __init__(self, call: Callable[[list[str]], Awaitable[object]], *, about: str) -> None:
         self._call, self._about = call, about
-        self._untold: list[str] = []
+        self._unsent_ids: list[str] = []  # job ids that are not sent yet
         self._sending: asyncio.Task[None] | None = None
 
     def send(self, job_id: str = "") -> None:
-        self._untold.append(job_id)
+        """Queue a job's id for sending. Without an id, the receiver is only notified."""
+        self._unsent_ids.append(job_id)
         if self._sending is None or self._sending.done():
             self._sending = asyncio.create_task(self._deliver(), context=Context())  # it outlives the request that starts it
 
     async def _deliver(self) -> None:
-        while self._untold:
-            ids, self._untold = self._untold, []
+        while self._unsent_ids:
+            ids, self._unsent_ids = self._unsent_ids, []
             try:
                 async with asyncio.timeout(ANSWER_SECONDS):
                     await self._call(ids)

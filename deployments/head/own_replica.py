@@ -1,4 +1,4 @@
-"""Read this process's own replica context from Serve: its id, rank and deployment options."""
+"""Read this process's own replica context from Serve: its id, its index among the replicas, and its deployment's options."""
 
 import os
 from typing import Any
@@ -25,12 +25,13 @@ def deployment_options() -> Any:
 
 
 def replica_id() -> str:
+    """Return Serve's id for this replica, or one made from the process id outside of Serve."""
     context = replica_context()
     return f"process-{os.getpid()}" if context is None else context.replica_id.unique_id
 
 
 def replica_rank() -> tuple[int, int]:
-    """Return this replica's number in its deployment, and how many the deployment has."""
+    """Return this replica's index in its deployment (Serve's "rank", unrelated to GPU ranks), and the number of replicas."""
     context = replica_context()
     rank = None if context is None else getattr(context.rank, "rank", None)  # None while the replica starts
     if context is None or rank is None:

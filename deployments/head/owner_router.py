@@ -1,11 +1,11 @@
-"""Route a stage's progress report to the dispatcher that has claimed its job, and any other call to any dispatcher."""
+"""Route a stage's progress report to the job's owner, the dispatcher that has claimed it. Other calls go to any dispatcher."""
 
 import random
 import time
 
 from ray.serve.request_router import PendingRequest, RequestRouter, RunningReplica
 
-OWNER_SECONDS = 2.0  # after this long any dispatcher takes a report, so that a hung one does not block other jobs' reports
+OWNER_SECONDS = 2.0  # after this long any dispatcher may take a report, so that a hung owner does not block other jobs' reports
 
 
 class OwnerRouter(RequestRouter):
@@ -14,8 +14,9 @@ class OwnerRouter(RequestRouter):
     async def choose_replicas(
         self, candidate_replicas: list[RunningReplica], pending_request: PendingRequest | None = None
     ) -> list[list[RunningReplica]]:
+        """Return Serve's ranked groups of candidates: only the owner for a report, else two random dispatchers."""
         if pending_request is not None:
-            pending_request.routing_context.should_backoff = True  # else Serve asks a replica that does not answer without a pause
+            pending_request.routing_context.should_backoff = True  # otherwise Serve retries a silent replica without a pause
             if pending_request.metadata.call_method == "report" and time.time() - pending_request.created_at < OWNER_SECONDS:
                 owner = pending_request.args[0].job.dispatcher
                 if found := [replica for replica in candidate_replicas if replica.replica_id.unique_id == owner]:

@@ -1,6 +1,7 @@
 """Get a handle to one of the API's deployments early, so that it keeps working while Ray's head is down.
 
-Finding a deployment and the first use of a handle both ask the head. Once it is connected, a handle works without it.
+Looking up a deployment and the first use of a handle both query the head. Afterwards the handle is "connected", and
+works without the head.
 """
 
 import asyncio
@@ -22,13 +23,17 @@ POLL_SECONDS = 2.0  # interval between lookups of a deployment that does not exi
 
 
 def connected(handle: DeploymentHandle) -> DeploymentHandle:
-    """Make the handle's router now, which its first call would do in the event loop. Waits for the head."""
+    """Return the handle with its router created. This blocks on the head; otherwise the first call would block the event loop."""
+    # Serve records this usage tag when a response is first passed to another call. Recording asks the head, so do it now.
     ray_internals.passed_response_tag.load().record("1")
     return handle.options()
 
 
 class Peer:
-    """Finds a deployment of the API in a thread of its own, as soon as it exists. Make it at the start, while the head is there."""
+    """Looks up a deployment of the API in its own thread, until the deployment exists.
+
+    Create it at startup, while the head is up.
+    """
 
     def __init__(self, name: str) -> None:
         self._found = Future[DeploymentHandle]()
@@ -36,7 +41,7 @@ class Peer:
         threading.Thread(target=self._find, args=[name], name=f"find-{name}", daemon=True).start()
 
     async def handle(self) -> DeploymentHandle:
-        """Wait for the handle. The caller sets the limit. Raises RayServeException outside of a cluster."""
+        """Wait for the handle; the caller must apply a timeout. Raises RayServeException outside of a cluster."""
         return self._found.result() if self._found.done() else await asyncio.wrap_future(self._found)
 
     def _find(self, name: str) -> None:

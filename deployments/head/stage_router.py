@@ -1,8 +1,13 @@
 """Route a call to one of a stage's replicas: an idle one, or else the one with the least work left.
 
-Each caller tracks the replicas' loads. It learns them from its own calls, from the stats that replicas publish through Serve's
-controller, and by asking the likeliest replicas for their number of calls.
-Only the publishing needs the head, and no further actor takes part. Serve's controller imports this module: keep its imports small.
+Serve runs a copy of this router in each caller, such as a dispatcher. Each copy tracks the replicas' loads from
+three sources: its own calls, the stats that replicas publish through Serve's controller, and asking the best
+candidates for their number of calls.
+Only the published stats need Ray's head, and no further actor takes part.
+The replicas are divided among the callers, and each caller prefers its own, so that two callers rarely pick the
+same idle replica.
+
+Serve's controller imports this module: keep its imports small.
 Serve's `CapacityQueueRouter` would need an actor for each deployment, and knows neither remaining work nor LoRAs.
 """
 
@@ -21,9 +26,9 @@ from ray.serve.request_router import FIFOMixin, PendingRequest, ReplicaID, Reque
 from deployments.head.own_replica import replica_rank
 from deployments.scheduling.routing import Demand, Load, divide_replicas, routing_key
 
-ASKED_AT_ONCE = 8
+ASKED_AT_ONCE = 8  # how many of the best candidates are asked for their number of calls in parallel
 FRESH_SECONDS = 0.25  # how long a busy replica's reported load is trusted
-ANSWER_SECONDS = 1.0
+ANSWER_SECONDS = 1.0  # timeout for a replica to report its number of calls
 SILENT_SECONDS = 10.0  # how long a replica that did not respond is ranked last
 ARRIVAL_SECONDS = 5.0  # a call that its replica has not confirmed after this long counts as cancelled
 YIELD_SECONDS = 0.05  # how long a call waits before it takes an idle replica that is assigned to another caller
@@ -31,13 +36,14 @@ YIELD_SECONDS = 0.05  # how long a call waits before it takes an idle replica th
 
 @dataclass(eq=False)
 class _Known:
-    """Holds what a caller knows about a replica. `unconfirmed` has the send times of the calls that are on their way to it."""
+    """Holds what a caller knows about one replica."""
 
     replica: RunningReplica
-    load: Load = field(default_factory=Load)
-    published: dict[str, Any] = field(default_factory=dict[str, Any])
-    asked_at: float = -math.inf
-    silent_until: float = -math.inf
+    load: Load = field(default_factory=Load)  # the caller's current estimate
+    published: dict[str, Any] = field(default_factory=dict[str, Any])  # the replica's last published routing stats
+    asked_at: float = -math.inf  # when it was last asked for its number of calls
+    silent_until: float = -math.inf  # it did not respond, and is avoided until this time
+    # Send times of the calls that it has not accepted or refused yet.
     unconfirmed: deque[float] = field(default_factory=deque[float])
 
     @property
@@ -49,12 +55,16 @@ class _Known:
         return self.load.calls >= self.replica.max_ongoing_requests
 
     def count_unconfirmed(self) -> int:
+        """Drop the unconfirmed calls that have expired, and count the rest."""
         while self.unconfirmed and self.unconfirmed[0] < time.monotonic() - ARRIVAL_SECONDS:
             self.unconfirmed.popleft()
         return len(self.unconfirmed)
 
     async def ask(self, *, cost: float) -> None:
-        """Ask the replica for its number of calls. Those that this caller does not know are taken to have that `cost`."""
+        """Ask the replica for its number of calls, and update `load`.
+
+        Each call that this caller did not know of counts as `cost`.
+        """
         on_their_way = self.count_unconfirmed()
         try:
             async with asyncio.timeout(ANSWER_SECONDS):

@@ -16,8 +16,10 @@ NO_HOSTS: Mapping[str, str] = {}
 def find_stages(family: str, *, stages: Iterable[str], hosts: Mapping[str, str] = NO_HOSTS) -> dict[str, DeploymentHandle]:
     """Return handles to these stages of a family. Asks Serve's controller. Raises NotReadyError when the family is not deployed.
 
-    `hosts` has the application of each stage that is in a shared process.
+    `hosts` maps each stage that runs in a shared process to that process's Serve application. Any other stage is a
+    deployment of its own, in the application that is named after the family.
     """
+    # For each stage, the names of its deployment and its application.
     places = {stage: (SHARED, hosts[stage]) if stage in hosts else (stage, family) for stage in stages}
     try:
         handles = {(name, app): connected(serve.get_deployment_handle(name, app_name=app)) for name, app in set(places.values())}
@@ -27,4 +29,5 @@ def find_stages(family: str, *, stages: Iterable[str], hosts: Mapping[str, str] 
 
 
 def not_running(family: str) -> NotReadyError:
+    """Return the error for a family that is not deployed."""
     return NotReadyError(f"model {family} is not running yet; wait until /readyz answers 200")

@@ -1,7 +1,8 @@
 """Make Serve replace a replica that it has shut down but never killed.
 
-Serve's controller asks a replica to shut down, and kills its process afterwards. If the controller dies in between, the next one
-takes the replica for running, and may stop a working one instead. The replica then rejects every call, but passes Serve's own checks.
+Serve's controller asks a replica to shut down, and kills its process afterwards. If the controller dies in between,
+its successor believes that the replica still runs, and may stop a working replica instead. The shut-down replica
+then rejects every call, but passes Serve's own health checks.
 """
 
 from collections.abc import Awaitable
@@ -15,7 +16,9 @@ class Stoppable:
     _is_stopped = False
 
     async def check_health(self) -> None:
-        close_replica_port()  # Serve opens it after the constructor, and checks the health before the replica counts as started
+        # Serve opens the replica's gRPC port after the constructor, and calls this before the replica counts as started.
+        # So this is the first chance to close that port.
+        close_replica_port()
         if self._is_stopped:
             raise RuntimeError("this replica has shut down at the request of a controller that was lost; a new one must replace it")
 

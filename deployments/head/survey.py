@@ -22,16 +22,17 @@ SERVING = ("RUNNING", "UPDATING", "RECOVERING", "PENDING_MIGRATION")
 class Survey:
     """Holds a snapshot of the cluster. Deployments are named APPLICATION.DEPLOYMENT.
 
-    A family is listed among the applications, and its stages among the deployments, even if they run in shared processes.
+    A stage with its own deployment is thus named FAMILY.STAGE, which the methods call a `place`. Families and
+    stages that run in a shared process are listed under such names too.
 
-    applications  Serve's status of each
-    weakened      applications that have lost replicas, while all of their deployments still serve
-    replicas      the number that take calls, of each deployment that has any
-    unplaced      why replicas of a deployment have no node
-    serving       deployments that have a replica, or are scaled to zero and start one for a call
-    loading       others, whose first replica is on its way
-    hosts         the application of each stage that is in a shared process
-    accepted      the calls that a replica of each deployment accepts
+    applications  Serve's status of each application, such as RUNNING
+    weakened      the applications that have lost replicas, but whose deployments all still serve
+    replicas      the number of replicas that take calls, for each deployment that has any
+    unplaced      for each deployment with replicas that Ray cannot schedule on a node: the reason
+    serving       the deployments that have a replica, or are scaled to zero and start one for a call
+    loading       the deployments that do not serve yet, but whose first replica is starting
+    hosts         for each stage that runs in a shared process: that process's application
+    accepted      each deployment's `max_ongoing_requests`: how many calls one replica accepts
     """
 
     applications: Mapping[str, str] = field(default_factory=dict[str, str])
@@ -52,6 +53,7 @@ class Survey:
         return {stage: host for stage in stages if (host := self.hosts.get(f"{family}.{stage}"))}
 
     def why_unplaced(self, place: str) -> str | None:
+        """Return why a stage's replicas have no node, or None."""
         return self.unplaced.get(self.deployment_of(place))
 
 
@@ -76,7 +78,8 @@ def survey_of(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]
     unhealthy = {name: app["deployments"] for name, app in applications.items() if app["status"] == "UNHEALTHY"}
     weakened = {name for name, own in unhealthy.items() if all(f"{name}.{each}" in serving for each in own)}
     states = {name: getattr(app["status"], "value", app["status"]) for name, app in applications.items()}
-    # A family is as far as the worst of the applications with its stages: that one comes last.
+    # A family gets the worst status among the applications that run its stages. `parts` pairs each name with such
+    # an application, and is sorted so that the worst comes last and wins in the dict.
     parts = [(name, name) for name, state in states.items() if state != "DELETING"]
     parts += [(family_of(place), host) for place, host in hosts.items()]
     parts.sort(key=lambda part: (states[part[1]] != "RUNNING", part[1] not in weakened))

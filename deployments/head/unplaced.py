@@ -1,21 +1,25 @@
 """Find stages whose replicas Ray cannot schedule on any node, and explain why.
 
-The reason is worked out from labels and sizes: Serve's own message comes after half a minute, leaves labels out, and says nothing of a pool
-whose machines are yet to come.
+The reason is derived from the nodes' labels and resources. Serve's own message is not enough: it comes only after
+half a minute, leaves labels out, and says nothing about a GPU pool that has no machines yet.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-TIMEOUT_SECONDS = 30.0  # time for a replica to start on a node with capacity; Serve does not know its node before that
+START_WAIT_SECONDS = 30.0  # time for a replica to start on a node with capacity; Serve does not know its node before that
 NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}  # Ray's resource name for each actor option
 
 
 def unplaced(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, now: float) -> Iterator[tuple[str, str]]:
-    """Yield stages without a node and the reasons. `applications` are as Serve describes them."""
+    """Yield APPLICATION.DEPLOYMENT and the reason, for each deployment with replicas that have no node.
+
+    `applications` are the details that Serve's controller returns, and `nodes` is the result of `ray.nodes()`.
+    """
     alive = [node for node in nodes if node["Alive"]]
     for application, details in applications.items():
         for name, deployment in details["deployments"].items():
+            # The seconds for which each starting replica has been without a node.
             waits = [
                 now - each["start_time_s"] for each in deployment["replicas"] if each["state"] == "STARTING" and not each.get("node_id")
             ]
@@ -25,6 +29,7 @@ def unplaced(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]]
 
 
 def _reason(options: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, seconds: float) -> str | None:
+    """Return why a replica with these actor options has had no node for `seconds`, or None if it may just be starting."""
     labels = options.get("label_selector") or {}
     pool = ", ".join(f"{key}={value}" for key, value in labels.items())
     candidates = [node for node in nodes if all(matches(node["Labels"].get(key), selector) for key, selector in labels.items())]
@@ -33,7 +38,7 @@ def _reason(options: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, s
     wanted = {resource: options[option] for option, resource in NAMES.items() if options.get(option)} | (options.get("resources") or {})
     if not any(all(node["Resources"].get(name, 0) >= amount for name, amount in wanted.items()) for node in candidates):
         return f"no node{pool and f' with {pool}'} has {', '.join(f'{name}: {amount:g}' for name, amount in wanted.items())}"
-    if seconds > TIMEOUT_SECONDS:
+    if seconds > START_WAIT_SECONDS:
         return (
             f"nodes{pool and f' with {pool}'} are full, or it is slow to start ({seconds:.0f} s until now); add one, or lower max_replicas"
         )

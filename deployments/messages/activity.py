@@ -10,11 +10,12 @@ StepState = Literal["waiting", "running", "done"]
 class StageActivity(TypedDict, total=False):
     """Describes the load that one dispatcher's jobs put on a stage. The loads of several dispatchers add up.
 
-    running, queued   the steps that have begun, and those that wait to begin
-    busy_seconds      the time on the device, within the window
-    waits             the steps whose wait is known: under way, or ended within the window
-    waited_seconds    the sum of these waits
-    feeds             the families and stages that have taken its results since the dispatcher began
+    running         the number of steps that have begun and not ended
+    queued          the number of steps that wait to begin
+    busy_seconds    the time that steps have spent on the device in the last WINDOW_SECONDS
+    waits           the number of steps whose waiting time is known: unfinished ones, and those that ended in that window
+    waited_seconds  the sum of these waiting times
+    feeds           each (family, stage) that has received this stage's results since the dispatcher started
     """
 
     running: int
@@ -29,11 +30,11 @@ Activity = dict[str, dict[str, StageActivity]]  # by family and stage
 
 
 class SentStep(TypedDict):
-    """Describes a step that was sent to its stage `age` seconds ago, and has taken `seconds`, waiting included."""
+    """Describes a step that a dispatcher has sent to its stage."""
 
     step: str
     stage: str
     state: StepState
-    age: float
-    seconds: float
+    age: float  # seconds since it was sent
+    seconds: float  # from sending until its end, or until now; includes `waited_seconds`
     waited_seconds: float

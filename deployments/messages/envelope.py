@@ -1,10 +1,12 @@
 """Pack a stage's result (latents, embeds) for Ray's object store, and unpack it in the next stage.
 
-A packed result is "sealed": raw tensor bytes, their description, and the receipts (timings) of the steps that made it.
+The class `Sealed` is the envelope. It holds the raw bytes of the result's tensors, their shapes and dtypes, and the
+receipts (timings) of the steps that made the result. `Sealed.of` packs a value, and `Sealed.open` unpacks it.
 
-Ray sends a tensor through torch's own pickling, which copies it twice; raw buffers go out of band, six times as fast. What arrives
-maps shared memory that looks writable: an in-place operation of one consumer would change what the next one reads. So `open`, which
-copies, is the only access to the bytes. torch is imported where there is a tensor: the dispatcher opens envelopes without any.
+Ray would send a tensor through torch's own pickling, which copies it twice. Raw buffers are sent out of band, six times as fast.
+A received buffer maps shared memory that looks writable, so one consumer's in-place operation would change what the
+next consumer reads. Therefore `open`, which copies, is the only access to the bytes.
+torch is imported only inside the functions that handle a tensor, because the dispatcher opens envelopes without tensors.
 """
 
 import math
@@ -27,7 +29,7 @@ if TYPE_CHECKING:
 
 # Version of the message format: replicas of two versions meet during a rolling update, and must refuse what they cannot read.
 SCHEMA = 5
-LARGE_BYTES = 1_000_000  # smaller tensors are copied inline, which is faster than waking a thread
+LARGE_BYTES = 1_000_000  # a smaller result is copied in the event loop, which is faster than waking a thread
 
 
 @dataclass(frozen=True)
@@ -36,7 +38,7 @@ class TensorBytes:
 
     dtype: "torch.dtype"
     shape: tuple[int, ...]
-    order: tuple[int, ...]  # dimensions from the slowest to the fastest
+    order: tuple[int, ...]  # the dimensions, sorted from the largest stride to the smallest
     data: Any  # anything with the buffer protocol
 
     @classmethod
@@ -70,9 +72,11 @@ class TensorBytes:
 
 @dataclass(frozen=True)
 class Sealed:
-    """A value on its way from one stage to the next, with the receipts of all steps that led to it: the last result tells all times.
+    """The envelope in which a value travels from one stage to the next.
 
-    `unsent` are reports of short steps, which reach the dispatcher with a later report or with the last result.
+    `kind` is the value's class, and `parts` are its fields, with each tensor as `TensorBytes`.
+    `receipts` are those of all steps that led to the value, so a job's last result has the timings of all its steps.
+    `unsent` are the reports of short steps. They reach the dispatcher with a later report, or with the job's last result.
     """
 
     kind: type
@@ -118,7 +122,7 @@ def is_small(value: Any) -> bool:
 
 
 def _is_tensor(part: Any) -> bool:
-    """Without importing torch: where nobody has, there is no tensor."""
+    """Return whether this is a tensor, without importing torch. If torch was never imported, no tensor can exist."""
     torch = sys.modules.get("torch")
     return torch is not None and isinstance(part, torch.Tensor)
 

@@ -1,4 +1,7 @@
-"""Define the order that a dispatcher sends to a stage for one step of a job, and the progress reports that come back."""
+"""Define the order that a dispatcher sends to a stage, and the progress reports that come back.
+
+An order (`Order`) is the message that asks a stage to run one step. The classes above `Order` are its parts.
+"""
 
 import time
 from dataclasses import dataclass, field
@@ -16,58 +19,48 @@ from deployments.storage.artifacts import step_key
 
 @dataclass(frozen=True)
 class Publish:
-    """Says where to store a finished video, and its provenance, which is signed into the file if a certificate is configured."""
+    """Says where to store a finished video, and what its provenance statement (a C2PA manifest) says about it."""
 
-    prefix: str
-    title: str
+    prefix: str  # of the keys of the video's files in the artifact store
+    title: str  # the video's title in the statement: the job's id
     family: str
     pipeline: str
-    provenance: ProvenanceArgs | None = None
+    provenance: ProvenanceArgs | None = None  # the certificate and key that sign the statement; None: the file is not signed
 
 
 @dataclass(frozen=True)
 class ForDraft:
-    """Tells a step what to store for a draft, or where to resume one.
+    """Tells a step what to store for a draft, or where to resume the draft that its job finishes."""
 
-    If `lasts` is set, its result is retained. Its sampler state is saved at the key `paused`. It resumes from the state at the key
-    `begun`.
-    """
-
-    lasts: bool = False
-    paused: str | None = None
-    begun: str | None = None
+    lasts: bool = False  # the result is needed to finish the draft later, so it must be stored
+    paused: str | None = None  # the key in the artifact store under which to save the sampler state at the draft's end
+    begun: str | None = None  # the key of a draft's saved sampler state, from which this step resumes
 
 
 @dataclass(frozen=True)
 class ForJob:
-    """Identifies the job that a step belongs to.
+    """Describes the job that a step belongs to."""
 
-    `fingerprint` identifies the weights that the step was planned for. `identity` and `scope` locate its result in the store
-    `artifacts`.
-    `is_repeated` means that an earlier attempt may have left a sampler checkpoint.
-    `dispatcher` is the replica that gets the progress reports. `carries` names the inputs whose unsent reports this step forwards.
-    """
-
-    claim: Claim
-    artifacts: str
-    fingerprint: str
-    identity: str
-    scope: str
-    publish: Publish | None = None
+    claim: Claim  # the job's id and the number of its attempt
+    artifacts: str  # URL of the artifact store
+    fingerprint: str  # of the weights that the step was planned for
+    identity: str  # the hash that names the step's result in the result cache
+    scope: str  # who may reuse that result: one tenant, all tenants, or only this job
+    publish: Publish | None = None  # set only for the step that makes the job's output
     family: str = ""
-    traceparent: str | None = None
+    traceparent: str | None = None  # W3C trace context of the attempt
     priority: JobPriority = field(default_factory=JobPriority)
-    is_repeated: bool = False
-    is_watched: bool = False
-    dispatcher: str = ""
-    carries: tuple[str, ...] = ()
+    is_repeated: bool = False  # an earlier try may have left a sampler checkpoint
+    is_watched: bool = False  # a client watches the job, and wants previews
+    dispatcher: str = ""  # replica id of the dispatcher that gets the progress reports
+    carries: tuple[str, ...] = ()  # the inputs whose unsent reports (`Sealed.unsent`) this step forwards
     draft: ForDraft = ForDraft()
-    retried_at: float | None = None  # by an operator
-    seconds: float = 0.0  # since this attempt began
+    retried_at: float | None = None  # when an operator retried the job
+    seconds: float = 0.0  # time since this attempt began
     other_cost: float = 0.0  # estimated work of the job's other unfinished steps
-    is_suspect: bool = False  # the job has lost a worker, so it gets each replica to itself
+    is_suspect: bool = False  # the job may have crashed a replica, so it gets each replica to itself
     created_at: float = 0.0  # when the job was created, by the database's clock
-    due_at: float | None = None  # by the request's `deadline_seconds`
+    due_at: float | None = None  # when the job should be done, if the request has `deadline_seconds`
 
     @property
     def location(self) -> str:
@@ -78,7 +71,8 @@ class ForJob:
 class Order:
     """One call to a stage. Without a job, its result is not cached and nothing is reported.
 
-    `family` tells a process with several families which one a call without a job means. The router chooses a replica by its `demand`.
+    `family` is for a call without a job: it tells a process that serves several families which family is meant.
+    The router uses `demand` to choose a replica.
     """
 
     step: str
@@ -109,11 +103,12 @@ class Published:
 
 @dataclass(frozen=True)
 class Report:
-    """What a stage says of a job's step: `done` of `total` are behind it (0 of 0: it has begun), and `previews` were written so far.
+    """Reports a step's progress: `done` of `total` parts are finished (0 of 0: it has begun), and `previews` were written.
 
-    `worked` are the seconds for which it has held its device so far.
-    With a receipt the step has ended: `batches` says of each sampler step how many requests took it together, and it left `kept_bytes` in
-    the artifact store (0: its result could not be stored) or the files that were `published`.
+    `worked` is the seconds for which the step has held its device so far.
+    A report with a `receipt` says that the step has ended. Then `batches` has the batch size of each sampler step,
+    `kept_bytes` is the size of the stored result (0: it was not stored), and `published` lists a finished video's
+    files.
     """
 
     job: ForJob

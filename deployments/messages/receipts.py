@@ -9,8 +9,10 @@ from deployments.jobs.records import AppliedLora
 
 
 def applied_loras(call: Call[Any]) -> list[AppliedLora]:
-    """Return the LoRAs that act in a call of a denoiser or refiner."""
+    """Return the LoRAs that act in a call of a denoiser or refiner. Calls of other stages have none."""
     uses = [part for part in parts_of(call) if isinstance(part, LoraUse)] if call.stage.startswith(COMPONENTS) else []
+    # In a model with two transformers, `SampleRest` runs only the second (low-noise) one, so LoRAs of the
+    # high-noise one do not act.
     return [_describe(use) for use in uses if not (isinstance(call, SampleRest) and use.transformer == "high")]
 
 

@@ -31,16 +31,17 @@ DTYPES: dict[str, torch.dtype] = {
     "U8": torch.uint8,
     "BOOL": torch.bool,
 }
-NAMES = {dtype: name for name, dtype in DTYPES.items()}
+NAMES = {dtype: name for name, dtype in DTYPES.items()}  # the reverse of DTYPES
 
 
 def to_bytes(sealed: Sealed) -> memoryview:
-    """Serialize a result. Each tensor is copied once, without the GIL, because the result is being sent to the next stage meanwhile.
+    """Serialize a result. Each tensor is copied only once, and without the GIL, so as not to slow its transfer to the next stage.
 
     Raises KeyError for a type of value that cannot be stored.
     """
     kind = KINDS[sealed.kind.__name__].__name__
     tensors = {name: part for name, part in sealed.parts.items() if isinstance(part, TensorBytes)}
+    # What safetensors cannot express: the value's class, each tensor's order of dimensions and true shape, and the other fields.
     about = json.dumps(
         {
             "kind": kind,
@@ -54,6 +55,7 @@ def to_bytes(sealed: Sealed) -> memoryview:
     for (name, part), *between in zip(tensors.items(), ends, ends[1:], strict=False):
         dense = [part.shape[dim] for dim in part.order]
         entries[name] = {"dtype": NAMES[part.dtype], "shape": dense, "data_offsets": between}
+    # The file is the header's length in 8 bytes, the header padded to a multiple of 8 bytes, and then the tensors' bytes.
     header = json.dumps(entries).encode()
     header += b" " * (-len(header) % 8)
     first = 8 + len(header)

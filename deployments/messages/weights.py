@@ -1,7 +1,8 @@
-"""Track which weights each stage has loaded. Replicas publish fingerprints in Ray's key-value store, and a job pins them in its row.
+"""Track which weights each stage has loaded.
 
+Replicas publish the fingerprints of their weights in Ray's key-value store. They are not queried, because a query
+would wait behind their work. A job's row in the database records the fingerprints that the job was planned for.
 A stage uses its family's weights unless `weights` in its `user_config` overrides them.
-Replicas publish instead of being queried, because a query would wait behind their work.
 """
 
 import json
@@ -14,16 +15,20 @@ from deployments.messages import head_store
 
 @dataclass(frozen=True)
 class Weights:
-    """Holds the fingerprint of a family's weights, and those of the stages that override them, keyed by the `place` of their steps."""
+    """Holds the fingerprints of the weights that a job uses.
 
-    family: str
-    own: Mapping[str, str] = field(default_factory=dict[str, str])
+    A `place` names a step's stage: `denoiser`, or `flux.denoiser` if the stage belongs to another family than the job.
+    """
+
+    family: str  # the fingerprint of the family's weights
+    own: Mapping[str, str] = field(default_factory=dict[str, str])  # by place: fingerprints of the stages with other weights
 
     def of(self, place: str) -> str:
+        """Return the fingerprint of the weights that a stage uses."""
         return self.own.get(place, self.family)
 
     def beside(self, other: str, weights: "Weights", *, stages: Iterable[str]) -> "Weights":
-        """Return these weights with those of another family's stages."""
+        """Return these fingerprints, extended by those of the `stages` of the family `other`, which has `weights`."""
         return replace(self, own={**self.own, **{f"{other}.{stage}": weights.of(stage) for stage in stages}})
 
     def to_text(self) -> str:
@@ -36,16 +41,13 @@ class Weights:
 
 
 class StageWeights(NamedTuple):
-    """Holds the fingerprints of a stage's family and of its own weights, as published by the replica that last changed weights.
+    """Describes a stage's weights, as published by the replica that last changed them."""
 
-    `asked` names the weights in its config. `fault` says why it does not serve them. `at` is the time by the replica's clock.
-    """
-
-    family: str
-    fingerprint: str
-    asked: str | None
-    fault: str | None
-    at: float
+    family: str  # the fingerprint of the family's weights
+    fingerprint: str  # the fingerprint of the weights that the stage serves
+    asked: str | None  # `weights` in the stage's `user_config`
+    fault: str | None  # the error, if the stage could not load the weights that were asked for
+    at: float  # the time of publishing, by the replica's clock
 
 
 def publish_weights(family: str, stage: str, weights: StageWeights) -> None:

@@ -1,7 +1,7 @@
 """Define the classes that Serve deploys for stages. Each forwards its calls to a replica (`replica.py`).
 
-Serve's builder imports these classes, and no replica starts before it has ended.
-So a replica's code, which needs torch, is imported only in the replica's own process.
+Serve imports this module to build the application, and no replica starts until that build has ended.
+To keep the build short, `replica.py`, which loads torch, is imported only in the replica's own process.
 """
 
 from collections.abc import Mapping
@@ -20,15 +20,21 @@ R = TypeVar("R", bound="replica.Replica")
 
 
 class _Deployed(Stoppable, Generic[R]):
+    """Declares the methods that Serve and the dispatcher call on a replica. `replica.Replica` implements and documents them."""
+
     _replica: R
 
     async def run(self, order: Order, /, **inputs: Sealed | CachedStep) -> Sealed:
+        """Run one step. `inputs` are the results of earlier steps, by step name."""
+        # Here a call's result, such as latents, enters the object store: Ray puts the returned envelope (`Sealed`) there.
+        # The dispatcher passes only a reference to it to the next stage.
         return await self._replica.run(order, **inputs)
 
     async def fingerprint(self, family: str | None = None) -> str:
         return await self._replica.fingerprint(family)
 
     async def steps(self) -> int:
+        """Return how many steps the replica has taken since its start."""
         return await self._replica.steps()
 
     async def record_routing_stats(self) -> dict[str, Any]:
@@ -49,14 +55,18 @@ class _Deployed(Stoppable, Generic[R]):
 
 
 class DeployedStage(_Deployed["replica.StageReplica"]):
+    """The deployment class for one stage of one family."""
+
     def __init__(self, family: FamilyArgs, stage: str) -> None:
-        with without_gc():
+        with without_gc():  # the import is faster while the garbage collector is paused
             from deployments.replica.replica import StageReplica
 
         self._replica = StageReplica(family, stage)
 
 
 class DeployedSharedProcess(_Deployed["replica.SharedReplica"]):
+    """The deployment class for a process that runs several stages."""
+
     def __init__(self, args: SharedArgs) -> None:
         with without_gc():
             from deployments.replica.replica import SharedReplica
@@ -64,4 +74,5 @@ class DeployedSharedProcess(_Deployed["replica.SharedReplica"]):
         self._replica = SharedReplica(args)
 
     async def swaps(self) -> int:
+        """Return how often the GPU has changed from one model's weights to another's."""
         return await self._replica.swaps()

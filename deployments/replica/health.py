@@ -20,14 +20,16 @@ class State(Enum):
 
     SERVING = auto()  # the call runs
     UPDATING = auto()  # the call waits until the weights are swapped
-    BROKEN = auto()  # the call is refused, at no cost to its job, until Serve replaces the replica
+    BROKEN = auto()  # the call is refused, without costing its job an attempt, until Serve replaces the replica
 
 
 class Health:
     """Holds the state of the replica `name`. A broken replica stays broken.
 
-    `probes` are functions that return what is broken, or None. They run for each call and each step, so they must only read a value.
-    `check_for_hang` is called every `period` seconds while there is work, since Serve checks no replica that it updates.
+    `probes` are functions that return an error message, or None if all is well. They run for each call and each
+    step, so they must be as cheap as reading a value.
+    `check_for_hang` is called every `period` seconds while there is work. Serve's own health checks are not enough,
+    because they pause while Serve updates a replica.
     `refuse_work` is called once, in any thread, with the reason why the replica is broken.
     """
 
@@ -38,10 +40,10 @@ class Health:
         self._check_for_hang = check_for_hang
         self._refuse_work = refuse_work
         self._lock = threading.Lock()
-        self._reason: str | None = None
-        self._update: asyncio.Event | None = None  # set when the weight update ends
+        self._reason: str | None = None  # why the replica is broken
+        self._update: asyncio.Event | None = None  # exists during a weight update, and is set when the update ends
         self._answers = set[asyncio.Future[None]]()  # one for each call that is not answered yet
-        self._watched = 0
+        self._watched = 0  # the number of open `watching` blocks; the timer runs while there are any
         self._timer: asyncio.TimerHandle | None = None
 
     @property

@@ -21,9 +21,13 @@ log = logger(__name__)
 
 
 def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *, thread: StageThread, gpu: GPU) -> None:
-    """Load each stage with the weights that `config` names, so that the family's are not loaded first."""
+    """Load each stage in the compute thread.
+
+    If `config` names other weights, load those directly, instead of the family's first.
+    """
     config = config or StageConfig()
-    granted = thread.submit(torch.get_num_threads).result()  # Ray sets as many as the replica has CPUs
+    granted = thread.submit(torch.get_num_threads).result()  # Ray sets PyTorch's thread count to the replica's CPUs
+    # Loading may use more threads than that. The count is restored afterwards.
     thread.submit(_use_threads, max(granted, _configured_threads(config, gpu)))
     for stage in stages:
         with reporting_progress():
@@ -32,9 +36,10 @@ def load_stages(stages: Sequence[SwappableStage], config: StageConfig | None, *,
 
 
 def _configured_threads(config: StageConfig, gpu: GPU) -> int:
+    """Return the number of PyTorch threads that the config allows for loading."""
     if config.threads != "auto":
         return config.threads
-    # On a CPU the thread lowers its priority after loading, which threads that it has started before would not inherit.
+    # On a CPU, the compute thread lowers its priority after loading. Threads that it started before would not inherit that.
     return 1 if gpu.is_cpu else usable_cores()
 
 
@@ -44,6 +49,7 @@ def _use_threads(count: int) -> None:
 
 
 def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, gpu: GPU) -> None:
+    """Load one stage, and announce its start and its end. Raises DeviceMemoryError if the weights do not fit."""
     log.info("stage %s/%s is loading", stage.family.name, stage.name)
     shown_name = f"{stage.family.name}/{stage.name}"
     send_event(StageState(shown_name, is_ready=False))
@@ -51,7 +57,8 @@ def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, gp
     gpu.add(stage.place, lambda: stage.stage)
     # In the stage's own thread, since another would start a second OpenMP pool.
     loaded = thread.submit(gpu.load, stage.place, partial(stage.load, prepared, weights))
-    _ = prepared.fingerprint, stage.family.fingerprint  # now, or a first hashing would hold up the replica's health checks
+    # Compute and cache the fingerprints now. Hashing the files on first use would delay the replica's health checks.
+    _ = prepared.fingerprint, stage.family.fingerprint
     if is_out_of_memory(error := loaded.exception()):
         raise load_error(stage.family, stage.name) from error
     loaded.result()

@@ -10,14 +10,17 @@ from deployments.replica.weight_swap import SwappableStage
 
 
 class PresetPrompts:
-    """The embeds of preset prompts, by the fingerprint of the weights that made them."""
+    """Caches the embeds of preset prompts, keyed by the weights' fingerprint and the text encoder's call."""
 
     def __init__(self, stage: SwappableStage) -> None:
         self._stage = stage
         self._embeds: dict[tuple[str, EncodePrompt], Any] = {}
 
     def choose(self, prompts: Sequence[str]) -> list[EncodePrompt]:
-        """Cache only these prompts, each both without guidance and with the family's negative prompt. Return the calls still to run."""
+        """Make these the preset prompts: drop the embeds of all others, and return the calls that still have to be encoded.
+
+        Each prompt is encoded alone. If the family uses guidance, it is also encoded with the family's negative prompt.
+        """
         stage, family = self._stage, self._stage.family
         is_guided = family.sampling.guidance.scale != 1 and "negative_prompt" not in family.absent_fields
         negatives = (None, family.sampling.negative_prompt) if is_guided else (None,)
@@ -30,5 +33,5 @@ class PresetPrompts:
         self._embeds[self._stage.fingerprint, call] = self._stage.stage.run(call, NoProgress())
 
     def find(self, call: Call[Any], *, fingerprint: str | None = None) -> Any:
-        """Return the answer to a call by the weights of this fingerprint (default: the stage's), or None."""
+        """Return a call's cached embeds for the weights with this fingerprint (default: the current weights), or None."""
         return self._embeds.get((fingerprint or self._stage.fingerprint, call)) if isinstance(call, EncodePrompt) else None

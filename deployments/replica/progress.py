@@ -9,17 +9,20 @@ from aiprod_components.errors import CancelledError
 from aiprod_components.stages.base import Preview
 
 REPORT_SECONDS = 0.5  # min interval between two reports of one call
-REPORT_FRACTION, MAX_SECONDS = 0.1, 5.0  # an unwatched call reports after this fraction of its work so far, or these seconds at most
-MAX_MARKS = 8  # max spans of steps in a call's trace
+# A call that no client watches reports less often: each time its work has grown by REPORT_FRACTION, and at least
+# after every MAX_SECONDS of work.
+REPORT_FRACTION, MAX_SECONDS = 0.1, 5.0
+MAX_MARKS = 8  # a call's trace divides its steps into at most this many spans ("marks")
 
 
 class CallProgress:
     """Tracks the progress of one call.
 
-    `report` gets `done` and `total`. Reports are spaced by the seconds that the call has `worked`, so a waiting call sends few.
-    While the call `is_watched`, they come every REPORT_SECONDS, and `show` first gets the preview frames.
-    `count` is called after each step.
-    `marks` are spans of steps for the call's trace: each has its first and last step, the total number of steps, and the time.
+    `report(done=, total=)` sends a progress report. `count` is called after each step.
+    While a client watches the job (`is_watched`), a report is sent every REPORT_SECONDS, and `show` gets preview
+    frames before it.
+    Otherwise reports are spaced by `worked()`, the seconds that the call has computed, so a call that mostly waits sends few.
+    `marks` are the spans for the call's trace. Each is (first step, last step, total steps, end time).
     `batches` lists each sampler step's batch size, and `ranks` its number of ranks in a multi-GPU replica.
     """
 
@@ -52,11 +55,11 @@ class CallProgress:
             raise CancelledError(f"cancelled {when}")
 
     def go_on_after(self, done: int) -> None:
-        """Leave out the steps that an earlier try at the call has taken."""
+        """Record that the call resumes from a checkpoint after `done` steps, so that its trace begins at the next step."""
         self._first = done + 1
 
     def watch(self, preview: Preview, *, together: int = 1, ranks: int = 0) -> None:
-        """Note a sampler step, before `advance` reports it, so that the report counts the preview."""
+        """Record a sampler step with batch size `together`, and make a preview if one is due. Call it before `advance`."""
         self.batches.append(together)
         if ranks:
             self.ranks.append(ranks)

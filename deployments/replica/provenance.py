@@ -1,7 +1,7 @@
 """Sign a finished file with a C2PA manifest, a statement of what made it.
 
-The statement names the model that generated the file, and is void when the file is changed. No time authority is asked, so a signature is
-valid for as long as its certificate.
+The statement names the model that generated the file, and becomes invalid if the file is changed. No timestamp
+authority is used, so a signature is valid only as long as its certificate.
 """
 
 import io
@@ -22,8 +22,9 @@ from aiprod_components.errors import ConfigError
 from deployments.messages.orders import Publish
 from deployments.version import RELEASE
 
-GENERATOR = {"name": "AIPROD", "version": RELEASE}
+GENERATOR = {"name": "AIPROD", "version": RELEASE}  # how the manifest names the software that made the file
 TRAINED = "http://cv.iptc.org/newscodes/digitalsourcetype/trainedAlgorithmicMedia"  # IPTC's term for "made by a generative model"
+# Settings of the C2PA library: embed no thumbnail, and do not verify each file again after signing.
 SETTINGS = {"builder": {"thumbnail": {"enabled": False}}, "verify": {"verify_after_sign": False}}
 
 # The signature algorithm that C2PA prescribes for each elliptic curve.
@@ -36,11 +37,13 @@ class Signer:
     def __init__(self, certificate: Path, key: Path) -> None:
         self._certificate = certificate
         chain, secret = _read(certificate, "certificate"), _read(key, "key")
+        # Check that the chain is in order, and that the key belongs to its first certificate.
         algorithm = _check_pair(_check_chain(chain, certificate), _private(secret, key), at=f"provenance: {certificate} and {key}")
         try:
             signer = c2pa.Signer.from_info(c2pa.C2paSignerInfo(algorithm, chain, secret, None))
             self._context = c2pa.Context.from_dict(SETTINGS, signer=signer)
-            # C2PA checks a certificate when it signs: better now than with the first video.
+            # C2PA checks a certificate only when it signs. Sign a tiny image now, so that the first video does not
+            # find the error.
             self._signed(_small_image(), "image/png", Publish("", "test", "none", "none"))
         except c2pa.C2paError as error:
             raise ConfigError(

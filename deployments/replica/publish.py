@@ -8,17 +8,18 @@ from deployments.storage.artifacts import ArtifactStore, file_key
 
 
 def publish(video: Video, *, store: ArtifactStore, to: Publish) -> Published:
-    """Store a video and its images. The video is written last, so its presence means that all files are there."""
+    """Store a video and its images under `to.prefix`. The video is written last, so if it exists, all files exist."""
     data = video.data
     if to.provenance is not None:
         data = sign_video(data, video.media_type, to=to, by=to.provenance)
-    files = {**_images(video), "video": (video.media_type, data)}
+    files = {**_images(video), "video": (video.media_type, data)}  # by name: media type and content
     store.put_lasting({file_key(to.prefix, name): file for name, file in files.items()})
     sizes = {name: (kind, len(content)) for name, (kind, content) in files.items()}
     return Published(to.prefix, sizes, video.frames_digest, video.findings, video.quality)
 
 
 def _images(video: Video) -> dict[str, tuple[str, bytes]]:
+    """Return the media type and bytes of the thumbnail and the sprite sheet, by name. Audio has neither."""
     if video.media_type in AUDIO_TYPES.values():
         return {}
     thumbnail, sheet = video.thumbnails or thumbnail_and_sheet(video.data, video.media_type)

@@ -1,7 +1,10 @@
 """Start the ranks of a multi-GPU replica: the replica itself is rank 0, and each further placement group bundle gets an actor.
 
-`serve_config.yaml` says how many there are: `placement_group_bundles: [{CPU: 1, GPU: 1}, {CPU: 1, GPU: 1}]`, `placement_group_strategy:
-STRICT_PACK`, and `ray_actor_options: {num_cpus: 1, num_gpus: 1}` for the replica, which is in the first.
+`serve_config.yaml` sets the number of ranks. For two ranks, a deployment has:
+
+    placement_group_bundles: [{CPU: 1, GPU: 1}, {CPU: 1, GPU: 1}]
+    placement_group_strategy: STRICT_PACK
+    ray_actor_options: {num_cpus: 1, num_gpus: 1}  # the replica itself, which uses the first bundle
 """
 
 import os
@@ -26,7 +29,10 @@ from deployments.replica.gpu.device import granted_device
 
 
 def ranks_here() -> Ranks | None:
-    """Return one rank per bundle of this process's placement group, or None if it works alone. Raises ConfigError for several nodes."""
+    """Describe this replica's ranks, one for each bundle of its placement group. Return None if it has a single rank.
+
+    Raises ConfigError if the placement strategy could spread the ranks over several nodes.
+    """
     group = get_current_placement_group() if ray.is_initialized() else None
     if group is None or group.bundle_count == 1:
         return None
@@ -36,26 +42,27 @@ def ranks_here() -> Ranks | None:
 
 
 def _share(message: Message) -> Any:
-    """Put a message into the object store. Given to each actor as an argument, it would be copied there for each."""
+    """Put a message into the object store once, for all ranks. As a plain argument, it would be copied there for each actor."""
     return ray.put(message)
 
 
 class RankActor:
-    """Runs one rank other than 0."""
+    """The Ray actor that runs one rank other than 0. `factory` is the pickled function that builds its part of the stage."""
 
     def __init__(self, factory: bytes, setup: RankSetup) -> None:
-        device = granted_device()  # before the factory's imports, which may use the GPU
+        device = granted_device()  # before unpickling the factory, whose imports may initialize CUDA
         with reporting_progress():
             self._following = RankWorker(pickle.loads(factory), setup, device=device)
 
     def send(self, method: str, *arguments: Any) -> Any:
-        is_well = False
+        """Call a method of this rank's worker, and return its result. Any error ends the process."""
+        has_succeeded = False
         try:
-            with reporting_progress() if method == "add" else nullcontext():  # which loads weights
+            with reporting_progress() if method == "add" else nullcontext():  # `add` loads weights
                 answer = getattr(self._following, method)(*arguments)
-            is_well = True
+            has_succeeded = True
         finally:
-            if not is_well:  # an actor outlives its errors, and the other ranks would wait for it
+            if not has_succeeded:  # the actor would survive the error, and the other ranks would wait for it for ever
                 traceback.print_exc()
                 os._exit(1)
         return answer
@@ -66,7 +73,7 @@ class RankActor:
 
 
 class RankHold:
-    """Rank 0's handle to an actor, which ends with the replica that owns it."""
+    """Starts the actor of one rank, and is rank 0's handle to it. Ray ends the actor when the replica ends."""
 
     def __init__(self, group: PlacementGroup, factory: Factory, setup: RankSetup) -> None:
         share = group.bundle_specs[setup.rank]

@@ -55,6 +55,8 @@ log = logger(__name__)
 
 @dataclass
 class _Count:
+    """Counts the steps that a replica has taken."""
+
     total: int = 0
 
     def add(self) -> None:
@@ -62,23 +64,28 @@ class _Count:
 
 
 class Replica:
-    """Runs stages on one device, in one compute thread. Loads their weights before it reports ready."""
+    """Runs stages on one device, in one compute thread. Loads their weights before it reports ready.
 
-    _config: type[StageConfig] = StageConfig
+    `name` is the deployment's name, and `stages` lists the (family, stage name) pairs to load.
+    """
+
+    _config: type[StageConfig] = StageConfig  # the schema of the deployment's `user_config`
 
     def __init__(self, name: str, stages: Sequence[tuple[Family, str]], cluster: Cluster = RAY) -> None:
-        start()
+        start()  # sets up this process's telemetry
         self._cluster = cluster
         self._name, self._replica = name, replica_id()
-        device, ranks = granted_device(), ranks_here()
+        device, ranks = granted_device(), ranks_here()  # `ranks` is None unless the replica spans several GPUs
         count = 1 if ranks is None else ranks.count
-        ram_fraction = min(count * granted_ram_fraction(device), 1.0)  # no other rank moves weights
+        # Only rank 0 offloads weights to RAM, so it may use the part of the RAM that goes with all ranks' GPUs.
+        ram_fraction = min(count * granted_ram_fraction(device), 1.0)
         self._gpu = GPU(device, has_neighbours=has_neighbours(), ram_fraction=ram_fraction)
         self._thread = StageThread(name, self._gpu, ranks=count)
         self._gpus = 0 if device.type == "cpu" else count
+        # The default max batch size. Only a replica on exactly one GPU batches by default.
         self._usual_batch = self._thread.sizes.max_size = MAX_TOGETHER if self._gpus == 1 else 1
         if not self._gpus:
-            keep_freed_memory()
+            keep_freed_memory()  # on a CPU, have malloc reuse freed memory instead of returning it to the OS
         vae_budget = partial(granted_vae_memory, process=stages, device=device, ranks=count)
         self._stages = [
             SwappableStage(family, stage, device=device, ranks=own, vae_budget=vae_budget(family, stage))
@@ -87,21 +94,24 @@ class Replica:
         self._presets = {stage: PresetPrompts(stage) for stage in self._stages}
         configured = _read_user_config(self._config)
         load_stages(self._stages, configured, thread=self._thread, gpu=self._gpu)
-        # Only after loading, which at a low CPU priority would time out on a busy machine.
+        # Lower the CPU priority of early stages. Do so only after loading, which could otherwise time out on a busy machine.
         if not self._gpus and configured is not None and configured.threads == "auto":
             self._thread.submit(yield_to_later_stages, [stage.name for stage in self._stages])
         self._steps = _Count()
         self._resources = Resources(self._replica, self._gpus, self._thread, cluster.peer(DISPATCHER), self._presets, self._steps.add)
         self._health = self._thread.health
+        # A stage that has failed breaks the replica.
         self._health.probes += [partial(getattr, stage, "failure") for stage in self._stages]
-        self._isolation = Isolation()
+        self._isolation = Isolation()  # gives the replica to a single job that may have crashed one before
         self._calls: set[CallRun] = set()
-        self._last_loras = frozenset[str]()
+        self._last_loras = frozenset[str]()  # of the latest call that had any, for the router
+        # The stages that only wait for a remote server.
         self._waiting_stages = {stage for stage in self._stages if isinstance(stage.stage, NotedStage)}
-        self._is_configured = configured is None  # then Serve does not call `reconfigure` before the replica serves
+        self._is_configured = configured is None  # without a `user_config`, Serve does not call `reconfigure` at the start
         self._publish_weights(None if configured is None else configured.weights)
 
     def _ranks_by_stage(self, stages: Sequence[tuple[Family, str]], ranks: Ranks | None) -> list[Ranks | None]:
+        """Return the ranks that each stage runs on. None: the stage runs in this process alone."""
         return [ranks] * len(stages)
 
     def _find(self, family: str | None, name: str | None = None) -> SwappableStage:

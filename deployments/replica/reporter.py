@@ -1,7 +1,9 @@
 """Report a step's progress to the job's dispatcher, without waiting. The dispatcher's response can cancel the step.
 
-A report costs as much as a call, so a short step sends none. Its final report travels with its result instead, until QUIET_SECONDS of
-work have accumulated or a later step reports. The dispatcher sees by itself that a call has ended.
+A report costs as much as a call to a stage, so a short step sends none. Its final report travels with its result to
+the next stage instead. Such unsent reports are sent once they cover QUIET_SECONDS of work, or when a later step
+reports.
+The dispatcher does not need a report to see that a call has ended.
 """
 
 import asyncio
@@ -27,13 +29,14 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 ANSWER_SECONDS = 10.0  # timeout for the dispatcher to accept a report
-QUIET_SECONDS = 0.5
+QUIET_SECONDS = 0.5  # a step that takes less than this sends no report of its own
 
 
 class JobReporter:
-    """Reports one step of one job, and has its `progress`. It sends from the event loop in which it was made.
+    """Reports one step of one job. The stage updates `progress`, and reports are sent from the event loop that
+    created this object.
 
-    `write` creates a file and stores it under a key, in the background. `count` is called after each sampler step.
+    `write(store_url, key, make_content)` stores a preview in the background. `count` is called after each sampler step.
     """
 
     def __init__(
@@ -50,23 +53,30 @@ class JobReporter:
         self._loop = asyncio.get_running_loop()
         self.progress = CallProgress(self._send_progress, show=self._show, count=count, is_watched=job.is_watched)
         self.began_at = time.monotonic()
-        self._previews, self._is_quiet = 0, True
+        self._previews, self._is_quiet = 0, True  # `_is_quiet`: the step has neither reported nor ended yet
         self._preview: Future[None] | None = None  # the pending write of the latest preview
         self._unsent: list[Report] = []
         self._sending: set[asyncio.Task[None]] = set()
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.TimerHandle | None = None  # sends the report that the step has begun
 
     def carry(self, reports: Iterable[Report]) -> None:
-        """Take on the unsent reports of earlier steps."""
+        """Take over the unsent reports of earlier steps, to send or forward them with this step's report."""
         self._unsent += reports
 
     def begin(self) -> None:
-        """Say that the step has begun, if it still runs after QUIET_SECONDS. Call it from any thread."""
+        """Report that the step has begun, if it still runs after QUIET_SECONDS; at once if a client watches.
+
+        Any thread may call it.
+        """
         self.began_at = time.monotonic()
         self._loop.call_soon_threadsafe(self._set_timer)
 
     async def announce(self, *, is_to_blame: bool = False, has_left: bool = False) -> None:
-        """Say now that the step has begun, has broken its replica or has left it. Wait until the dispatcher knows."""
+        """Send a report now, and wait until the dispatcher has it.
+
+        Without flags it says that the step has begun. `is_to_blame` says that the step has broken its replica, and
+        `has_left` that the step has ended without doing so.
+        """
         await self._deliver([self._report(is_to_blame=is_to_blame, has_left=has_left)])
 
     def _set_timer(self) -> None:

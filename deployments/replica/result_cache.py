@@ -1,6 +1,6 @@
 """Write a replica's results to the result cache in the artifact store, and read those of earlier steps.
 
-`deployments/results/index.py` indexes them.
+`deployments/results/index.py` indexes them. A result's `location` is its key in the store.
 """
 
 import threading
@@ -24,17 +24,21 @@ log = logger(__name__)
 # Delay before a large result is written. Writing takes two cores and memory bandwidth while the same bytes travel to the next stage:
 # without the delay, a 13 MB file made that transfer take 50% longer.
 HAND_OVER_SECONDS = 0.025
-FILE_SECONDS, BYTES_A_SECOND = 0.002, 1e9  # estimated cost of writing, indexing and later removing a result
-WRITERS = 4  # threads that write results: a bucket takes tens of milliseconds for each
-MAX_UNWRITTEN_BYTES = 500_000_000  # total size of the results that may wait for a slow store
+# Storing a result is estimated to cost FILE_SECONDS (to create, index and later remove a file), plus its size / BYTES_A_SECOND.
+FILE_SECONDS, BYTES_A_SECOND = 0.002, 1e9
+WRITERS = 4  # threads that write results; a write to a cloud bucket takes tens of milliseconds
+MAX_UNWRITTEN_BYTES = 500_000_000  # if more than this waits for a slow store, new results are not stored
 MEMORY_BYTES = 128_000_000  # size of the cache in RAM (`ResultMemory`)
-ENTRY_BYTES = 2_000  # its overhead per entry: the key, the envelope and Python's own objects
+ENTRY_BYTES = 2_000  # overhead of each entry of that cache: the key, the envelope and Python's own objects
 
-Content = Callable[[], bytes | memoryview]  # makes a file, in the thread that writes it
+Content = Callable[[], bytes | memoryview]  # returns a file's content; it is called in the thread that writes the file
 
 
 def is_worth_keeping(sealed: Sealed, *, seconds: float, is_needed: bool = False) -> bool:
-    """Return whether to store a result: it must be storable, and either `is_needed` later or slower to compute than to store."""
+    """Return whether to store a result that took `seconds` to compute.
+
+    Its type must be storable. And it must either be needed later (`is_needed`), or take longer to compute than to store.
+    """
     return sealed.kind.__name__ in KINDS and (is_needed or seconds > FILE_SECONDS + sealed.nbytes / BYTES_A_SECOND)
 
 
@@ -44,18 +48,21 @@ class ResultCache:
     def __init__(self) -> None:
         self._memory, self._stores = ResultMemory(), dict[str, ArtifactStore]()
         self._results = plain_threads("step-cache", WRITERS)
-        self._writer = plain_threads("previews-and-states", 1)  # in order: each replaces the one before
-        self._newest: dict[tuple[str, str], Content] = {}  # what waits for that writer, by store and key
+        # Writes previews and sampler checkpoints. It is a single thread, because each file must replace the
+        # previous one in order.
+        self._writer = plain_threads("previews-and-states", 1)
+        self._newest: dict[tuple[str, str], Content] = {}  # the latest content that waits for `_writer`, by store URL and key
         self._unwritten_bytes = 0
         self._lock = threading.Lock()
 
     def store(self, url: str) -> ArtifactStore:
+        """Return the artifact store at this URL, which is opened only once."""
         if url not in self._stores:
             self._stores[url] = ArtifactStore(url)
         return self._stores[url]
 
     def fetch(self, source: Sealed | CachedStep, job: ForJob | None) -> Sealed:
-        """Return an input, from the cache if it was finished before. Raises MissingArtifactError when it is not there any more."""
+        """Return a call's input. A `CachedStep` is read from RAM or from the store; raises MissingArtifactError if it is gone."""
         if isinstance(source, Sealed):
             return source
         assert job is not None, "only a job's steps are kept"

@@ -15,16 +15,19 @@ SECONDS = 10.0  # seconds of work between checkpoints, and so the most that a cr
 
 
 class SamplerCheckpoint:
-    """Reads and writes one call's checkpoint. It is stored beside the call's result, and has the same owners."""
+    """Reads and writes one call's checkpoint. It is stored beside the call's result, and belongs to the same jobs."""
 
     def __init__(self, job: ForJob, cache: ResultCache) -> None:
         self._artifacts, self._key, self._cache = job.artifacts, state_key(job.scope, job.identity), cache
-        self._is_there = job.is_repeated
-        self._draft, self._written_at = job.draft, 0.0
-        self.found: TensorTree | None = None
+        self._is_there = job.is_repeated  # whether the store may have a checkpoint
+        self._draft, self._written_at = job.draft, 0.0  # `_written_at`: the call's seconds of work at its last checkpoint
+        self.found: TensorTree | None = None  # the state to resume from, after `find`
 
     def find(self) -> None:
-        """Look for an earlier attempt's checkpoint, or else that of the draft which the job finishes. Without either, start over."""
+        """Read the state to resume from into `found`.
+
+        That is an earlier try's checkpoint. Without one, a job that finishes a draft resumes from the draft's saved state.
+        """
         if self._is_there:
             with suppress(MissingArtifactError, UnavailableError):
                 self.found = self._read(self._key)
@@ -36,7 +39,7 @@ class SamplerCheckpoint:
         return self._cache.read(self._artifacts, key).open()
 
     def keep_for_draft(self, paused: TensorTree | None) -> None:
-        """Write the state in which a draft ends, and wait for it."""
+        """Store the sampler state at which a draft stopped, so that a later job can finish it. Block until it is written."""
         if self._draft.paused is not None and paused is not None:
             self._cache.store(self._artifacts).put(self._draft.paused, to_bytes(Sealed.of(paused, receipts=())))
 
@@ -45,13 +48,17 @@ class SamplerCheckpoint:
         return seconds - self._written_at >= SECONDS
 
     def write(self, state: TensorTree | None, *, seconds: float) -> None:
+        """Write a checkpoint in the background, after `seconds` of work on the call."""
         self._written_at = seconds
         if state is not None:
             self._is_there = True
             self._cache.put_later(self._artifacts, self._key, lambda: to_bytes(Sealed.of(state, receipts=())))
 
     def remove(self, *, after: Future[int] | None = None) -> None:
-        """Remove a finished call's checkpoint, `after` its result is written: until then a retry needs the checkpoint."""
+        """Remove a finished call's checkpoint.
+
+        If `after` is the pending write of its result, wait for that: a retry needs one of them.
+        """
         if after is not None:
             after.add_done_callback(lambda written: self.remove())
         elif self._is_there:

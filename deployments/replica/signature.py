@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def check_provenance(args: ProvenanceArgs) -> None:
-    """Raises ConfigError when these files cannot sign, or the library is not installed."""
+    """Check that the configured certificate and key can sign. Raises ConfigError if not, or if the library is not installed."""
     try:
         _signer(args.certificate, args.key)
     except ImportError as error:
@@ -22,6 +22,10 @@ def check_provenance(args: ProvenanceArgs) -> None:
 
 
 def sign_video(data: bytes, media_type: str, *, to: Publish, by: ProvenanceArgs) -> bytes:
+    """Return the file with a signed C2PA manifest.
+
+    `to` has the facts for the manifest, and `by` names the certificate and key.
+    """
     return _signer(by.certificate, by.key).sign(data, media_type, to)
 
 

@@ -19,9 +19,10 @@ from aiprod_components.warm_up import warm_up
 
 
 class SwappableStage:
-    """A stage whose weights can be replaced.
+    """Holds a stage whose weights can be replaced. `stage` is the loaded stage, or None before `load`.
 
     `weights` is the folder with the stage's own weights, or None if it uses its family's.
+    `ranks` are the processes of a multi-GPU replica. `vae_budget` is the GPU memory that a VAE may use for its tiles.
     """
 
     def __init__(
@@ -30,15 +31,15 @@ class SwappableStage:
         self.family, self.name, self.place = family, name, f"{family.name}.{name}"
         self._device, self._ranks = device, ranks
         self._vae_budget = vae_budget
-        self._served = family
+        self._served = family  # the family with this stage's current weights in place of its own
         self.weights: str | None = None
         self.stage: Any = None
         self._failure: str | None = None
-        self._shared: SharedStage | None = None
+        self._shared: SharedStage | None = None  # the same object as `stage`, if it is a stage that can span several ranks
 
     @property
     def failure(self) -> str | None:
-        """Why the stage is lost, or None."""
+        """Why the stage can no longer serve, or None."""
         shared = self._shared
         return self._failure or (None if shared is None else shared.failure)
 
@@ -47,19 +48,25 @@ class SwappableStage:
         return self._served.fingerprint
 
     def prepare(self, weights: str | None) -> Family:
-        """Check a folder of weights, and return the family with them in this stage. Call it in any thread. Raises CheckpointError."""
+        """Check a folder of weights, and return a copy of the family in which this stage uses them.
+
+        With None, the stage uses the family's own weights. Any thread may call this. Raises CheckpointError.
+        """
         family = self.family
-        if family.seen_files.find_changed():
+        if family.seen_files.find_changed():  # the family's files have changed on disk
             family = replace(family)  # a fresh copy, without the cached fingerprint
             if self.stage is None:
                 self.family = family
         if weights is not None:
             family = with_weights(family, self.name, fetch_stage_weights(family, self.name, weights))
-        _ = family.seen_files  # before they are hashed or loaded
+        _ = family.seen_files  # record the files' state before they are hashed or loaded, to detect later changes
         return family
 
     def load(self, family: Family, weights: str | None) -> None:
-        """Load prepared weights. Call it in the stage's thread. When it raises, the old stage is back, or `failure` is set."""
+        """Load the family that `prepare` returned. Call it in the compute thread.
+
+        If it raises, either the old stage serves again, or `failure` is set.
+        """
         if self.stage is None or self._fits_twice():
             self._take(self._make(family))
         else:

@@ -1,7 +1,7 @@
 """Limit how many calls of batch jobs are sent to a stage, so that its replicas have free slots for interactive calls.
 
-A replica prioritizes only the calls that it has accepted. The rest wait in Serve's router, first come, first served.
-So batch calls wait here instead, ordered by the scheduling policy.
+A replica prioritizes only the calls that it has accepted. Further calls wait in Serve's router, first come, first served.
+So batch calls wait here instead, ordered by the scheduling policy. A `place` is a stage's full name, FAMILY.STAGE.
 """
 
 import asyncio
@@ -15,9 +15,11 @@ POLL_SECONDS = 1.0  # interval between checks for new replicas
 
 
 class BatchGates:
-    """Holds one gate (a fair semaphore) for each FAMILY.STAGE. `size_of` returns how many calls may pass it now.
+    """Holds one gate (a fair semaphore) for each stage.
 
-    Stages for which `host_of` names the same shared process have the same replicas, and one gate.
+    `size_of(place)` returns how many batch calls the stage may have at once.
+    `host_of(place)` returns the application of the shared process that runs the stage, or None if the stage has its own.
+    The stages of one shared process have the same replicas, so they share one gate.
     """
 
     def __init__(

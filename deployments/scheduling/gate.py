@@ -13,24 +13,26 @@ from deployments.scheduling.state import Device, History
 
 @dataclass(frozen=True, eq=False)
 class _Waiter:
+    """A task that waits at the gate. It implements `state.Waiting`, so that the policy can rank it like a call."""
+
     priority: JobPriority
-    since: float
-    expected: float
-    size: int
+    since: float  # time of arrival, by the monotonic clock
+    expected: float  # the task's cost, which the policy takes for seconds of work
+    size: int  # how much of the gate's size the task occupies
     admitted: asyncio.Event = field(default_factory=asyncio.Event)
-    job: Hashable = field(default_factory=object)
-    place: str = ""
+    job: Hashable = field(default_factory=object)  # unique, so each task counts as a job of its own
+    place: str = ""  # the policy's name for a stage; unused at a gate
 
 
 class Gate:
-    """A semaphore for tasks of one event loop, whose sizes add up to at most `size`. Tenants share it by cost and weight.
+    """A weighted semaphore for one event loop: the sizes of the admitted tasks add up to at most `size`.
 
-    A task that is larger than the gate passes alone.
+    Tenants share the gate by the cost of their tasks and by their weight. A task that is larger than the gate passes alone.
     """
 
     def __init__(self, size: int) -> None:
         self._size = size
-        self._inside = 0
+        self._inside = 0  # total size of the admitted tasks
         self._waiters = list[_Waiter]()
         self._history = History()
 

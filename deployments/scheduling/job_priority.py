@@ -15,7 +15,8 @@ class JobClass(IntEnum):
 class JobPriority:
     """Holds a job's tenant, that tenant's fair-share weight, and the job's class.
 
-    Priority is a head start: among its tenant's jobs, the job counts as having waited `head_start` seconds longer.
+    The request's priority becomes `head_start`: among its tenant's jobs, the job counts as having waited that many
+    seconds longer.
     """
 
     tenant: str = ""

@@ -3,10 +3,13 @@
 Each rule chooses among the calls that the previous rule has left:
 
 1. Class. Batch calls run only while no interactive call waits.
-2. Loaded weights. While some call needs a weight swap, one model family keeps the GPU for a round of jobs.
-3. Tenant. The tenant with the least GPU time, relative to its weight, goes first.
+2. Loaded weights. While some call needs a weight swap, one model family keeps the GPU for a limited number of jobs (a "round").
+3. Tenant. The tenant with the least GPU time, relative to its weight, goes first. A tenant's "lead" is how much more
+   of that time it has had than the least served tenant.
 4. Urgency, within that tenant: the time waited, plus the priority's head start, divided by the work left.
-On a GPU that several stages share, these figures are the job's; elsewhere the call's.
+   On a GPU that several stages share, urgency is computed for the whole job; elsewhere for the single call.
+
+A call's `place` is its stage, as FAMILY.STAGE. `state.py` defines the inputs.
 
 All functions are pure. A caller calls `choose`, does one piece of work, and records it with `charge`.
 Where a replica has several ranks, `ranks.py` divides them among the calls in this order.
@@ -20,10 +23,10 @@ from typing import TypeVar
 from aiprod_components.stage_table import SAMPLING
 from deployments.scheduling.state import Account, Device, History, Round, Served, Waiting, WholeJob
 
-SLICE_SECONDS = 0.5  # a tenant is preempted only when this far ahead: a switch moves sampler states and changes LoRAs
+SLICE_SECONDS = 0.5  # a running job is preempted only when its tenant leads by this much: a switch moves states and LoRAs
 LINGER_SECONDS = 1.0  # how long a shared GPU idles for a job's next call, which is on its way
-TIMEOUT_SECONDS = 30.0
-UNFAIR_SWAPS = 10  # throughput beats fairness for this many swap durations, so weight swaps take about 10% of the time at most
+TIMEOUT_SECONDS = 30.0  # min time for which throughput may go before fairness
+UNFAIR_SWAPS = 10  # that time is also at least this many weight swaps long, so swaps take about 10% of the time at most
 
 W = TypeVar("W", bound=Waiting)
 
@@ -35,25 +38,27 @@ def choose(
     *,
     now: float,
 ) -> tuple[list[W], History]:
-    """Return the call that goes next, then those that may share its step; and the new history.
+    """Return a list of calls, and the new history. The first call goes next; the others may be batched with it.
 
     The list is empty while the device should wait for a call that is on its way.
     """
     first_class = min(call.priority.job_class for call in calls)
     calls = [call for call in calls if call.priority.job_class == first_class]
-    after = level_leads(calls, history)
+    new_history = level_leads(calls, history)
     if any(call.place in device.unloaded for call in calls):
-        calls, after = _choose_in_round(calls, after, device, now=now)
-        changes_family = after.round.family != history.round.family
+        calls, new_history = _choose_in_round(calls, new_history, device, now=now)
+        changes_family = new_history.round.family != history.round.family
     else:
-        calls = _rank_on(device, calls, after, now=now)
-        after = replace(after, round=Round(family_of(calls[0].place)))
+        calls = _rank_on(device, calls, new_history, now=now)
+        new_history = replace(new_history, round=Round(family_of(calls[0].place)))
         changes_family = False
     first, *others = calls
+    # A shared GPU idles briefly for the last job's next call, before it turns to a batch job or to another family.
     if device.is_shared and _lingers(first, history.last, device, changes_family=changes_family, now=now):
         return [], history
-    sharing = [call for call in others if _lead_over(call, first, after) <= _timeout(device)]
-    return [first, *sharing], after
+    # A call may not join the batch if its tenant is too far ahead of the first call's tenant.
+    sharing = [call for call in others if _lead_over(call, first, new_history) <= _timeout(device)]
+    return [first, *sharing], new_history
 
 
 def rank(calls: Sequence[W], history: History, *, now: float) -> list[W]:
@@ -124,7 +129,7 @@ def _sort_by_account(calls: list[W], history: History) -> list[W]:
 def level_leads(calls: Sequence[Waiting], history: History) -> History:
     """Measure the leads in the calls' class from the least served tenant that waits.
 
-    So a tenant saves nothing up while it is away, and owes nothing for having used an idle device.
+    So a tenant saves up no credit while it has no calls, and owes nothing for having used an idle device.
     """
     minimum = min(_lead_of(call, history) for call in calls)
     leads = dict[Account, float]()

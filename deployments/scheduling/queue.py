@@ -1,14 +1,15 @@
 """Choose which queued jobs a dispatcher claims for its free slots.
 
 The order is: class, then tenant by weight, then priority within the tenant.
-In each class, tenants take turns by start-time fair queueing (Goyal, Vin and Cheng, 1997):
+In each class, tenants take turns by start-time fair queueing (Goyal, Vin and Cheng, 1997). It keeps a virtual
+clock, which counts cost divided by weight instead of seconds. A "tag" is a time on that clock:
 
-    virtual time  the start tag of the job that was claimed last
-    start tag     the virtual time, or the tenant's finish tag if that is later; the least goes next
-    finish tag    the start tag of the tenant's last job + its cost / the tenant's weight
+    start tag     when a tenant's next job would start: the later of the virtual time and the tenant's finish tag
+    finish tag    when a tenant's last claimed job ends: that job's start tag + its cost / the tenant's weight
+    virtual time  the clock's current value: the start tag of the job that was claimed last
 
-A new tenant is served next, and an idle tenant saves up no credit. A job is charged when it is claimed, so no tag changes when a waiting
-job is cancelled.
+The tenant with the smallest start tag goes next. So a new tenant is served next, and an idle tenant saves up no credit.
+A job is charged when it is claimed, so no tag changes when a waiting job is cancelled.
 """
 
 from collections import Counter
@@ -25,24 +26,24 @@ class Candidate(NamedTuple):
     """Describes a job that could run now. A tenant's candidates sort in the order in which they are claimed."""
 
     deadline: float  # its batch's deadline; 0 without a batch
-    rank: float  # its creation time, less the head start of its priority
+    rank: float  # sort key: its creation time, minus the head start of its priority
     created_at: float
     family: str
-    cost: float  # 0 if an earlier attempt was charged
+    cost: float  # estimated work to charge to its tenant; 0 if an earlier attempt was charged
 
 
 class Account(NamedTuple):
-    """Describes a tenant within one job class. Its limit of running jobs allows `may_start` more."""
+    """Describes a tenant's state in the fair queue of one job class."""
 
     tenant: str
     weight: float
     finish_tag: float
-    may_start: int
+    may_start: int  # how many more jobs the tenant's limit of running jobs allows
 
 
 @dataclass(frozen=True)
 class ClassQueue:
-    """The front of one class's queue. `length` also counts jobs that cannot run now."""
+    """Describes the queue of one job class, with each tenant's first jobs. `length` also counts jobs that cannot run now."""
 
     length: int
     virtual_time: float
@@ -52,7 +53,10 @@ class ClassQueue:
 
 @dataclass(frozen=True)
 class TenantTurn:
-    """Describes a tenant's turn in fair queueing: its next job for each entry of `families`."""
+    """Describes the jobs that one tenant may claim now.
+
+    Each entry of `families` stands for the tenant's next job of that family.
+    """
 
     tenant: str
     weight: float
@@ -60,7 +64,7 @@ class TenantTurn:
     start_tag: float
     families: tuple[str, ...] = ()
     cost: float = 0.0  # total for these jobs, unless another dispatcher claims some of them first
-    virtual_time: float = 0.0  # once these jobs are claimed
+    virtual_time: float = 0.0  # the queue's virtual time once these jobs are claimed
 
 
 def choose_turns(queues: Mapping[JobClass, ClassQueue], slots: Slots, *, max_jobs: int) -> list[TenantTurn]:

@@ -1,12 +1,13 @@
 """Assign the ranks (GPUs) of a multi-GPU replica to its calls, one sampler step at a time.
 
-The calls of the most urgent job class divide all ranks among them, so a lone call gets the whole group.
-The tenant with the fewest ranks for its weight gets the next ones, and uses them in this order:
+A call runs on a subgroup, which is a range of the replica's ranks. The calls of the most urgent job class divide
+all ranks among them, so a lone call gets the whole group.
+Ranks are handed out repeatedly, each time to the tenant that has the fewest for its weight. The tenant uses them in this order:
 
-1. Its calls with a deadline, the earliest first, each get the fewest ranks that meet it.
-   Those that cannot meet theirs any more follow, and ask for the whole group.
-2. Its other calls each get their fewest ranks, by urgency.
-3. Its call with the fewest ranks moves to the next larger subgroup.
+1. Calls with a deadline, the earliest first: each gets the fewest ranks that meet its deadline.
+   Calls that can no longer meet their deadline come after these, and ask for the whole group.
+2. Calls without a deadline, by urgency: each gets its `min_ranks`.
+3. The call with the fewest ranks moves to the next larger subgroup.
 
 All functions are pure. A caller asks `assign_ranks` whenever a step ends or a call arrives,
 starts the steps that it returns, and records each with `policy.charge`.
@@ -21,15 +22,17 @@ from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes, 
 from deployments.scheduling.policy import level_leads, rank
 from deployments.scheduling.state import History, Waiting
 
-PACE = 0.8  # plan with this fraction of the time until a deadline: more ranks are less efficient, and moves take time
+# Aim to finish in this fraction of the time until a deadline: more ranks are less efficient, and changing ranks
+# takes time.
+PACE = 0.8
 
 
 class RankedCall(Waiting, Protocol):
-    """Describes a call in a multi-GPU replica. Its `expected` seconds assume the whole group."""
+    """Describes a call in a multi-GPU replica. The inherited `expected` is its seconds of work left, if it had all ranks."""
 
     @property
     def due(self) -> float:
-        """When it must end for its job to meet a deadline; infinite without one."""
+        """The time by which the call must end for its job to meet the deadline; infinite without a deadline."""
         ...
 
     @property

@@ -9,24 +9,21 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Demand:
-    """Describes what a call needs: a stage (FAMILY.STAGE), its LoRAs, and its estimated work (`cost`)."""
+    """Describes what a call needs of a replica."""
 
-    place: str = ""
-    loras: frozenset[str] = frozenset()
-    cost: float = 1.0
+    place: str = ""  # the stage, as FAMILY.STAGE
+    loras: frozenset[str] = frozenset()  # by name
+    cost: float = 1.0  # the call's estimated work (`call_cost`)
 
 
 @dataclass(frozen=True)
 class Load:
-    """A replica's accepted `calls`, and the `work` that they have left.
+    """Describes how busy a replica is, and what it has loaded."""
 
-    `loras` are those that it has applied last, and `unloaded` the stages whose weights are not on its GPU, as FAMILY.STAGE.
-    """
-
-    calls: int = 0
-    work: float = 0.0
-    loras: frozenset[str] = frozenset()
-    unloaded: frozenset[str] = frozenset()
+    calls: int = 0  # the calls that it has accepted and not finished
+    work: float = 0.0  # the remaining cost of these calls
+    loras: frozenset[str] = frozenset()  # the LoRAs that it applied last
+    unloaded: frozenset[str] = frozenset()  # the stages whose weights are not on its GPU, as FAMILY.STAGE
 
     @classmethod
     def from_stats(cls, stats: Mapping[str, Any]) -> "Load":
@@ -39,14 +36,17 @@ class Load:
         return {"calls": self.calls, "work": self.work, "loras": sorted(self.loras), "unloaded": sorted(self.unloaded)}
 
     def with_calls(self, calls: int, *, cost: float) -> "Load":
-        """Correct the number of calls. A new call is assumed to have this `cost`, and a finished one the mean cost."""
+        """Return the load for another number of calls.
+
+        Each added call is assumed to have `cost`, each removed call the mean cost.
+        """
         if calls >= self.calls:
             return replace(self, calls=calls, work=self.work + (calls - self.calls) * cost)
         return replace(self, calls=calls, work=self.work * calls / self.calls)
 
 
 def routing_key(load: Load, demand: Demand) -> tuple[bool, float, bool, int, int]:
-    """Return a key by which the best replica for a call is the least: an idle one, then by work, then by what it has loaded."""
+    """Return a sort key that puts the best replica first: idle, then least work, then with the call's weights and LoRAs loaded."""
     return load.calls > 0, load.work, demand.place in load.unloaded, len(demand.loras - load.loras), load.calls
 
 

@@ -6,13 +6,13 @@ from typing import Protocol
 
 from deployments.scheduling.job_priority import JobClass, JobPriority
 
-JOBS_PER_ROUND = 8
+JOBS_PER_ROUND = 8  # default for how many jobs of one family may use a shared GPU before a waiting family gets it
 
-Account = tuple[JobClass, str]  # a tenant's work in one class
+Account = tuple[JobClass, str]  # a job class and a tenant; GPU time is counted separately for each such pair
 
 
 class Waiting(Protocol):
-    """A call that waits to begin, or for its next sampler step."""
+    """Describes a call that waits to begin, or waits for its next sampler step."""
 
     @property
     def priority(self) -> JobPriority: ...
@@ -22,7 +22,7 @@ class Waiting(Protocol):
 
     @property
     def place(self) -> str:
-        """The call's FAMILY.STAGE."""
+        """The stage that the call is for, as FAMILY.STAGE."""
         ...
 
     @property
@@ -38,10 +38,10 @@ class Waiting(Protocol):
 
 @dataclass(frozen=True)
 class WholeJob:
-    """Holds a job's start time, and the estimated seconds of work left in all its calls."""
+    """Describes a job across all its calls."""
 
-    since: float
-    expected: float
+    since: float  # when its current attempt began
+    expected: float  # estimated seconds of work left in all its calls
 
 
 @dataclass(frozen=True)
@@ -51,7 +51,7 @@ class Device:
     is_shared     it serves several stages, so a job's next call comes here too
     unloaded      the stages that cannot compute until weights are moved
     moved_at      when weights were last moved
-    move_seconds  how long that exchange took
+    move_seconds  how long that move took
     preparing     the jobs that have a call which the host is preparing
     jobs          the jobs that are ranked as a whole, instead of call by call
     """
@@ -86,8 +86,8 @@ class Served:
 class History:
     """What the policy remembers between two choices.
 
-    leads      seconds of work, over its weight, that an account is ahead of the least served one
-    worked_at  when each place last computed
+    leads      each account's seconds of work divided by its weight, minus those of the least served account
+    worked_at  when each stage (FAMILY.STAGE) last computed
     """
 
     leads: Mapping[Account, float] = field(default_factory=dict[Account, float])

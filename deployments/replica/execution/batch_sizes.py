@@ -1,18 +1,24 @@
-"""Choose how many requests to batch into one sampler step, by measuring which batch size raises throughput."""
+"""Choose how many requests to batch into one sampler step, by measuring which batch size raises throughput.
+
+Steps are timed separately for each `kind`: a hashable key that is equal for steps that should take equally long.
+"""
 
 import time
 from collections import Counter, deque
 from collections.abc import Hashable
 
 GAIN = 1.1  # a larger batch must raise throughput by at least this factor
-MAX_KINDS = 1000
+MAX_KINDS = 1000  # the recorded timings are cleared when there are this many kinds, to bound their memory
 SAMPLES = 4  # timed steps per size; the fastest counts, since the others may have shared the CPU or GPU
 AGAIN = 16  # retry a size that brought no gain once in this many steps
 LIMIT_SECONDS = 300.0  # how long a memory limit on the size lasts: another stage on the GPU may have needed the memory briefly
 
 
 class StepTimes:
-    """Records the durations of the latest steps of each kind, except the first, which also loads or compiles kernels."""
+    """Records the durations of the latest steps of each kind.
+
+    A kind's first step is skipped: it also loads or compiles kernels.
+    """
 
     def __init__(self) -> None:
         self._steps: dict[Hashable, deque[float]] = {}
@@ -33,20 +39,25 @@ class StepTimes:
 class BatchSizes:
     """Learns the best batch size from step durations, measured by the device's clock (`Gpu.clock`).
 
-    Small videos gain from batching: they underuse a GPU, and on a CPU are dominated by overhead. Large ones only wait for each other.
+    Small videos gain from batching: they underuse a GPU, and on a CPU are dominated by overhead. Large videos gain
+    nothing, and only delay each other.
     """
 
     def __init__(self, max_size: int = 1) -> None:
         self.max_size = max_size
         self._steps = StepTimes()  # by kind and size
-        self._refusals = Counter[Hashable]()
+        self._refusals = Counter[Hashable]()  # by kind: how often a larger batch was rejected for lack of gain
         self._limits: dict[Hashable, tuple[int, float]] = {}  # by kind: the max size, and when that limit expires
 
     def choose(self, kind: Hashable, waiting: int) -> int:
-        """Return the largest power of two that raises throughput. Try the next one while it is unmeasured, and again periodically."""
+        """Return the batch size for `waiting` requests: the largest power of two that raises throughput.
+
+        The next larger size is tried while it has no timing yet, and again once in AGAIN steps.
+        """
         best, size = 1, 2
         limit, until = self._limits.get(kind, (self.max_size, 0.0))
         while size <= min(waiting, self.max_size, limit if time.monotonic() < until else self.max_size):
+            # The seconds of a step at the best size so far, and at the next larger size; 0: not timed yet.
             alone, together = self._steps.shortest((kind, best)), self._steps.shortest((kind, size))
             if not alone:
                 return best
@@ -64,5 +75,5 @@ class BatchSizes:
         self._steps.note((kind, size), seconds)
 
     def limit(self, kind: Hashable, max_size: int) -> None:
-        """Try no more of a kind for a while: the device has no memory for them."""
+        """Limit the batch size of a kind for LIMIT_SECONDS, after a larger batch ran out of memory."""
         self._limits[kind] = max(max_size, 1), time.monotonic() + LIMIT_SECONDS

@@ -42,25 +42,30 @@ from deployments.telemetry.step_spans import StepSpans
 MAX_WAITING = 64  # max concurrent calls of a stage that only waits for remote servers
 
 T = TypeVar("T")
-Inputs = Mapping[str, Sealed | CachedStep]
+Inputs = Mapping[str, Sealed | CachedStep]  # by the name of the step that made each
 
 
 @dataclass(frozen=True)
 class Resources:
-    """Holds what all calls of a replica share. `count` is called after each of their steps."""
+    """Holds what all calls of a replica share."""
 
-    replica: str
-    gpus: int
-    thread: StageThread
-    dispatcher: Peer
-    presets: Mapping[SwappableStage, PresetPrompts]
-    count: Callable[[], None]
+    replica: str  # the replica's id, for receipts
+    gpus: int  # the number of GPUs that the replica uses; 0 on a CPU
+    thread: StageThread  # the compute thread
+    dispatcher: Peer  # gets the progress reports
+    presets: Mapping[SwappableStage, PresetPrompts]  # prompt embeds that were computed in advance
+    count: Callable[[], None]  # called after each sampler step or other part of a call, to count them
     cache: ResultCache = field(default_factory=ResultCache)
+    # Threads for the calls of a stage that only waits for remote servers.
     waiting: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, MAX_WAITING, "waiting"))
 
 
 class CallRun:
-    """Takes one call through its phases. Create it in the event loop. `in_the_way` is set when it should yield to another call."""
+    """Takes one call through its phases. Create it in the event loop.
+
+    `spans` records the phases for the trace. The event `in_the_way` is set when this call should stop to let a more
+    urgent call have the replica (`suspects.py`).
+    """
 
     def __init__(
         self, order: Order, stage: SwappableStage, resources: Resources, spans: StepSpans, in_the_way: threading.Event | None = None
@@ -70,9 +75,10 @@ class CallRun:
         self._stage = stage
         self._resources = resources
         self._spans = spans
-        self._host = resources.thread.host
+        self._host = resources.thread.host  # the CPU threads that prepare and finish calls
         self._cache = resources.cache
-        self._is_computed = False
+        self._is_computed = False  # whether the phase on the device has ended
+        # Only a job's call has checkpoints and reports.
         self._state: SamplerCheckpoint | None = None
         self._reporter: JobReporter | None = None
         if order.job is not None:
@@ -85,6 +91,7 @@ class CallRun:
                 count=resources.count,
                 dispatcher=resources.dispatcher,
             )
+        # A call without a job tracks its progress too, but sends no reports.
         self._progress = CallProgress(count=resources.count) if self._reporter is None else self._reporter.progress
         spans.marks = self._progress.marks
 

@@ -18,7 +18,9 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-# Three levels of niceness halve a thread's CPU weight. The small stages in between keep normal priority, since they cost little.
+# The niceness of each stage's compute thread on a CPU. Earlier stages get a lower priority, so that the oldest
+# requests finish first. Three levels of niceness halve a thread's CPU weight. Unlisted stages keep the normal
+# priority.
 NICENESS = {"denoiser": 6, "denoiser_2": 3, "refiner": 3}
 
 Threads = int | Literal["auto"]
@@ -27,18 +29,19 @@ Threads = int | Literal["auto"]
 class CpuThreads:
     """Sets PyTorch's thread count. Use it in the compute thread, since PyTorch's count is thread-local.
 
-    `threads` is the current count, or 0 before one is chosen. Any thread may set `wanted`, which the next `follow` applies.
+    `threads` is the current count, or 0 before one is chosen. Any thread may request a count by setting `wanted`.
     """
 
     def __init__(self) -> None:
         self.threads = 0
         self.wanted: Threads | None = None
-        self._followed: Threads | None = None
+        self._followed: Threads | None = None  # the value of `wanted` that was applied last
         self._cores = 0  # the cores to divide among stages; 0 with a fixed thread count
-        self._file: int | None = None
-        self._has_byte = False
+        self._file: int | None = None  # descriptor of the lock file, while this stage works
+        self._has_byte = False  # whether this process has locked a byte of that file
 
     def follow(self) -> None:
+        """Apply `wanted` if it has changed."""
         if (wanted := self.wanted) is not None and wanted != self._followed:
             self._followed = wanted
             self.choose(wanted)
@@ -50,11 +53,11 @@ class CpuThreads:
         self._set(usable_cores() if threads == "auto" else threads)
 
     def adjust(self) -> None:
-        """Count as working until `release`, and use the cores that the other working stages leave."""
+        """Mark this stage as working until `release`, and set its threads to an equal part of the cores among the working stages."""
         if not self._cores:
             return
         try:
-            # Opened again after each rest, in case old temporary files have been removed.
+            # The file is reopened after each idle period, in case a cleanup of temporary files has removed it.
             self._file = _open() if self._file is None else self._file
         except OSError as error:
             log.warning("threads: auto cannot see other stages, so it takes all %d cores: %s; set TMPDIR or a number", self._cores, error)

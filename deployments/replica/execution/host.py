@@ -1,6 +1,7 @@
 """Run a replica's CPU work: prepare calls before they get the GPU, and finish their output afterwards.
 
-Preparing and finishing each have threads and memory of their own, so neither can starve the other.
+The "host" is the CPU side of a replica. Preparing and finishing each have their own threads and their own RAM
+budget (the config's `host_bytes`), so neither can starve the other.
 """
 
 from collections import defaultdict
@@ -14,10 +15,11 @@ from deployments.replica.execution.output_queue import Finishers
 from deployments.scheduling.gate import Gate
 from deployments.scheduling.job_priority import JobClass, JobPriority
 
-SMALL_BYTES = 2_000_000
+SMALL_BYTES = 2_000_000  # if the device is the CPU, smaller work stays in the compute thread
 LIGHT_FRACTION = 1 / 16  # a call that needs at most this fraction of `host_bytes` does not wait behind larger ones
 MAX_THREADS = 64  # for preparing, fetching and storing; they start on demand
-# A video encoder fills every core just when the compute thread must launch the next frames on the GPU.
+# The host threads' niceness beside a GPU. At normal priority, a video encoder would fill every core just when the
+# compute thread must launch the kernels for the next frames.
 NICENESS = 10
 
 
@@ -27,11 +29,12 @@ class Host:
     def __init__(self, *, is_cpu: bool) -> None:
         niceness = 0 if is_cpu else NICENESS
         self.threads = HostThreads("host", MAX_THREADS, niceness=niceness)
-        self.finishers = Finishers(niceness=niceness)
+        self.finishers = Finishers(niceness=niceness)  # the threads that finish outputs, such as by encoding video
         self._is_cpu = is_cpu
         self._max_bytes = HOST_BYTES
-        # Separate gates, so that a long upload delays neither another stage nor a small image. Likewise a batch call, which may wait
-        # hours for the device, delays no interactive call.
+        # A gate is a fair semaphore that limits the bytes of prepared calls. There is one for each stage, job class
+        # and size class (light or not). So a long upload delays neither another stage nor a small image, and a
+        # batch call, which may wait hours for the device, delays no interactive call.
         self._gates = defaultdict[tuple[str, JobClass, bool], Gate](lambda: Gate(self._max_bytes))
 
     def limit(self, max_bytes: int) -> None:
@@ -46,10 +49,10 @@ class Host:
         return not self._is_cpu or nbytes >= SMALL_BYTES
 
     async def reserve(self, nbytes: int, *, place: str, priority: JobPriority) -> Callable[[], None]:
-        """Wait until a call may be prepared, in the order of the policy. Return the function that frees its memory."""
+        """Wait until a call of the stage `place` may use `nbytes` of RAM to be prepared. Return the function that frees them."""
         is_light = nbytes <= LIGHT_FRACTION * self._max_bytes
         gate = self._gates[place, priority.job_class, is_light]
-        size = max(nbytes, self._max_bytes // HOST_CALLS)
+        size = max(nbytes, self._max_bytes // HOST_CALLS)  # so at most HOST_CALLS calls pass a gate at once
         await gate.enter(priority, cost=nbytes, size=size)
         return partial(gate.leave, size)
 

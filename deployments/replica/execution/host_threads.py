@@ -16,21 +16,26 @@ from deployments.replica.execution.watchdog import Watchdog
 
 T = TypeVar("T")
 
+# The watchdog of the work that the current thread runs. It is None outside of host threads.
 _watchdog = contextvars.ContextVar[Watchdog | None]("watchdog", default=None)
 
 
 class HostThreads:
-    """A pool of up to `count` threads. Work that waits for one begins in the order of its arrival."""
+    """Runs work in a pool of up to `count` threads, first come, first served. Each piece of work has a watchdog."""
 
     def __init__(self, name: str, count: int, *, niceness: int = 0) -> None:
         self._pool = plain_threads(name, count, niceness=niceness)
         self._lock = threading.Lock()
-        self._watched: dict[Future[Any], Watchdog] = {}
-        self.hung: Future[Any] | None = None
-        self._refusal: str | None = None
+        self._watched: dict[Future[Any], Watchdog] = {}  # all unfinished work, by its future
+        self.hung: Future[Any] | None = None  # the work that `find_hang` found hung
+        self._refusal: str | None = None  # set by `give_up`: the error message for all further work
 
     def submit(self, work: Callable[[], T], *, waits_for_store: bool = False) -> Future[T]:
-        """Run work with the caller's log fields. Unless it `waits_for_store`, it counts as hung without CPU use or `note_advance`."""
+        """Run `work` in the pool, with the caller's log fields, and return its future.
+
+        Work counts as hung if it neither uses the CPU nor calls `note_advance`. Work that `waits_for_store` is
+        exempt: only `max_step_seconds` limits it.
+        """
         answer = Future[T]()
         watchdog = Watchdog()
         with self._lock:

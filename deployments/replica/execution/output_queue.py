@@ -1,7 +1,8 @@
 """Pass a call's output, piece by piece, from the compute thread to a host (CPU) thread that finishes it, such as by encoding video.
 
-The pieces wait in a queue in RAM, bounded in bytes. The compute thread blocks while it is full. That cannot deadlock: all earlier calls
-have their pieces already, and an empty queue admits a piece of any size.
+A piece is a tensor, such as a chunk of decoded frames. The pieces wait in a queue in RAM, which is bounded in
+bytes. The compute thread blocks while the queue is full. That cannot deadlock: earlier calls have already queued
+all their pieces, so they can finish, and an empty queue admits a piece of any size.
 """
 
 import threading
@@ -29,8 +30,8 @@ class _Backlog:
     """The pieces of one call that its host thread has not taken yet."""
 
     pieces: deque[Tensor] = field(default_factory=deque[Tensor])
-    is_complete: bool = False
-    is_dropped: bool = False
+    is_complete: bool = False  # the compute thread has added the last piece
+    is_dropped: bool = False  # one of the two threads has given up or ended, so no piece is wanted any more
 
 
 class Finishers:
@@ -39,8 +40,8 @@ class Finishers:
     def __init__(self, *, niceness: int = 0) -> None:
         self.max_bytes = HOST_BYTES
         self.threads = HostThreads("finish", HOST_CALLS, niceness=niceness)
-        self._held_bytes = 0
-        self._receiving: Future[Any] | None = None  # the answer whose pieces are being computed
+        self._held_bytes = 0  # total size of the queued pieces
+        self._receiving: Future[Any] | None = None  # the future result of the call that the compute thread works on
         self._changed = threading.Condition()
 
     @property
@@ -50,7 +51,7 @@ class Finishers:
 
     @property
     def is_newest_hung(self) -> bool:
-        """Whether the hung work is that of the call which is still on the device."""
+        """Whether the host thread that hangs belongs to the call that is still computing on the device."""
         return self._receiving is not None and self._receiving is self.threads.hung
 
     def hand_over(
@@ -60,10 +61,12 @@ class Finishers:
         check: Callable[[], None] = lambda: None,
         beat: Callable[[], None] = lambda: None,
     ) -> Future[Any]:
-        """Compute the pieces here while a host thread takes them, and return its future answer.
+        """Compute `made.pieces` in this thread while a host thread passes them to `made.finish`. Return the future
+        of that result.
 
-        `check` raises when the call is cancelled, in both threads. `beat` is called while this one waits.
-        If computing raises, the host's work is dropped, so the call can be repeated from its start.
+        Both threads call `check`, which raises if the call is cancelled. While this thread waits for space in the
+        queue, it calls `beat` to show its watchdog that it is not hung.
+        If computing raises, the host thread's work is dropped, so the call can be repeated from its start.
         """
         backlog = _Backlog()
         finish = torch.inference_mode()(made.finish)

@@ -1,6 +1,7 @@
 """Run all of a replica's calls in its single compute thread, interleaving them step by step.
 
-After each whole call and each sampler step, the thread picks the next call (`task_order.py`).
+A `Task` is one call (`task.py`). After each sampler step, and after each call without such steps, the thread picks
+the next task (`task_order.py`).
 Compatible requests are batched into one step if that is faster (`batch_sizes.py`) and fits in memory (`gpu/step_memory.py`).
 The states of the other requests are offloaded to RAM meanwhile.
 With `min_ranks`, subgroups of the replica's ranks run steps in parallel (`subgroup_tasks.py`).
@@ -37,7 +38,7 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 T = TypeVar("T")
-POLL_SECONDS = 0.01  # polling interval while the policy waits for a call that is on its way
+POLL_SECONDS = 0.01  # polling interval while the scheduling policy keeps the device idle for a call that is about to arrive
 
 
 @dataclass(frozen=True, eq=False)
@@ -54,17 +55,17 @@ class StageThread:
     def __init__(self, name: str, gpu: GPU | None = None, *, ranks: int = 1) -> None:
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
         self._lock = threading.Lock()
-        self._arrived = deque[Task | _Chore]()
-        self._between_steps = deque[_Chore]()
-        self._stepped: list[Task] = []
-        self._is_working = False
-        self._woken = threading.Event()  # by an arrival, or the end of a subgroup's step
+        self._arrived = deque[Task | _Chore]()  # work that has not begun, in the order of arrival
+        self._between_steps = deque[_Chore]()  # short chores that need not wait for the running calls to end
+        self._stepped: list[Task] = []  # the calls that have begun and are not answered yet
+        self._is_working = False  # whether the thread's loop (`_work`) is running
+        self._woken = threading.Event()  # set when work arrives, or a subgroup's step ends
         self._gpu = gpu or GPU(torch.device("cpu"))
         self._memory = StepMemory(self._gpu)
         self._cores = CpuThreads()
-        self._computing: list[Task] = []
+        self._computing: list[Task] = []  # the calls that the thread computes right now
         self._chore: _Chore | None = None  # the one that is running now
-        self._refusal: str | None = None
+        self._refusal: str | None = None  # once the replica is broken: the error message for all work
         self.sizes = BatchSizes()
         self.order = TaskOrder(self._gpu)
         self.subgroups = SubgroupTasks(self._gpu, self.order, count=ranks, wake=self._woken.set)
@@ -73,7 +74,7 @@ class StageThread:
         self.health = Health(name, check_for_hang=self.check_for_hang, refuse_work=self._refuse_all)
 
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
-        """Run a function when all calls before it have been answered. Those after it wait for it."""
+        """Run a function in this thread once all earlier calls are answered. Calls that arrive later wait for the function."""
         future = Future[T]()
         self._arrive(_Chore(partial(function, *arguments), future), queue=self._arrived)
         return future
@@ -84,7 +85,7 @@ class StageThread:
 
         def run() -> T:
             for task in self._stepped:  # the function may move weights
-                task.park()
+                task.park()  # offloads its sampler state to RAM
             return function()
 
         self._arrive(_Chore(run, future), queue=self._between_steps)
@@ -95,6 +96,7 @@ class StageThread:
         self._cores.wanted = threads
 
     def answer(self, task: Task) -> Future[Any]:
+        """Queue a call, and return the future of its result."""
         self._arrive(task, queue=self._arrived)
         return task.answer
 

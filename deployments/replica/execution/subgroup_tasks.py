@@ -1,7 +1,9 @@
 """Run the sampler steps of several calls in parallel, each on a subgroup of the replica's ranks. `min_ranks` enables this.
 
-The compute thread chooses the steps and accounts for them (`scheduling/ranks.py`). Each step runs in the thread for its subgroup's first
-rank. The thread for rank 0 computes; the others only wait for their rank's process.
+A subgroup is a range of ranks, and a `Task` is one call. The compute thread chooses the steps
+(`scheduling/ranks.py`) and charges their time to the tenants.
+This process, which is rank 0, has one helper thread for each rank. A step runs in the thread of its subgroup's
+first rank. The thread for rank 0 computes; the other threads only wait for their rank's process.
 """
 
 import time
@@ -27,35 +29,38 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-Timed = tuple[Stepped, float]  # with the step's seconds
+Timed = tuple[Stepped, float]  # a step's result, and its duration in seconds
 
 
 @dataclass(frozen=True)
 class _RankThread:
+    """The helper thread for the subgroups that begin at one rank, with its watchdog."""
+
     watchdog: Watchdog
     pool: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, 1, "rank"))
 
 
 @dataclass(frozen=True)
 class _Held:
-    """Records which subgroup holds a call's sampler state. Unless the call's own copy `is_whole`, moving it needs that subgroup."""
+    """Records which subgroup holds a call's sampler state between two steps."""
 
     ranks: range
+    # This process has a complete copy of the state; otherwise the subgroup must return it before the call can move.
     is_whole: bool
 
 
 @dataclass(frozen=True)
 class _Lack:
-    """Records how many ranks ran out of memory. They are tried again from `until` on, since another process may have caused it."""
+    """Records that a kind of step ran out of memory on a subgroup of some size."""
 
-    ranks: int
-    until: float
+    ranks: int  # the size of that subgroup
+    until: float  # from this time on that size is tried again, since another process may have taken the memory
 
 
 class SubgroupTasks:
-    """Runs steps on subgroups of `count` ranks. Use it in the compute thread. `wake` is called when a step ends.
+    """Runs steps on subgroups of the replica's `count` ranks. Use it in the compute thread.
 
-    `min_ranks` is the size of the smallest subgroup.
+    `wake` is called when a step ends. `min_ranks` is the size of the smallest subgroup.
     """
 
     def __init__(self, gpu: GPU, order: TaskOrder, *, count: int, wake: Callable[[], None]) -> None:
@@ -65,9 +70,9 @@ class SubgroupTasks:
         self._order = order
         self._wake = wake
         self._threads = [_RankThread(Watchdog(gpu)) for _ in range(count)]
-        self._steps: dict[Task, Future[Timed | None]] = {}
+        self._steps: dict[Task, Future[Timed | None]] = {}  # the steps that are running
         self._held: dict[Task, _Held] = {}
-        self._too_few: dict[Hashable, _Lack] = {}  # by workload
+        self._too_few: dict[Hashable, _Lack] = {}  # by `Task.workload`
 
     @property
     def is_in_use(self) -> bool:

@@ -16,26 +16,30 @@ from deployments.scheduling.state import Account
 
 @dataclass(eq=False)
 class _Visit:
-    """A call in the replica."""
+    """Represents one call that is in the replica, or waits to be admitted."""
 
-    job: str | None
+    job: str | None  # the job's id; None for a call without a job
     priority: JobPriority = field(default_factory=JobPriority)
-    created_at: float = 0.0
+    created_at: float = 0.0  # when the job was created
     is_suspect: bool = False
     admitted: asyncio.Event = field(default_factory=asyncio.Event)
+    # Set when this call is admitted and blocks a more urgent call. This call then stops, so that the other can enter.
     in_the_way: threading.Event = field(default_factory=threading.Event)
 
     @property
     def account(self) -> Account:
+        """The call's job class and tenant."""
         return self.priority.job_class, self.priority.tenant
 
     def excludes(self, other: "_Visit") -> bool:
+        """Return whether the two calls must not be in the replica together: their jobs differ, and one is a suspect."""
         return self.job != other.job and (self.is_suspect or other.is_suspect)
 
     def outranks(self, other: "_Visit") -> bool:
-        """Return whether this call goes first.
+        """Return whether this call goes before the other.
 
-        Priority counts within one tenant and class, until the other has waited out the head start.
+        An interactive call goes before a batch call. Within one class and tenant, a higher priority goes first,
+        unless the other job is older by more than the difference between their head starts.
         """
         own, theirs = self.priority, other.priority
         if own.job_class != theirs.job_class:

@@ -41,20 +41,21 @@ from deployments.replica.progress import CallProgress
 from deployments.replica.sampler_checkpoints import SamplerCheckpoint
 from deployments.scheduling.job_priority import JobPriority
 
+# The error message of a call that stops so that a more urgent job can have the replica to itself (`suspects.py`).
 GAVE_WAY = "a replica tries one job at a time after a loss, and a more urgent one goes first"
-NO_ANSWER = object()
+NO_ANSWER = object()  # returned by a part of the work when the call has no result yet
 
 
 @dataclass(frozen=True)
 class _Pausing:
-    """Reports the progress of a call without sampler steps, and lets the thread do other work between the call's parts."""
+    """The progress object that a stage gets for a call without sampler steps. It reports each finished part of the call."""
 
     progress: CallProgress
-    between: Callable[[], None]
+    between: Callable[[], None]  # runs in the compute thread between two parts, such as to signal the watchdog
 
     def advance(self, done: int, total: int) -> None:
         self.progress.advance(done, total)
-        if is_host_thread():  # a host thread only finishes the call
+        if is_host_thread():  # a host thread finishes the call's output, and has its own watchdog
             note_advance()
         else:
             self.between()
@@ -62,23 +63,31 @@ class _Pausing:
 
 @dataclass(frozen=True)
 class _Preparing:
-    """The progress of a call that is being prepared. Its steps have not begun, so nothing is reported."""
+    """The progress object that a stage gets while a host thread prepares a call.
+
+    It checks for cancellation, and reports nothing.
+    """
 
     progress: CallProgress
 
     def advance(self, done: int, total: int) -> None:
         self.progress.check("while it was prepared")
-        note_advance()
+        note_advance()  # tells the host thread's watchdog that the work is not hung
 
 
 class Task:
     """Holds a call in the compute thread. `seconds` is the time spent on it; a batched step's time is split among its calls.
 
-    `begin` returns the stage once the thread is ready for the call. `place` is its FAMILY.STAGE,
-    and calls of one `job` have the same id. `cost` is its estimated work.
-    The job has run for `job_seconds`, and its other unfinished steps have `other_cost`. It should end within `deadline_seconds`.
-    `checkpoint` checkpoints a long call, and `notes` are for a stage whose work continues outside this process.
-    `host` is for a `FinishingStage`. If it takes the call over, the answer is a future of the result.
+    begin             returns the stage; it is called when work on the call begins
+    place             the stage's name, as FAMILY.STAGE
+    job               the id of the call's job
+    cost              the call's estimated work
+    job_seconds       how long the job has run so far
+    other_cost        the estimated work of the job's other unfinished steps
+    deadline_seconds  the time within which the job should end
+    checkpoint        saves and restores the sampler state of a long call
+    host              the CPU threads that finish the output of a `FinishingStage`. If they take the call over,
+                      the value of `answer` is itself a future of the result.
     """
 
     def __init__(
@@ -118,7 +127,7 @@ class Task:
         self.stage: Any = None
         self.state: Any = None  # the sampler state, if the stage works step by step
         self.paused: TensorTree | None = None  # the state in which a `Pause` has ended
-        self.notes: Notes | None = None
+        self.notes: Notes | None = None  # for a stage whose work continues outside this process
         self.host = host
         self.in_the_way: threading.Event | None = None  # once it is set, the call leaves before its begin or after its next step
         self.on_begun: Callable[[], object] = lambda: None  # once the stage has taken the prepared call

@@ -12,29 +12,30 @@ from deployments.scheduling.policy import charge, choose, family_of
 from deployments.scheduling.ranks import assign_ranks
 from deployments.scheduling.state import JOBS_PER_ROUND, Device, History, WholeJob
 
-UNTIMED_RATE = 0.001  # seconds per unit of cost; low, so that a new kind of call is timed soon
+# Assumed seconds per unit of cost for a kind of call without timings; low, so that it runs and is timed soon.
+UNTIMED_RATE = 0.001
 
 
 class TaskOrder:
-    """Keeps the policy's history for one thread, and times calls and steps to rank them together."""
+    """Keeps the scheduling policy's history for one compute thread, and estimates each task's remaining seconds from timings."""
 
     def __init__(self, gpu: GPU) -> None:
         self.jobs_per_round = JOBS_PER_ROUND
         self._gpu = gpu
         self._history = History()
-        self._move_seconds = 0.0
-        self._preparing = list[Hashable]()
-        self._steps = StepTimes()  # by workload, as a client sees them
+        self._move_seconds = 0.0  # duration of the last move of weights between RAM and GPU
+        self._preparing = list[Hashable]()  # the jobs that have a call which a host thread is preparing
+        self._steps = StepTimes()  # wall-clock seconds of a sampler step, by `Task.workload`
         self._rates = StepTimes()  # seconds per unit of cost, by stage and type of call
         self._family_seconds = defaultdict[str, float](float)  # total seconds of finished calls, by family
-        self._family_costs = defaultdict[str, float](float)
+        self._family_costs = defaultdict[str, float](float)  # total cost of the same calls
 
     def choose(self, tasks: Sequence[Task]) -> list[Task]:
         """Return the task that goes next, then those that may be batched with it. An empty list means wait."""
         for task in tasks:
             task.expected = self._estimate(task)
-        places = {task.place for task in tasks}
-        self._gpu.order.waiting = places
+        places = {task.place for task in tasks}  # the stages with waiting calls, as FAMILY.STAGE
+        self._gpu.order.waiting = places  # the weights of these stages are offloaded last
         device = Device(
             is_shared=self._gpu.is_shared,
             unloaded=frozenset(place for place in places if not self._gpu.is_ready(place)),
@@ -51,7 +52,7 @@ class TaskOrder:
         """Return the tasks that run a step now, each with its range of the `count` ranks."""
         for task in tasks:
             task.expected = max(self._estimate(task), _left_at_own_pace(task))
-            # The job's other steps are counted as on one GPU.
+            # The call must end early enough for the job's other steps, whose time is estimated as if they ran on one GPU.
             task.due = task.deadline - task.other_cost * self._family_rate(task) * count
         chosen, self._history = assign_ranks(tasks, self._history, count=count, now=time.monotonic())
         return chosen

@@ -1,7 +1,8 @@
 """Detect a hung compute thread, without mistaking a long step for a hang.
 
-The thread sends a heartbeat after each step, and after each part of a whole call. Between two heartbeats it must show activity.
-On a GPU, CPU time does not count as activity: a wait for a stuck kernel or for NCCL spins.
+The thread sends a heartbeat after each sampler step, and after each part of a call without such steps. Between two
+heartbeats it must show activity: new memory allocations or copies on a GPU, and otherwise CPU time.
+On a GPU, CPU time does not count, because a thread that waits for a stuck kernel or for NCCL busy-waits.
 """
 
 import time
@@ -13,38 +14,46 @@ from deployments.config.settings import StageConfig
 from deployments.replica.gpu.residency import GPU
 
 BUSY_FRACTION = 0.02  # fraction of a core that counts as activity; a thread that only polls uses less
-# Activity is read only after this fraction of `hung_seconds`, because reading it takes the lock of the GPU's allocator.
+# Activity is read only once the last heartbeat is older than this fraction of `hung_seconds`, because reading it
+# takes the lock of the GPU's allocator.
 QUIET_FRACTION = 0.1
 
 
 @dataclass(frozen=True)
 class _Beat:
+    """A heartbeat, which marks the beginning of a piece of work."""
+
     at: float
-    is_loading: bool
-    read: Callable[[], Activity]
+    is_loading: bool  # the work may wait for a disk or a store, so it need not show activity
+    read: Callable[[], Activity]  # returns the watched thread's activity counters
 
 
 @dataclass(frozen=True)
 class _Reading:
+    """The activity counters that were read at the time `at`, during the work that began with `beat`."""
+
     beat: _Beat
     at: float
     activity: Activity
 
 
 class Watchdog:
-    """Watches the thread that calls `beat` and `rest`, with the limits of `config`. A host thread has no `gpu`."""
+    """Watches the thread that calls `beat` and `rest`, with the time limits in `config`.
+
+    For a CPU helper thread, `gpu` is None.
+    """
 
     def __init__(self, gpu: GPU | None = None) -> None:
         self.config = StageConfig()
         self._count_operations: Callable[[], int | None] = gpu.count_operations if gpu else lambda: None
         self._beat: _Beat | None = None
         self._reading: _Reading | None = None
-        self._active_at = 0.0
+        self._active_at = 0.0  # when activity was last seen
 
     def beat(self, *, is_loading: bool = False, elsewhere: Callable[[], Activity] | None = None) -> None:
         """Note that a piece of work begins. Loading may wait for a slow disk without activity.
 
-        `elsewhere` reads the activity of another process, for whose work this thread waits.
+        If this thread only waits for another process, pass `elsewhere`, a function that reads that process's activity.
         """
         self._beat = _Beat(time.monotonic(), is_loading, elsewhere or watch_this_thread(self._count_operations))
 

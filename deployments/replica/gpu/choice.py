@@ -1,8 +1,9 @@
 """Pin a replica to one of the GPUs that its deployment lists in an environment variable.
 
 Ray treats all GPUs of a node as equal, and packs a fractional request onto the fullest one that fits. So two decoders may end up on one
-GPU and two denoisers on another. A deployment can therefore name its GPUs, and each replica locks one of them until it exits. It then
-needs no `num_gpus`, so it can run beside a rank to which Ray has given the whole GPU.
+GPU and two denoisers on another. A deployment can therefore list its GPUs. Each replica takes one of them, by holding a lock
+file until it exits. Such a replica needs no `num_gpus`, so it can share a GPU that Ray has given entirely to a rank of a
+multi-GPU replica.
 """
 
 import math
@@ -24,10 +25,13 @@ from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.errors import ConfigError
 from aiprod_components.stage_table import STAGES
 
-GPUS = "AIPROD_CARDS"  # such as 0,1,2: positions among the GPUs that the node was started with
-VAE_MEMORY = "AIPROD_VAE_ROOM_GB"
+# Names of environment variables.
+GPUS = "AIPROD_CARDS"  # the deployment's GPUs, such as 0,1,2: positions among the GPUs that the node was started with
+VAE_MEMORY = "AIPROD_VAE_ROOM_GB"  # the GPU memory in GB that a VAE may use for its tiles
 KEEP_VISIBLE = "RAY_EXPERIMENTAL_NOSET_CUDA_VISIBLE_DEVICES"  # without it, Ray hides all GPUs but its own choice
-TIMEOUT = 2 * max(stage.drain for stage in STAGES.values())  # seconds to wait for a replaced replica to free its GPU
+
+# A replaced replica keeps its GPU while it finishes its calls, for up to its stage's `drain` seconds.
+GPU_WAIT_SECONDS = 2 * max(stage.drain for stage in STAGES.values())  # seconds to wait for a replaced replica to free its GPU
 
 
 def take_gpu() -> str | None:
@@ -37,13 +41,14 @@ def take_gpu() -> str | None:
 
 @cache
 def _taken_gpu() -> tuple[str, BaseFileLock]:
+    """Lock one of the deployment's GPUs, and return its name and the lock. The cache holds the lock until the process exits."""
     context = ray.get_runtime_context()
     if context.get_placement_group_id() is not None:
         raise ConfigError(f"{GPUS} does not go with placement_group_bundles; leave it out of the config")
     replica = serve.get_replica_context()
     name = quote(f"{replica.app_name}.{replica.deployment}", safe="")
     folder = Path(tempfile.gettempdir(), f"aiprod-cards-{context.get_node_id()}", name)
-    return lock_gpu(named_gpus(), folder, timeout=TIMEOUT)
+    return lock_gpu(named_gpus(), folder, timeout=GPU_WAIT_SECONDS)
 
 
 def named_gpus() -> list[str]:

@@ -23,19 +23,20 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
+# The environment variables that name the folders in which PyTorch's compiler and Triton cache compiled code.
 INDUCTOR, TRITON = "TORCHINDUCTOR_CACHE_DIR", "TRITON_CACHE_DIR"
 
 
 def granted_device() -> torch.device:
-    """Return the GPU that this actor's deployment names or Ray has given it, or else the CPU. Call it before anything uses a GPU.
+    """Return the GPU that this actor's deployment names or that Ray has assigned, or else the CPU.
 
-    Outside an actor nothing is granted, and the best device is taken. Raises ConfigError for a GPU that cannot be used,
-    or that is not the given one.
+    Call it before anything initializes CUDA. Outside a Ray actor, it returns the best available device.
+    Raises ConfigError if the GPU cannot be used, or if the process already uses another GPU.
     """
     if not ray.is_initialized() or ray.get_runtime_context().get_actor_id() is None:
         return best_device()
     gpus = [str(each) for each in ray.get_gpu_ids()]
-    if (gpu := take_gpu()) is not None:
+    if (gpu := take_gpu()) is not None:  # a GPU from the deployment's own list (`choice.py`) overrides Ray's choice
         gpus = [gpu]
     if not gpus and has_gpu():
         log.warning("this replica computes on the CPU: its node has a GPU, but its ray_actor_options have no num_gpus")
@@ -56,8 +57,8 @@ def granted_device() -> torch.device:
 
 def check_given_gpu() -> None:
     """Raise ConfigError if this process uses a different GPU than CUDA_VISIBLE_DEVICES names. Pass if that cannot be determined."""
-    own = own_gpu()
-    named = own and named_gpu()
+    own = own_gpu()  # the UUID of the GPU that this process uses
+    named = own and named_gpu()  # the UUID of the GPU that it should use
     if named is None or named == own:
         return
     raise ConfigError(

@@ -1,7 +1,8 @@
 """Ask NVIDIA's driver for the UUID of the GPU that a process uses.
 
-The driver reads CUDA_VISIBLE_DEVICES only once, and only it can resolve the names in it: an index depends on CUDA_DEVICE_ORDER, and a
-UUID may be abbreviated or name a MIG slice. So a subprocess resolves the variable's current value. It runs this file, which imports no
+The driver reads CUDA_VISIBLE_DEVICES only once in each process. And only the driver can resolve the names in that
+variable: an index depends on CUDA_DEVICE_ORDER, and a UUID may be abbreviated or name a MIG slice. So a fresh
+subprocess resolves the variable's current value. The subprocess runs this file, which therefore does not import
 torch.
 """
 

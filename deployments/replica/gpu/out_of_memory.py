@@ -8,6 +8,7 @@ from aiprod_components.families.options import FLOAT8, PRODUCTS
 
 
 def call_error(family: Family, stage: str) -> DeviceMemoryError:
+    """Return the error for a stage that ran out of GPU memory during a call."""
     return DeviceMemoryError(
         f"stage {stage} of {family.name} ran out of device memory; ask for a smaller size or fewer frames, "
         f"or have the operator {_way_out(family, stage)}"
@@ -15,12 +16,14 @@ def call_error(family: Family, stage: str) -> DeviceMemoryError:
 
 
 def load_error(family: Family, stage: str) -> DeviceMemoryError:
+    """Return the error for a stage that ran out of GPU memory while it loaded its weights."""
     return DeviceMemoryError(f"stage {stage} of {family.name} ran out of device memory while it loaded; {_way_out(family, stage)}")
 
 
 def _way_out(family: Family, stage: str) -> str:
+    """Return advice for the operator: the model options that would reduce this stage's memory, or a larger GPU."""
     helpful = [saving for saving in family.options.savings() if stage in saving.stages]
-    if torch.backends.mps.is_available():  # Apple's GPU has no float8
+    if torch.backends.mps.is_available():  # Apple's GPU supports neither of the two FP8 options
         helpful = [saving for saving in helpful if saving.value not in (FLOAT8, PRODUCTS)]
     savings = [f"`{saving}`" for saving in helpful]
     larger = "give the stage more memory (`aiprod fit` says how much)"

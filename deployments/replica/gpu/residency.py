@@ -1,7 +1,8 @@
 """Decide which stages' weights stay in GPU memory, and offload the others to RAM when a call needs the space.
 
-Memory is freed before a call, by its expected need (`working_memory.py`). Unused LoRAs are dropped first. Then the weights that will be
-needed last (`eviction.py`) are offloaded (`weight_groups.py`). Weights that the computing stage shares with others always stay.
+Before a call, as much memory is freed as the call is expected to need (`working_memory.py`). Unused LoRAs are
+dropped first. Then the weights that will be needed last (`eviction.py`) are offloaded, in groups
+(`weight_groups.py`). Weights that the computing stage uses always stay, even if other stages share them.
 """
 
 import gc
@@ -28,7 +29,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-SPARE = 0.1  # fraction of GPU memory, up to MIN_BUDGET, to free for work whose need is unknown
+SPARE = 0.1  # fraction of GPU memory to free for work whose need is unknown; MIN_BUDGET bytes at most
 FOR_COPIES = 0.8  # fraction of the process's RAM for offloaded weights; LoRAs, uploads and frames need the rest
 
 T = TypeVar("T")
@@ -38,18 +39,20 @@ T = TypeVar("T")
 class _Away:
     """Holds a group of weights that is offloaded to RAM."""
 
-    users: Users
-    storages: Storages
-    nbytes: int
+    users: Users  # the stages that use these weights
+    storages: Storages  # the weights' storages on the GPU, which are empty now
+    nbytes: int  # their size when loaded
 
 
 class GPU:
-    """Manages the memory of a device for the stages on it, each named FAMILY.STAGE. Use it in the compute thread.
+    """Manages a device's memory for the stages on it. Use it in the compute thread. A `place` is a stage's name, FAMILY.STAGE.
 
     `has_neighbours` means that other processes use the device too.
     `ram_fraction` is the fraction of the machine's RAM that this process may plan for.
-    `memory` is torch's module for the device. It is None for a CPU or Apple's GPU, where nothing is measured or offloaded.
+    `memory` is torch's module for the device, such as `torch.cuda`. It is None for a CPU or Apple's GPU, where
+    nothing is measured or offloaded.
     `swaps` counts how often weights were reloaded for a different model than the time before.
+    `moved_at` is when weights were last moved, and `moving_seconds` is the total time of all moves.
     `clock` times work. On a GPU it is the wall time until `synchronize` returns. On a CPU it is the CPU time of all threads, which
     excludes the time that other processes have the cores.
     """
@@ -62,14 +65,14 @@ class GPU:
         self.memory: Any = self._module if hasattr(self._module, "mem_get_info") else None
         self.order = EvictionOrder()
         self.copies = HostCopies(FOR_COPIES * ram_fraction * total_bytes())
-        self._stages: dict[str, Callable[[], Any]] = {}
-        self._networks = SharedNetworks()
+        self._stages: dict[str, Callable[[], Any]] = {}  # by place: a function that returns the stage object
+        self._networks = SharedNetworks()  # lets stages share identical networks
         self._loading = ""  # the FAMILY.STAGE that is being loaded
-        self._held: list[object] = []  # its networks so far
-        self._present: set[Users] = set()  # the groups of weights on the device, as last seen
-        self._away: list[_Away] = []
+        self._held: list[object] = []  # the networks that this stage has loaded so far
+        self._present: set[Users] = set()  # the groups of weights on the device, each named by the stages that use it
+        self._away: list[_Away] = []  # the groups that are offloaded
         self._working = WorkingMemory()
-        self._family = ""  # whose weights came back last
+        self._family = ""  # the family whose weights were last moved back to the device
         self.swaps, self.moved_at, self.moving_seconds = 0, 0.0, 0.0
 
     def add(self, place: str, stage: Callable[[], Any]) -> None:
@@ -78,7 +81,10 @@ class GPU:
         self._present.add(Users([place]))
 
     def load(self, place: str, make: Callable[[], T]) -> T:
-        """Make a stage that was added. It shares equal networks, and others leave before new ones load."""
+        """Load a stage that was added, by calling `make`.
+
+        Identical networks are shared, and other weights are offloaded as needed.
+        """
         self._loading = place
         try:
             with self._networks.loading(self):
@@ -93,7 +99,7 @@ class GPU:
             self._free(MARGIN * source.resident_bytes() + self._spare_bytes(), place=self._loading)
 
     def hold(self, network: object) -> None:
-        """Have a network on the device for the stage that is loading, and for its second try."""
+        """Keep a network on the device for the stage that is loading, also if loading runs out of memory and is repeated."""
         self._held.append(network)
         if not self._away:
             return

@@ -10,7 +10,11 @@ from deployments.replica.gpu.working_memory import MARGIN
 
 
 class StepMemory:
-    """Tracks the bytes that one batch row needs, for each kind of step. Without a GPU it admits all requests."""
+    """Tracks the bytes that one batch row needs, for each kind of step. Without a GPU it admits all requests.
+
+    A row is one entry of the network's batch dimension. A request can have several, such as two with classifier-free guidance.
+    Steps of the same `kind` can be batched together.
+    """
 
     def __init__(self, gpu: GPU) -> None:
         self._gpu = gpu
@@ -18,10 +22,11 @@ class StepMemory:
         self._row_bytes: dict[Hashable, float] = {}
 
     def admit(self, kind: Hashable, rows: Sequence[int]) -> int:
-        """Return how many requests with these rows fit into the memory that is free now. The first is always admitted."""
+        """Return how many of the requests fit into the free memory, given each one's number of `rows`. The first always fits."""
         if len(rows) == 1 or kind not in self._row_bytes:
             return len(rows)
         free = self._gpu.free_bytes()  # other stages may share the GPU
+        # Count the requests, in order, for which the running total of rows still fits with the safety margin.
         return max(sum(MARGIN * self._row_bytes[kind] * total <= free for total in accumulate(rows)), 1)
 
     @contextmanager

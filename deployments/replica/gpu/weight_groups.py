@@ -1,8 +1,8 @@
 """Find the weights of stages, group them by the stages that use them, and move groups between the GPU and RAM.
 
-Weights are moved by their storages, as FSDP does it: the bytes are copied and the storage is emptied.
-So every tensor stays the object that it was, for tied weights, views, hooks and compiled code.
-`Module.to` would also materialize weights that are only broadcast views (`expand`).
+Weights are moved at the level of their storages, as FSDP does it: the bytes are copied, and the storage is resized to 0.
+So every tensor remains the same Python object, which tied weights, views, hooks and compiled code rely on.
+`Module.to` would also allocate full memory for weights that are only broadcast views (`expand`).
 """
 
 from collections import defaultdict
@@ -20,7 +20,10 @@ from aiprod_components.lora.files import Lora
 from aiprod_components.lora.fuser import LoraFuser
 from aiprod_components.stages.distributed.rank_group import RankGroup
 
-OWNERS = (nn.Module, LoraFuser)  # the types that own weights; other tensors may come from a cache that all stages use
+# Only tensors reached through these types count as weights; other tensors may belong to a cache that all stages
+# use.
+OWNERS = (nn.Module, LoraFuser)
+# The types that `find_weights` does not look into. A RankGroup is among them because it may serve other stages too.
 WITHOUT_WEIGHTS = (
     str,
     int,
@@ -32,25 +35,25 @@ WITHOUT_WEIGHTS = (
     ByteCache,
     Lora,
     RankGroup,
-)  # a group may serve other stages too
+)
 
-Users = frozenset[str]
-Storages = dict[UntypedStorage, Tensor]  # each with one of its tensors
+Users = frozenset[str]  # the stages (FAMILY.STAGE) that use a group of weights; it identifies the group
+Storages = dict[UntypedStorage, Tensor]  # maps each storage to one of the tensors that view it
 
 
 @dataclass
 class Weights:
-    """Holds weight storages on a device, which are empty while offloaded, and the LoRA fusers of their networks."""
+    """Holds the storages of a stage's weights, which are empty while offloaded, and the objects that fuse LoRAs into them."""
 
     storages: Storages = field(default_factory=Storages)
     fusers: set[LoraFuser] = field(default_factory=set[LoraFuser])
 
 
 def find_weights(stage: Any, device: torch.device) -> Weights:
-    """Return the weights of all networks that a stage's attributes lead to."""
+    """Return a stage's weights on `device`, found by searching its attributes recursively."""
     found = Weights()
     seen: set[tuple[int, bool]] = set()
-    todo: list[tuple[Any, bool]] = [(stage, False)]
+    todo: list[tuple[Any, bool]] = [(stage, False)]  # each value, with whether it was reached through one of OWNERS
     while todo:
         value, is_owned = todo.pop()
         if (id(value), is_owned) in seen:

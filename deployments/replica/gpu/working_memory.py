@@ -1,6 +1,7 @@
 """Predict how much GPU memory a call needs in addition to the weights.
 
-The prediction is the peak among earlier calls of the same size, since cached and unguided steps need less than the others.
+The prediction is the highest peak among earlier calls of the same size, since some sampler steps (skipped or
+without guidance) need less than others.
 For the first call of a size, the stage's own estimate is used.
 """
 
@@ -15,17 +16,17 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 MARGIN = 1.1  # safety factor for fragmentation in the allocator
-MAX_SIZES = 1000
+MAX_SIZES = 1000  # the measurements are cleared when there are this many, to bound their memory
 
 
 @dataclass(frozen=True)
 class Need:
-    """Describes a stage's work. Work of the same `size` needs the same memory. `estimate` is None if the stage makes none."""
+    """Describes a piece of work, as the key under which its memory is measured."""
 
-    place: str
-    is_step: bool = False
-    size: Hashable = None
-    estimate: float | None = None
+    place: str  # the stage, as FAMILY.STAGE
+    is_step: bool = False  # one sampler step, instead of a whole call or its start
+    size: Hashable = None  # the call's type and video shape; equal sizes need equal memory. None: the stage is loading
+    estimate: float | None = None  # the stage's own estimate in bytes, if it makes one
 
     @classmethod
     def of(cls, place: str, stage: Any, call: Any, *, is_step: bool) -> "Need":
@@ -37,13 +38,14 @@ class Need:
 
 
 class WorkingMemory:
-    """Remembers what work has needed."""
+    """Records the peak bytes of past work, and predicts those of new work."""
 
     def __init__(self) -> None:
         self._measured: dict[Need, int] = {}
         self._latest = defaultdict[str, dict[bool, int]](dict)  # by stage: bytes of its last step, and of its last other work
 
     def note(self, need: Need, nbytes: int) -> None:
+        """Record the peak bytes that a piece of work has needed."""
         if len(self._measured) >= MAX_SIZES:
             self._measured.clear()
         if need.estimate is not None and nbytes > need.estimate and need not in self._measured:
@@ -52,11 +54,11 @@ class WorkingMemory:
         self._latest[need.place][need.is_step] = nbytes
 
     def latest(self, place: str) -> float:
-        """Return what a stage needs to go on with work like its last."""
+        """Return the bytes that a stage needs for more work like its last."""
         return MARGIN * max(self._latest[place].values(), default=0)
 
     def expect(self, need: Need, *, spare: float) -> float:
-        """Return what work will need. A new call without an estimate gets at least `spare`."""
+        """Return the bytes that the work will need. A call of a new size without an estimate gets at least `spare` bytes."""
         if need.size is None:
             return self.latest(need.place)
         if need in self._measured:
