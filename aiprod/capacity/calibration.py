@@ -1,7 +1,8 @@
 """Derive stage times (times.yaml) from the timings of finished videos, so that simulations match a real server.
 
-Videos that ran alone had all cores and never waited. They give the time of each step, of each hop (sending a call to its stage), and
-the job's overhead. Videos that overlapped give the contention: how much stages slow down when they share cores.
+Videos that ran alone had all cores and never waited. They give the time of each step, the time of each "hop"
+(sending a call to its stage), and a job's overhead outside its steps. Videos that overlapped give the contention:
+how much stages slow down when they share cores.
 """
 
 from collections import defaultdict
@@ -30,11 +31,14 @@ from deployments.jobs.work import Graph, Task, graph_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 
-COMPLETED = "completed"
-# Fractions of a job's overhead: before a dispatcher can claim it, and while it holds a slot. The rest comes after its end.
+COMPLETED = "completed"  # the status of a finished video in the API
+# How a job's measured overhead is split. The fraction BEFORE passes before a dispatcher can claim the job. HELD
+# passes while the job occupies one of the dispatcher's slots. The rest passes after the job's end.
 BEFORE, HELD = 0.25, 0.4
-MAX_EXPONENT, HALVINGS = 4.0, 12  # the search for the contention exponent: its upper bound, and its bisection steps
-MIN_SLOWDOWN = 1.05  # if even the largest exponent slows steps by less than this factor, too few overlapped to fit one
+# The contention exponent (`times.Contention`) is found by bisection between 0 and MAX_EXPONENT, in HALVINGS steps.
+MAX_EXPONENT, HALVINGS = 4.0, 12
+# If even MAX_EXPONENT slows the steps by less than this factor, too few of them overlapped to fit an exponent.
+MIN_SLOWDOWN = 1.05
 
 
 class Receipt(BaseModel):
@@ -53,10 +57,10 @@ class Row(BaseModel):
 
     class_name: str = Field(alias="class")
     at: FiniteFloat
-    latency: FiniteFloat
+    latency: FiniteFloat  # seconds
     status: str
     id: str | None = None
-    stages: list[Receipt] = []
+    stages: list[Receipt] = []  # the timings of the job's steps
 
 
 class LoadTest(BaseModel):
@@ -76,7 +80,10 @@ class Calibration:
 
 @dataclass(frozen=True)
 class FinishedVideo:
-    """A finished video: its tasks and receipts, and where known, its arrival and latency."""
+    """Holds a finished video's planned steps (`graph`) and their timings.
+
+    Its arrival and latency are seconds, or NaN if unknown.
+    """
 
     graph: Graph
     receipts: Sequence[Receipt]
@@ -91,6 +98,7 @@ class FinishedVideo:
 
     @property
     def hops(self) -> list[Sample]:
+        """For each computed step, the megabytes of its inputs and the seconds that it waited."""
         return [Sample(task.input_bytes / 1e6, receipt.queued_seconds) for task, receipt in self.calls]
 
     @property

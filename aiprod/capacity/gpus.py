@@ -13,31 +13,26 @@ from aiprod_components.errors import InvalidRequestError
 
 @dataclass(frozen=True)
 class GPUKind:
-    """A GPU model: its memory and, where known, its memory bandwidth in GB/s and its dense TFLOP/s.
-
-    `memory_gb` is what CUDA can use, in 10⁹ bytes. `sold_as` is the advertised size, which counts GiB and includes reserved memory.
-    `tflops` is for BF16 and FP16; `tf32`, `float32` and `float8` are for those precisions. A missing one counts as float32.
-    `sustained` is the fraction of the peak that large matmuls reach at the power limit; above 1 if the GPU exceeds its rated clock.
-    `measured` speeds replace those of the data sheet, and `report` is the file that they come from.
-    `price` is an example in dollars an hour, for pools that name none.
-    `nvlink` is the GB/s that it can send to the other GPUs of its machine, if it has NVLink.
-    """
+    """Describes a GPU model: its memory and, where known, its speed."""
 
     name: str
-    memory_gb: float
-    tflops: float | None = None
-    bandwidth: float | None = None
-    tf32: float | None = None
-    float32: float | None = None
-    float8: float | None = None
-    price: float = 0.0
+    memory_gb: float  # what CUDA can use, in 10⁹ bytes
+    # Peak dense TFLOP/s are given for each precision. A precision without a value counts as float32.
+    tflops: float | None = None  # for BF16 and FP16
+    bandwidth: float | None = None  # of its memory, in GB/s
+    tf32: float | None = None  # TFLOP/s
+    float32: float | None = None  # TFLOP/s
+    float8: float | None = None  # TFLOP/s
+    price: float = 0.0  # an example in dollars an hour, for pools that name no price
     has_bfloat16: bool = True
-    generation: Generation | None = None
+    generation: Generation | None = None  # its architecture, such as Hopper
+    # The fraction of the peak that large matmuls reach at the power limit; above 1 if the GPU exceeds its rated
+    # clock.
     sustained: float = 1.0
-    nvlink: float | None = None
-    measured: MeasuredGPU | None = field(default=None, hash=False)
-    report: str | None = None
-    sold_as: float | None = None
+    nvlink: float | None = None  # the GB/s that it can send to the other GPUs of its machine; None without NVLink
+    measured: MeasuredGPU | None = field(default=None, hash=False)  # measured speeds, which replace those of the data sheet
+    report: str | None = None  # path of the file that `measured` comes from
+    sold_as: float | None = None  # the advertised size, which counts GiB and includes reserved memory
 
     @property
     def nominal_gb(self) -> float:
@@ -48,7 +43,8 @@ class GPUKind:
     def sheet(self) -> str:
         """The key under which timings for this GPU are stored.
 
-        It is the path of its report, else the name of the known GPU with the same speed, else of the one with the nearest memory.
+        A measured GPU uses the path of its report. Any other uses the name of a known GPU: one with the same speed
+        if there is any, and among the candidates the one with the nearest memory.
         """
         if self.measured is not None:
             return self.report or self.name

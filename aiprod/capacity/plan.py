@@ -1,7 +1,9 @@
-"""Find the fewest replicas that meet an SLO, and what breaks first as traffic grows. Plan monoliths for comparison.
+"""Find the fewest replicas that meet a latency goal (SLO), and what breaks first as traffic grows.
 
-The search simulates the traffic, and adds replicas where late videos waited longest until the SLO holds. Then it removes every replica
-that is not needed. A "line" is one stage's queue with its replicas; a monolith runs all stages on one GPU.
+The search simulates the traffic, and adds replicas to the stage where late videos waited longest, until the SLO
+holds. Then it removes every replica that is not needed. In the simulation, a "line" is one stage's queue with its
+replicas.
+For comparison, it also plans "monoliths": replicas that each run all stages on one GPU.
 """
 
 import math
@@ -21,19 +23,19 @@ from aiprod_components.errors import InvalidRequestError, with_hint
 
 EXCERPT = 30_000  # the search simulates only this many arrivals; its result is checked with all of them
 FACTORS = (1.05, 1.1, 1.25, 1.5, 2.0, 3.0, 4.0, 8.0, 16.0)  # multiples of the traffic that are tried until the SLO breaks
-CLOSE = 1.01  # relative precision of the factor at which the SLO breaks
-FULL = 1 + 1e-9  # highest utilisation, plus rounding errors
+CLOSE = 1.01  # the factor at which the SLO breaks is refined by bisection, until its bounds are within this ratio
+FULL = 1 + 1e-9  # a stage is overloaded above this utilization: 100%, plus a tolerance for rounding
 NEVER = 2**31  # a replica count that stands for no limit
 SLOTS = "the dispatcher's slots"  # names the bottleneck when jobs wait for a slot, not for a stage
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """A simulation's outcome, how it violates the SLO, and the stage to blame: one that is overloaded, or has the longest wait."""
+    """Holds the result of one simulation, judged against the SLO."""
 
     outcome: Outcome
-    violations: tuple[str, ...]
-    bottleneck: str
+    violations: tuple[str, ...]  # a message for each way in which the SLO is missed
+    bottleneck: str  # the stage that is overloaded, or else has the longest waits; or SLOTS
 
     @property
     def holds(self) -> bool:
@@ -42,23 +44,23 @@ class Verdict:
 
 @dataclass(frozen=True)
 class Break:
-    """The multiple of the traffic at which the SLO breaks (None if it holds up to `tried`), the stage to blame, and the violations."""
+    """Says at how much more traffic the SLO breaks, and why."""
 
-    factor: float | None
-    tried: float
-    line: str = ""
+    factor: float | None  # the multiple of the traffic at which it breaks; None if it holds up to `tried`
+    tried: float  # equal to `factor` if the SLO breaks, else the largest multiple that was tried
+    line: str = ""  # the name of the bottleneck at that traffic
     violations: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
 class MonolithPlan:
-    """Planned monoliths, or in `cannot` the reason why they are impossible."""
+    """Holds the plan for monoliths, which is compared with the plan for separate stages."""
 
-    kind: Monolith
-    memory_gb: float
+    kind: Monolith  # their GPU and its price
+    memory_gb: float  # of the weights of all stages
     replicas: int = 0
     verdict: Verdict | None = None
-    cannot: str | None = None
+    cannot: str | None = None  # the reason, if monoliths are impossible
 
     @property
     def cost_per_hour(self) -> float:

@@ -1,4 +1,4 @@
-"""Read pools.yaml, which describes the available hardware and its price, for the planner and for Kubernetes.
+"""Read pools.yaml, which describes the available hardware and its price. The planner and the Kubernetes overlays use it.
 
 A pool is a set of equal nodes with the same label `aiprod-pool`. Replicas that take a fraction of a GPU are packed as Ray packs them:
 onto the fullest GPU that can take them.
@@ -16,10 +16,12 @@ from aiprod.capacity.gpus import GPUKind, find_gpu
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.written_values import Strict, matching
 
-LABEL = "aiprod-pool"
+LABEL = "aiprod-pool"  # the Ray node label whose value is the name of the node's pool
 EDGE = 1e-9  # tolerance for rounding errors in sums of GPU fractions
-GPUS = re.compile(r"(?P<card>.+\.json|[^:@;+]+)(:(?P<count>[1-9]\d{0,3}))?(@(?P<price>\d{1,9}(\.\d+)?))?")  # such as H100:8@2.50
-# Matches a count written without its colon, such as "8x H100". It would pass for a part of the GPU's name, or for its memory.
+# Matches one part of the option `--gpus`, NAME[:COUNT][@PRICE], such as H100:8@2.50. NAME may be the path of a .json report.
+GPUS = re.compile(r"(?P<card>.+\.json|[^:@;+]+)(:(?P<count>[1-9]\d{0,3}))?(@(?P<price>\d{1,9}(\.\d+)?))?")
+# Matches a count that is written without its colon, such as "8x H100". Such a count is refused, because it would be
+# mistaken for a part of the GPU's name, or for its memory size.
 STRAY_COUNT = re.compile(r"^\d+\s*[x×* ]\s*(?!g)[a-z]|(^|[\s=x×*])\d{1,3}$", re.IGNORECASE)
 Price = Annotated[float, Field(ge=0, allow_inf_nan=False)]
 
@@ -40,18 +42,21 @@ class ReplicaResources(Strict):
 
 
 class Pool(Strict):
-    """From `min` to `max` equal nodes, each with `gpus` of an `accelerator`, `cpus` and `memory`.
+    """A pool of `min` to `max` equal nodes. Each node has `gpus` GPUs of the kind `accelerator`, `cpus` cores and
+    `memory` of RAM.
 
-    `price_per_hour` is that of a GPU; by default an example for its kind.
+    `price_per_hour` is the price of one GPU. It defaults to an example price for that kind of GPU.
 
-    `stages` places stages by hand, for a simulation of latencies. Such a pool may instead be one
-    machine, whose `cores` they share. `speed` is relative to the measured stage times.
+    For a simulation of latencies, `stages` assigns stages to the pool by hand. Such a pool may also be a single
+    machine without GPUs, whose `cores` the stages share. `speed` is the pool's speed relative to the measured stage
+    times.
 
-    On Kubernetes a node is a pod, on the machines that `node_selector` selects. One that is idle
-    for `idle_seconds` is removed. Ingress and dispatcher run in the pool with `api`, whose pods
-    alone get the database's password. Machines that can be taken back (spot) need `notice_seconds`,
-    the time between the notice and the end: 15 on GKE, 30 on Azure, 120 on AWS.
-    A pool that is `part_of` another may also use the machines that are reserved for that one.
+    On Kubernetes, a node is a pod on one of the machines that `node_selector` selects. A node that is idle for
+    `idle_seconds` is removed.
+    The ingress and the dispatcher run in the pool that has `api` set, and only that pool's pods get the database's password.
+    Spot machines need `notice_seconds`, the time between the preemption notice and the machine's end: 15 on GKE, 30
+    on Azure, 120 on AWS.
+    A pool that is `part_of` another pool may also use the machines that are reserved for that other pool.
     """
 
     name: str = Field(min_length=1)

@@ -9,7 +9,7 @@ from aiprod.capacity.slo import QUANTILES, quantile_name
 
 
 def report_of(plan: Plan, served: Served) -> dict[str, Any]:
-    """Return the JSON report of a plan."""
+    """Return the JSON report of a plan. `served` is the serve config that was planned for."""
     setting, outcome = plan.setting, plan.verdict.outcome
     return {
         "traffic": setting.traffic.name,
@@ -38,16 +38,21 @@ def report_of(plan: Plan, served: Served) -> dict[str, Any]:
 
 
 def latency_of(outcome: Outcome) -> dict[str, float]:
+    """Return the simulated latencies in seconds, by the quantile's name, such as "p95"."""
     return {quantile_name(quantile): round(outcome.quantile(quantile), 4) for quantile in QUANTILES}
 
 
 def throughput_of(outcome: Outcome, seconds: float) -> float:
-    """Return videos per minute, until the end of the traffic or the last video, whichever is later."""
+    """Return the videos completed per minute.
+
+    The time runs until the traffic's `seconds` or the last video end, whichever is later.
+    """
     done = outcome.done[outcome.completed]
     return 0.0 if not len(done) else round(60 * len(done) / max(float(done.max()), seconds), 4)
 
 
 def _stages(plan: Plan) -> list[dict[str, Any]]:
+    """Return each deployment's pool, replicas, utilization, and mean wait per completed video."""
     setting, outcome = plan.setting, plan.verdict.outcome
     completed = max(int(outcome.completed.sum()), 1)
     return [

@@ -11,6 +11,7 @@ from aiprod_components.pipelines import default_pipeline, fields_of, parse_reque
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.values import InputImage
 
+# Any prompt will do. ONE_STAGE names the pipeline without upsampler and refiner.
 PROMPT, ONE_STAGE = "waves break on black rocks", "ti2vid_one_stage"
 # Request fields that turn off all guidance.
 UNGUIDED: Mapping[str, Any] = {"guidance_scale": 1.0, "modality_guidance_scale": 1.0, "skip_guidance": None, "audio_guidance": {}}
@@ -25,6 +26,7 @@ def smallest_request(family: Family) -> VideoRequest:
     """Return the request for the shortest and smallest video, in one stage and without guidance."""
     pipeline = ONE_STAGE if ONE_STAGE in pipelines_of(family) else default_pipeline(family)
     fields = {name: value for name, value in UNGUIDED.items() if name in fields_of(pipeline, family)} | _min_fields(family, pipeline)
+    # Parse once at the default size, to ask that request for its valid sides and frame counts. The first of each is the smallest.
     usual = parse_request(fields, family=family)
     size = {} if family.has_one_size else dict.fromkeys(("height", "width"), usual.sides(family)[0])
     return parse_request(fields | size | {"num_frames": usual.lengths(family)[0]}, family=family)
@@ -37,8 +39,10 @@ def grey_image(family: Family) -> bytes:
 
 
 def _min_fields(family: Family, pipeline: str) -> dict[str, Any]:
+    """Return the fewest fields of a valid request: a prompt, the pipeline, and a grey image wherever the family requires one."""
     grey = {name: InputImage(grey_image(family)) for name in family.required_fields}
     images: dict[str, Any] = dict(grey)
+    # Two fields wrap their image: `image` in an object, and `reference_images` in a tuple.
     if "image" in grey:
         images["image"] = {"picture": grey["image"]}
     if "reference_images" in grey:

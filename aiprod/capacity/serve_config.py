@@ -1,4 +1,7 @@
-"""Read families and slots from a serve config, and write the planned replicas into a copy of it."""
+"""Read a serve config's families and job slots, and write the planned replicas into a copy of that config.
+
+A slot is a dispatcher's capacity for one running job.
+"""
 
 import json
 import math
@@ -23,22 +26,19 @@ from deployments.config.settings import FamilyArgs
 from deployments.config.view import ServeConfig
 from deployments.replica.gpu import choice
 
-MAX_SLOTS = 1000  # jobs in progress per dispatcher
+MAX_SLOTS = 1000  # max slots of one dispatcher; a plan that needs more gets more dispatchers
 SLOT_MARGIN = 1.25  # safety factor on the job slots that the simulation used
 
 
 @dataclass(frozen=True)
 class Served:
-    """The model families that a config serves, and their job slots.
-
-    `absent` has a note for each family whose files are not all on this machine, which says how it was planned. `slots` is the max
-    number of a family's jobs in progress on all dispatchers; UNLIMITED if the dispatchers autoscale.
-    """
+    """Holds a serve config, with the model families that it serves."""
 
     config: ServeConfig
     families: Mapping[str, Family]
+    # For each family whose files are not all on this machine: a note that says how it was planned instead.
     absent: Mapping[str, str]
-    slots: int
+    slots: int  # the max number of a family's jobs in progress on all dispatchers; UNLIMITED if the dispatchers autoscale
 
     @property
     def limits(self) -> dict[Deployment, ReplicaLimits]:
@@ -57,12 +57,12 @@ class Served:
 
 @dataclass(frozen=True)
 class Sizes:
-    """A plan's sizes by (family, stage): replicas, longest step in seconds, steps per job. `at_once` is the most jobs in progress."""
+    """Holds the figures of a plan that go into a serve config. The mappings are keyed by (family, stage)."""
 
     replicas: Mapping[tuple[str, str], int]
-    seconds: Mapping[tuple[str, str], float]
-    visits: Mapping[tuple[str, str], int]
-    at_once: int
+    seconds: Mapping[tuple[str, str], float]  # the stage's longest call
+    visits: Mapping[tuple[str, str], int]  # the most calls that one job makes to the stage
+    at_once: int  # the most jobs that were in progress at once
 
 
 def read_served(path: Path) -> Served:

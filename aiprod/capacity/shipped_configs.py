@@ -1,6 +1,8 @@
 """Provide the configs of the catalogue's models from a file inside AIPROD, so that planning works without the Hugging Face hub.
 
-The configs have each network's published size, stand-in tokenizers and no weights, so they serve only to estimate memory and time.
+The configs have each network's published size, stand-in tokenizers and no weights, so they serve only to estimate
+memory and time.
+They are unpacked into a temporary folder that has the layout of the hub's cache.
 `python -m testbed.instruments.shipped_configs` writes the file.
 """
 
@@ -17,12 +19,12 @@ from aiprod_components.hub.repositories import FALLBACK, WEIGHTS, HubName, cache
 
 # Each line holds one file's content, and the paths at which each repository has that file.
 FILE = Path(__file__).with_suffix(".jsonl")
-NO_COMMIT = "0" * 40
+NO_COMMIT = "0" * 40  # stands in for the commit hash of a shipped repository
 
 
 @dataclass(frozen=True, kw_only=True)
 class ShippedName(HubName):
-    """A repository whose configs are in a temporary folder, never in the hub's cache."""
+    """Names a repository whose configs are unpacked in the temporary `folder`, and never in the hub's real cache."""
 
     folder: Path
 
@@ -32,9 +34,11 @@ class ShippedName(HubName):
 
     @property
     def root(self) -> Path:
+        """The folder with the repository's files."""
         return self.folder / cache_of(self.repository).name / "snapshots" / self.commit
 
     def list_sizes(self) -> dict[str, int]:
+        """Return the sizes of the unpacked files, without asking the hub."""
         return self.sizes_here()
 
 
@@ -47,7 +51,7 @@ class ShippedConfigs:
     is_used: bool = False
 
     def find(self, repository: str, path: str) -> HubName | None:
-        """Unpack a repository's configs and return its name, or None if they are not shipped."""
+        """Unpack a repository's configs, and return the name for `path` within it, or None if that is not shipped."""
         name = ShippedName(repository, NO_COMMIT, path, folder=self.folder)
         if not name.root.is_dir():
             for entry in map(json.loads, FILE.read_text(encoding="utf-8").splitlines()):
@@ -63,7 +67,7 @@ class ShippedConfigs:
 
 @contextmanager
 def shipped_configs(warn: Callable[[str], None]) -> Iterator[None]:
-    """Use the shipped configs inside the block where neither the hub nor its cache has a model. Hash no weights there."""
+    """Within the block, fall back to the shipped configs for models that neither the hub nor its cache has, and hash no weights."""
     with TemporaryDirectory(prefix="aiprod-configs-") as folder, only_planning():
         token = FALLBACK.set(ShippedConfigs(Path(folder), warn))
         try:

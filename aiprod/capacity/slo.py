@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from aiprod_components.errors import InvalidRequestError
 
 QUANTILES = (0.5, 0.95, 0.99)  # the latency quantiles that every report shows
-UNITS = {"ms": 0.001, "s": 1.0, "": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0}
-QUANTILE = re.compile(r"p(\d{1,2}(?:\.\d{1,2})?)")
-AMOUNT = re.compile(r"(\d{1,9}(?:\.\d{1,9})?)\s*([a-z%]*)")
-SYNTAX = "write p95=60s (ms, s, min, h) and errors=0.01 or errors=1%, separated by commas"
+UNITS = {"ms": 0.001, "s": 1.0, "": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0}  # the seconds in each unit of time
+QUANTILE = re.compile(r"p(\d{1,2}(?:\.\d{1,2})?)")  # such as p95 or p99.9
+AMOUNT = re.compile(r"(\d{1,9}(?:\.\d{1,9})?)\s*([a-z%]*)")  # a number and its unit, such as 60s or 1%
+SYNTAX = "write p95=60s (ms, s, min, h) and errors=0.01 or errors=1%, separated by commas"  # the hint in error messages
 
 
 @dataclass(frozen=True)
@@ -22,22 +22,23 @@ class Slo:
     errors: float | None = None
 
     def violations(self, latency: Mapping[float, float], *, errors: float = 0.0) -> list[str]:
-        """Describe every limit that is exceeded. `latency` must have all limited quantiles."""
+        """Return a message for each limit that the measurements exceed. `latency` must have every quantile that has a limit."""
         late = [
             f"{quantile_name(quantile)} is {_format_above(latency[quantile], limit)} s, above {limit:g} s"
             for quantile, limit in self.latency.items()
-            if not latency[quantile] <= limit
+            if not latency[quantile] <= limit  # so that NaN counts as a violation too
         ]
         if self.errors is not None and errors > self.errors:
             late.append(f"errors are {errors:.2%}, above {self.errors:.2%}")
         return late
 
     def check_has_latency(self) -> None:
-        """Raise InvalidRequestError if only errors are limited, which no simulation can judge."""
+        """Raise InvalidRequestError if the SLO limits only errors. A simulation has no errors, so it needs a latency limit."""
         if not self.latency:
             raise InvalidRequestError("slo: the simulation has no errors; set a latency, such as p95=60s", field="slo")
 
     def describe_miss(self, errors: Sequence[str]) -> str:
+        """Return the sentence that says that this SLO does not hold. `errors` are the messages of `violations`."""
         return f"{self} does not hold: {'; '.join(errors)}"
 
     def __str__(self) -> str:

@@ -8,23 +8,24 @@ from numpy.typing import NDArray
 
 from aiprod.capacity.timing.times import StageTime
 
-ALIKE = 1.1  # largest ratio of amounts of work that count as equal
-APART = 1.5  # smallest ratio of amounts of work from which a constant part can be fitted
-MINIMUM = 1e-6  # seconds
-ROUNDS = 5  # reweighting rounds; after these the fit no longer changes
+ALIKE = 1.1  # calls whose amounts of work are within this ratio are averaged into one point
+APART = 1.5  # a line's intercept is fitted only if the largest amount of work exceeds the smallest by this ratio
+MINIMUM = 1e-6  # durations and amounts are raised to at least this, so that logarithms and divisions work
+ROUNDS = 5  # rounds of reweighted least squares; after these the fit no longer changes
 
 
 @dataclass(frozen=True)
 class Sample:
     """A measured call: its amount of work, and its duration."""
 
-    amount: float
+    amount: float  # units of work for a stage, or megabytes for a transfer
     seconds: float
 
 
 def line_through(samples: Sequence[Sample]) -> tuple[float, float]:
     """Fit a line with the smallest relative error. Return its intercept in seconds, and its slope in seconds per unit of work."""
     amounts, seconds = _columns(samples)
+    # If the amounts are too similar to separate intercept from slope, fit a line through the origin, or a constant if all are 0.
     if amounts.max() <= APART * amounts.min() or not amounts.min() + amounts.max():
         return (0.0, float(seconds.mean() / amounts.mean())) if amounts.max() > 0 else (float(seconds.mean()), 0.0)
     fitted = np.full(len(samples), seconds.mean())
@@ -33,6 +34,7 @@ def line_through(samples: Sequence[Sample]) -> tuple[float, float]:
         # Errors are relative to the fitted value. Relative to the measured one, short durations would weigh more and pull the line down.
         base, slope = np.linalg.lstsq(np.stack([1 / fitted, amounts / fitted], axis=1), seconds / fitted)[0]
         fitted = np.maximum(base + slope * amounts, MINIMUM)
+    # A negative intercept or slope is not plausible. Fall back to a line through the origin, or to a constant.
     if base < 0:
         return 0.0, float(seconds.sum() / amounts.sum())
     if slope < 0:
@@ -41,9 +43,10 @@ def line_through(samples: Sequence[Sample]) -> tuple[float, float]:
 
 
 def stage_time(samples: Sequence[Sample]) -> StageTime:
-    """Average the calls of each amount of work, and measure their spread.
+    """Return a stage's time as points (units of work, mean seconds), with the random spread of its calls around them.
 
-    The result has points, not a line, since time is not linear: one pass with guidance is faster than two without.
+    It uses points instead of a line, since time is not linear in work: one batched pass with guidance is faster
+    than two single passes.
     """
     groups: list[list[Sample]] = []
     for sample in sorted(samples, key=lambda sample: sample.amount):
@@ -51,6 +54,7 @@ def stage_time(samples: Sequence[Sample]) -> StageTime:
             groups.append([])
         groups[-1].append(sample)
     means = [(float(amounts.mean()), float(seconds.mean())) for amounts, seconds in map(_columns, groups)]
+    # The spread is the pooled standard deviation of the logarithm of the durations within each group.
     scatter = [np.log(seconds) - np.log(seconds).mean() for _, seconds in map(_columns, groups)]
     freedom = len(samples) - len(groups)
     spread = float(np.sqrt(np.square(np.concatenate(scatter)).sum() / freedom)) if freedom else 0.0

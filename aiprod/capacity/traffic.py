@@ -1,7 +1,8 @@
 """Read traffic files, and generate their request arrivals identically for simulations and load tests.
 
-Requests arrive at fixed times, whatever became of earlier ones (open loop). Each class has random numbers of its own, so changing one
-class leaves the arrivals of the others as they are.
+A traffic file lists classes of requests, each with its own arrival pattern. Arrival times do not depend on how
+earlier requests fared (open loop). Each class has its own random generator, so changing one class does not change
+the arrivals of the others.
 """
 
 from collections.abc import Mapping
@@ -17,7 +18,8 @@ from aiprod_components.files.written_values import Strict
 
 Floats = NDArray[np.float64]
 Positive = Annotated[float, Field(gt=0, allow_inf_nan=False)]
-MAX_ARRIVALS = 20_000_000
+MAX_ARRIVALS = 20_000_000  # of one class, so that they fit in memory
+# The generated prompts cycle through these.
 SUBJECTS = ("a red ball moves right", "a blue cube orbits", "a green ring bounces", "a yellow ball grows", "a white cube moves up")
 
 
@@ -28,13 +30,16 @@ class Poisson(Strict):
     per_second: Positive
 
     def times(self, seconds: float, rng: np.random.Generator) -> Floats:
+        """Return the sorted arrival times within the first `seconds`."""
+        # Sum exponential gaps at a rate of 1 until they cover the period. Dividing by the rate afterwards means
+        # that another rate gives the same pattern, only stretched.
         drawn = np.cumsum(rng.exponential(size=_bounded(self.per_second * seconds)))
         while drawn[-1] < self.per_second * seconds:
             drawn = np.concatenate([drawn, drawn[-1] + np.cumsum(rng.exponential(size=64))])
-        # Drawn at a rate of 1, so that another rate stretches the same pattern.
         return drawn[drawn < self.per_second * seconds] / self.per_second
 
     def scaled(self, factor: float) -> Self:
+        """Return the same pattern, `factor` times as dense."""
         return self.model_copy(update={"per_second": self.per_second * factor})
 
 
@@ -48,7 +53,7 @@ class Bursts(Strict):
 
     def times(self, seconds: float, rng: np.random.Generator) -> Floats:
         begins = np.arange(0.0, seconds, self.every)
-        _bounded(len(begins) * self.size)
+        _bounded(len(begins) * self.size)  # only to refuse too many arrivals
         spread = rng.uniform(0.0, self.within, size=(len(begins), self.size)) if self.within else np.zeros((len(begins), self.size))
         times = np.sort((begins[:, None] + spread).ravel())
         return times[times < seconds]

@@ -1,9 +1,12 @@
 """Turn a planned layout into the applications of a Ray Serve config, for one machine or for a cluster.
 
-Ray puts a fractional GPU request on the fullest GPU that can take it, so fractions alone cannot say which stages share a GPU. In a
-cluster, each node therefore has one GPU and at most one replica of a deployment. On one machine, a deployment names its GPUs
-(`deployments/replica/gpu/choice.py`).
-Ray chooses the GPUs of a multi-GPU replica, and reserves them whole. So a stage that shares those GPUs requests none, and names them.
+Ray puts a fractional GPU request on the fullest GPU that can take it. So fractions alone cannot say which stages
+share a GPU, and the config says it in other ways:
+
+- In a cluster, each node has one GPU, and at most one replica of a deployment.
+- On one machine, a deployment lists its GPUs in an environment variable (`deployments/replica/gpu/choice.py`).
+- Ray chooses the GPUs of a multi-GPU replica, and reserves them whole. So a stage that shares those GPUs requests
+  no GPU from Ray, and lists them in that variable.
 """
 
 import json
@@ -19,20 +22,22 @@ from deployments.config.defaults import DEFAULTS, FAMILY, FAMILY_BUILDER, MAX_TO
 from deployments.config.placement import ONE_NODE
 from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, VAE_MEMORY
 
-Options = dict[str, Any]
+Options = dict[str, Any]  # a part of a Serve config, such as an application or a deployment
 
-CPUS = 0.02  # `num_cpus` of a replica; Ray does not enforce it, and so little lets the replica start on any node
-BOOKING = 0.9  # the fraction of a GPU that one replica reserves on behalf of all replicas on that GPU
-MIN_RANKS = 1  # the fewest GPUs that a video gets; memory is planned for a whole video on each GPU
-HORIZON_SECONDS = 300  # the autoscaler's horizon; long, since a new replica needs a node and its weights
+CPUS = 0.02  # `num_cpus` of a replica; Ray does not enforce it, and a small value lets the replica start on any node
+BOOKING = 0.9  # on a shared GPU, one replica requests this fraction, so that Ray gives that GPU to no other large request
+# `min_ranks` of a multi-GPU replica: a video may get a single GPU, so memory is planned for a whole video on each.
+MIN_RANKS = 1
+# The autoscaler aims to finish all pending work in this time; long, since a new replica needs a node and weights.
+HORIZON_SECONDS = 300
 START_SECONDS = 60  # assumed start time of a replica, before loading its weights
 READ_SPEED = 250e6  # bytes a second, assumed for weights on a network volume
-DELAYS = {"upscale_delay_s": 10, "downscale_delay_s": 600}
+DELAYS = {"upscale_delay_s": 10, "downscale_delay_s": 600}  # Serve's delays before it follows the autoscaler
 NO_DELAYS = dict.fromkeys(DELAYS, 0)
 
 
 def cpu_application(args: Mapping[str, Any], stages: Sequence[str], *, threads: int) -> Options:
-    """Return a family's application with one replica of each stage, and no GPU."""
+    """Return a family's application with one replica of each stage, and no GPU. `args` are the family's args."""
     deployments = [{"name": stage, "num_replicas": 1, **_on_cpu(threads)} for stage in stages]
     return _application(args["name"], FAMILY_BUILDER, args, [*deployments, _root(None)])
 
@@ -41,7 +46,10 @@ def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -
     """Return applications with fixed replica counts. `gpus` maps the layout's GPU indices to the machine's."""
     placed = [each for each in layout.deployments if each.replicas]
     are_whole = all(each.gpus == 1 for each in placed)
+    # The layout uses all GPUs, and they are of one kind.
     are_alike = len(layout.pools) == 1 and layout.pools[0].max_gpus == len(gpus)
+    # Deployments list their GPUs unless Ray's own choice is as good: with one GPU, or with equal GPUs that are not
+    # shared. With multi-GPU replicas, only the stages beside them do (`positions`).
     names_gpus = len(gpus) > 1 and not (are_whole and are_alike) and not layout.has_groups
     fractions = _booked_fractions(placed) if names_gpus else {}
     options: dict[str, Options] = {}

@@ -1,8 +1,12 @@
-"""Generate the assignments of stage processes to GPUs (arrangements) that the planner compares.
+"""Generate the assignments of stage processes to GPUs ("arrangements") that the planner compares.
 
-A GPU that runs every process is never idle, however long each takes. Where memory forbids that, some processes (riders) go on every GPU
-that they fit on. The others form groups, which get GPUs in proportion to their work.
-Alternatively, the samplers (denoising stages) divide all GPUs, and the other stages divide the memory left beside them.
+An arrangement is a list of `Load`s: each says how many GPUs of one `Supply` (a user's pool) run which processes.
+The ideal is to run every process on every GPU: then no GPU is idle, however long each stage takes. Where memory
+forbids that, there are two strategies:
+
+1. Some processes ("riders") go on every GPU that has memory for them. The other processes are packed into groups, and each
+   group gets GPUs in proportion to its work.
+2. The samplers (the denoising stages) divide all GPUs among them, and the other stages use the memory left beside them.
 """
 
 import math
@@ -18,7 +22,9 @@ from aiprod.capacity.layouts.throughput import MIN_SECONDS, Flow, Load, Supply, 
 Group = tuple[Process, ...]  # processes that share a GPU
 Allows = Callable[[Group, Supply], bool]  # whether a group may run on this kind of GPU
 
-LIGHT = 0.25  # max fraction of a GPU's time for a light replica; a busier one that shares its GPU makes calls queue
+# A stage counts as light if each replica is busy for at most this fraction of the time. A busier replica on a
+# shared GPU would make calls queue.
+LIGHT = 0.25
 MAX_SLOWDOWN = 1.002  # removing replicas of light stages may lengthen the time per video by at most this factor
 
 
@@ -30,9 +36,11 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[Supply]) -> It
         return fit_together(group, supply.gpu_kind)
 
     def samples_fast(group: Group, supply: Supply) -> bool:
+        """Return whether a group fits, and keeps samplers off all but the fastest GPUs."""
         is_slow = supply.speed < by_speed[0].speed
         return fits(group, supply) and not (is_slow and any(each.samples for each in group))
 
+    # Strategy 1: try the fastest pool alone, then the two fastest, and so on, with each division into riders and groups.
     for count in range(1, len(by_speed) + 1):
         used = by_speed[:count]
         rules = (fits, samples_fast) if count > 1 else (fits,)
@@ -41,15 +49,16 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[Supply]) -> It
             loads = _with_riders(apportion(groups, used, allows), riders, allows)
             if {each for load in loads for each in load.processes} == set(processes):
                 yield _with_pools(loads)
+    # Strategy 2, on the fastest pool only.
     if loads := _beside_samplers(processes, by_speed[0], fits):
         yield loads
 
 
 def _beside_samplers(processes: Sequence[Process], supply: Supply, allows: Allows) -> list[Load]:
-    """Give every GPU a sampler, and one of the groups that fit beside the largest sampler.
+    """Give every GPU one sampler, plus one group of the other stages that fits beside the largest sampler.
 
-    Each group has a pool. The GPUs of all these pools can move between samplers, so every pair of sampler and group gets a `Load`, even
-    without GPUs.
+    Each group gets its own planned pool. Autoscaling may move a GPU of any such pool to another sampler, so every
+    pair of sampler and group gets a `Load`, even if its count is 0.
     """
     busiest = sorted(processes, key=lambda each: -each.work)
     samplers = [each for each in busiest if each.samples]

@@ -20,25 +20,35 @@ ENCODING_CORES = 2  # CPU cores assumed to encode one video file
 
 
 def queued_seconds(family: Family, stage: str, needs: StageNeeds, gpu: GPUKind) -> float:
-    """Return a stage's seconds per request under load, when the requests in a sampler's batch share its kernel launches."""
+    """Return a stage's seconds per request under a full queue.
+
+    That is the longer of the GPU's time and the CPU's time to launch the kernels. The requests in a sampler's batch
+    share their launches.
+    """
     together = USUAL_BATCH if stage in SAMPLING and family.architecture.stages[stage].batches else 1
     return max(needs.gpu_seconds(gpu), needs.launch_seconds(gpu) / together)
 
 
 def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], sharing: Sharing) -> tuple[CallCost, ...]:
-    """Return the cost of each call of a rehearsed plan, on each of these GPUs and for each possible number of ranks."""
+    """Return the cost of each call of a rehearsed plan, on each of these GPUs and for each possible number of ranks.
+
+    `sharing` says how the family divides a sampler step among ranks.
+    """
     plan = rehearsal.plan
+    # The rank counts above 1 that a call can get: each possible group size, and the sizes of its subgroups.
     sizes = sorted({size for count in sharing.sizes for size in subgroup_sizes(count)} - {1})
     calls: list[CallCost] = []
     for task, step in zip(graph_of(plan).tasks, plan.steps, strict=True):
         needs = rehearsal.steps[step.name]
         on_ranks: dict[str, dict[int, float]] = {}
+        # Samplers can run on several ranks, and so can the VAE decoder of a family that supports it.
         takes_ranks = task.stage in SAMPLING or (type(step.call) is DecodeVideo and family.sharing_error(task.stage) is None)
         for gpu in gpus if sizes and takes_ranks else ():
             if isinstance(step.call, DecodeVideo):
                 seconds = {size: decoding_seconds(step.call.video, needs, gpu, ranks=size) for size in sizes}
             else:
                 seconds = {size: sharing.seconds(step.call, plan.work_of(step), needs, gpu, ranks=size) for size in sizes}
+            # Store each time as a fraction of the time on one GPU.
             on_ranks[gpu.sheet] = {size: each / (needs.seconds(gpu) or each) for size, each in seconds.items()}
         cost = CallCost(
             stage=task.stage,

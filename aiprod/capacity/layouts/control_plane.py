@@ -12,12 +12,14 @@ from deployments.config.settings import ApiArgs, QueueArgs
 from deployments.replica.progress import MAX_SECONDS, REPORT_FRACTION, REPORT_SECONDS
 from deployments.service.documents.videos import Video
 
-# CPU seconds per job, progress report and poll, on a 2 GHz Xeon with PostgreSQL (benchmarks/control-plane.md).
+# The CPU seconds that a dispatcher spends on each job and each progress report, and that an ingress spends on each
+# job and each client's poll. Measured on a 2 GHz Xeon with PostgreSQL (benchmarks/control-plane.md).
 DISPATCHER_JOB, DISPATCHER_REPORT = 0.103, 0.008
 INGRESS_JOB, INGRESS_POLL = 0.069, 0.007
 BUSY = 0.5  # planned utilization of each process's one core
-MIN_REPLICAS = 2  # so that the API outlives the loss of one
-GPUS_A_REPLICA = 2  # at most one replica per this many GPUs, or a tiny model's throughput would ask for dozens of pods beside one GPU
+MIN_REPLICAS = 2  # so that the API survives the loss of one replica
+# At most one API replica per this many GPUs; otherwise a tiny model would get dozens of API pods for one GPU.
+GPUS_A_REPLICA = 2
 HEADROOM = 2  # the API's limits allow this multiple of the planned throughput
 QUEUED_SECONDS = 60  # one tenant may queue this many seconds' worth of jobs
 CONNECTIONS = 16  # PostgreSQL connections of each ingress and each dispatcher
@@ -25,15 +27,12 @@ CONNECTIONS = 16  # PostgreSQL connections of each ingress and each dispatcher
 
 @dataclass(frozen=True)
 class ControlPlane:
-    """The replicas of the API, and the API's args that must exceed their defaults.
+    """Holds the planned size of the API."""
 
-    `wanted_pods` would serve the whole throughput. They exceed `pods` where videos take a fraction of a second.
-    """
-
-    ingresses: int
-    dispatchers: int
-    args: dict[str, Any]
-    wanted_pods: int
+    ingresses: int  # number of replicas
+    dispatchers: int  # number of replicas
+    args: dict[str, Any]  # the API's limits that must be raised above their defaults
+    wanted_pods: int  # the pods for the layout's whole throughput; more than `pods` if videos take only a fraction of a second
 
     @property
     def pods(self) -> int:
@@ -42,9 +41,11 @@ class ControlPlane:
 
 
 def plan_control_plane(layout: Layout) -> ControlPlane:
-    rate = layout.videos_per_hour / 3600
+    """Return the API replicas and limits that a layout needs at its max throughput."""
+    rate = layout.videos_per_hour / 3600  # videos a second
     gpus = sum(pool.max_gpus for pool in layout.pools)
-    seconds = gpus / rate
+    seconds = gpus / rate  # how long one video runs, if each GPU works on one video
+    # The cores needed are the jobs a second, times the CPU seconds of one job with its polls or reports.
     ingresses = _count_replicas(rate * (INGRESS_JOB + INGRESS_POLL * count_polls(seconds)))
     dispatchers = _count_replicas(rate * (DISPATCHER_JOB + DISPATCHER_REPORT * count_reports(seconds)))
     maximum = max(math.ceil(gpus / GPUS_A_REPLICA), MIN_REPLICAS)

@@ -1,7 +1,7 @@
 """Define the layout planner's input: the memory and time that each stage of each model takes.
 
-Seconds and streamed bytes are averaged over all videos of the traffic. So a model that gets a third of the requests counts a third of
-its own time per video.
+Seconds and streamed bytes are averaged over all videos of the traffic, including those of other models. So a model
+that gets a third of the requests is listed with a third of its time per video.
 """
 
 from collections.abc import Iterable, Mapping
@@ -15,20 +15,20 @@ from aiprod_components.files.written_values import Strict
 from aiprod_components.models.tile_choice import WORKSPACE
 
 USUAL_BATCH = 4  # assumed batch size of a sampler under a full queue; the requests of a batch share its kernel launches
-COMPUTED = "computed from the GPUs' data sheets, not measured"
+COMPUTED = "computed from the GPUs' data sheets, not measured"  # a value for `Costs.source`
 
 
 def computed_from(gpus: Iterable[GPUKind]) -> str:
-    """Say where the computed seconds of these GPUs come from."""
+    """Return a phrase for reports that says where the estimated times for these GPUs come from."""
     sources = {f"the speeds in {gpu.report}" if gpu.report else "the GPUs' data sheets": None for gpu in gpus}
     return f"computed from {' and '.join(sources)}, not measured"
 
 
 class Way(Strict):
-    """One way to run a stage, such as one tile size: its working memory beyond the weights, and its seconds on each GPU model."""
+    """One way to run a stage, such as with one VAE tile size. Ways trade memory for time."""
 
-    working: float
-    seconds: Mapping[str, float]  # by `GPUKind.sheet`
+    working: float  # bytes of GPU memory beyond the weights
+    seconds: Mapping[str, float]  # on each GPU model, by its key `GPUKind.sheet`
 
 
 class StageCost(Strict):
@@ -37,9 +37,11 @@ class StageCost(Strict):
     networks      the weight bytes of each network on the GPU; identical networks have the same key
     ways          the ways to run it, from the most memory to the least; a VAE has one for each tile size
     host_seconds  CPU seconds in addition to the GPU's time
-    offloaded     bytes of RAM for weights that are `streamed` to the GPU in each pass
+    offloaded     bytes of RAM for weights that are offloaded, and copied to the GPU in each pass
+    streamed      bytes that these copies add up to for one video
     buffers       bytes of RAM for frames and uploads
-    loras         bytes of LoRAs that stay on the GPU between calls, and `host_loras` in RAM
+    loras         bytes of LoRAs that stay on the GPU between calls
+    host_loras    bytes of LoRAs that are cached in RAM
     """
 
     networks: Mapping[str, float]
@@ -61,7 +63,7 @@ class StageCost(Strict):
         return self.weights + self.ways[-1].working
 
     def way_in(self, budget: float) -> Way:
-        """Return the way that the stage runs with this much working memory."""
+        """Return the way with the most memory that fits into `budget` bytes of working memory, or else the smallest way."""
         return next((way for way in self.ways if WORKSPACE * way.working <= budget), self.ways[-1])
 
 
@@ -99,12 +101,17 @@ class Variant(Strict):
 
 
 class CallCost(Strict):
-    """A call of a request, after its `inputs`, which are positions among the calls. Seconds are by each GPU's `sheet`.
+    """The time of one call of a request. Its three mappings are keyed by the GPU model (`GPUKind.sheet`).
 
-    seconds   on a GPU of its own, in the stage's first way
-    batched   for each request of a `USUAL_BATCH`, where that is less
-    on_ranks  the fraction of its seconds that it takes on this many ranks
-    host      seconds after those on the GPU, and `hop` before them
+    inputs    the positions, among the request's calls, of those that it waits for
+    steps     its sampler steps
+    units     its units of work
+    seconds   its time on a GPU of its own, in the stage's first way
+    batched   its time per request in a batch of USUAL_BATCH, where that is less
+    on_ranks  by number of ranks: the fraction of `seconds` that it takes on them
+    host      seconds of CPU work after the GPU's
+    hop       seconds to send it to its stage
+    spread    the standard deviation of the logarithm of its duration
     """
 
     stage: str
@@ -133,11 +140,15 @@ class RequestCost(Strict):
 
 
 class ModelCost(Strict):
-    """A model's args and its variants, the plain one first. `unloaded` stages lack their weights.
+    """The costs of one model.
 
-    `video` is the largest one that the memory is for, as WIDTHxHEIGHTxFRAMES.
-    `requests` are those of the plain variant; `split` moves the fraction `second` of their sampling.
-    Its samplers can have groups of this many `ranks`. In the `halved` ones, each half takes a pass of guidance.
+    variants  its stages under each set of memory-saving options; the variant without such options is first
+    unloaded  the stages whose weights are missing
+    video     the largest video that memory is planned for, as WIDTHxHEIGHTxFRAMES
+    requests  the calls of its typical requests, in the first variant
+    second    the fraction of the sampling that the option `split` moves to the second denoiser
+    ranks     the numbers of ranks that its samplers can have
+    halved    those numbers at which each half of the ranks runs one guidance pass
     """
 
     args: Mapping[str, Any]

@@ -17,15 +17,15 @@ from aiprod.capacity.traffic import Columns, Traffic
 from aiprod_components.errors import InvalidRequestError
 
 SHOWN_LOADS = (0.3, 0.6, 0.9)  # without a traffic file, latencies are reported at these fractions of the max throughput
-TRIED_LOADS = tuple(each / 20 for each in range(1, 20))  # the fractions of the max throughput at which a goal is tested
+TRIED_LOADS = tuple(each / 20 for each in range(1, 20))  # 5% to 95% of the max throughput: the rates at which a goal is tested
 ARRIVALS = 1000  # minimum number of requests in one simulation
-ARRIVALS_A_GPU = 30  # and the minimum for each GPU
+ARRIVALS_A_GPU = 30  # raises that minimum for large layouts: this many requests for each GPU
 EQUAL = 0.02  # throughputs within this fraction count as equal; the layout with fewer GPUs per replica then wins
 
 
 def with_latencies(choice: Choice, costs: Costs, traffic: Traffic | None = None) -> Choice:
-    """Add simulated latencies to a choice whose stage times are known: for the traffic, or for random arrivals at `SHOWN_LOADS`."""
-    if choice.source is None or not requests_of(costs):
+    """Return the planner's choice with simulated latencies: for the traffic, or else for random arrivals at `SHOWN_LOADS`."""
+    if choice.source is None or not requests_of(costs):  # the stages' times are unknown, so nothing can be simulated
         return choice
     slo = None if choice.goal is None else choice.goal.slo
     rates = [load * choice.layout.videos_per_hour for load in SHOWN_LOADS]
@@ -35,6 +35,7 @@ def with_latencies(choice: Choice, costs: Costs, traffic: Traffic | None = None)
             return (simulate_traffic(costs, layout, traffic, slo),)
         return tuple(simulate_rate(costs, layout, rate, slo) for rate in rates)
 
+    # With a goal, also simulate the layout that was not chosen. If there is none, `choice.other` is the reason as a string.
     other = () if slo is None or isinstance(choice.other, str) else latencies(choice.other)
     return replace(choice, latencies=latencies(choice.layout), other_latencies=other)
 
@@ -50,9 +51,9 @@ def plan_for_goal(
     node_gpus: int | None = None,
     only_pools: bool = False,
 ) -> Choice:
-    """Choose between the layout of `plan_layout` and those with groups of ranks. If none keeps the goal, the fastest is taken.
+    """Choose between the layout of `plan_layout` and layouts with multi-GPU replicas. If none meets the goal, take the fastest.
 
-    `form` is that of the former. With `only_pools`, no group is shared by several stages.
+    `form` is passed to `plan_layout`. With `only_pools`, several stages never share one multi-GPU replica.
     Raises ConfigError if nothing fits, and InvalidRequestError if latencies cannot be computed.
     """
     slo.check_has_latency()

@@ -9,10 +9,10 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.pools import Pool
 from aiprod.capacity.slo import Slo
 
-Form = Literal["shared", "pools"]  # all stages in one process, or a deployment for each
-HOST = "host"  # names the bottleneck when the GPUs wait for the CPUs to encode video files
-GOAL = 0.95  # target GPU utilization; a layout that stays below it says why
-MAX_THREADS = 8  # CPU threads of a replica that has a GPU
+Form = Literal["shared", "pools"]  # "shared": all stages in one process; "pools": a deployment for each stage
+HOST = "host"  # the value of `Layout.bottleneck` when the GPUs wait for the CPUs to encode video files
+GOAL = 0.95  # target GPU utilization; a layout below it gives the reason in `Layout.limit`
+MAX_THREADS = 8  # max CPU threads of a replica that has a GPU
 
 
 @dataclass(frozen=True)
@@ -37,17 +37,17 @@ class StageId(NamedTuple):
 class Deployment:
     """A planned Serve deployment, with at most one replica on each GPU.
 
-    stage_ids    the stages that it serves: one that several families have in common, or those of a shared process
+    stage_ids    the stages that it serves: the same stage of one or more families, or all stages of a shared process
     replicas     the replica count in each pool that it may use; empty for a stage whose weights are missing
-    gpus         `num_gpus` of a replica; 0 on the GPU of a multi-GPU replica, which has reserved all of it
-    busy         the fraction of its GPU's time that a replica takes
-    gpu_indices  its GPUs, numbered consecutively across the user's pools
-    swaps_gpus   whether its pool's GPUs can move between it and other deployments
+    gpus         `num_gpus` of a replica; 0 if it runs beside a multi-GPU replica, which has reserved the whole GPU
+    busy         the fraction of the time for which a replica uses its GPU
+    gpu_indices  the GPUs that it runs on, numbered consecutively across the user's pools
+    swaps_gpus   whether autoscaling can move its pool's GPUs between it and other deployments
     budget       bytes of GPU memory that a VAE's tiles may take
     batch        the max batch size that leaves enough memory for the other replicas on its GPU
     loaded       bytes of weights that a replica reads when it starts
-    ranks        the number of GPUs of one replica; they are divided among its videos at each step
-    positions    which of a node's GPUs it may share with a multi-GPU replica
+    ranks        the number of GPUs of one replica, which divides them among its videos at each step
+    positions    if it runs beside a multi-GPU replica: which of that node's GPUs it may use
     is_shared    whether its process has several stages of a model, which compute one at a time
     """
 
@@ -74,17 +74,19 @@ class Deployment:
 class Layout:
     """Deployments on GPUs. All figures are computed for a queue that is never empty.
 
-    families   the args of each family, with the `options` that the planner has added
-    videos     the largest video that the memory is planned for, of each rehearsed family
-    pools      nodes of one GPU or one group of ranks, with the CPUs and the RAM that their stages need
-    gpu_kinds  the kind of each given GPU, by its number
-    unused     how many GPUs of each given pool it leaves out
-    use        the fraction of all given GPUs that computes, weighted by their speed
-    limit      what keeps that below the goal, if anything does
-    moves      whether weights are swapped between a GPU and RAM
-    cores      that encode the files
-    slots      the jobs at once that keep the GPUs busy
-    is_fixed   whether all replicas run always: on one machine, and for a latency goal
+    families    the args of each family, including the `options`
+    options     by family: the memory-saving options that the planner has added
+    videos      by rehearsed family: the largest video that memory is planned for
+    pools       the planned pools; each node has one GPU or one multi-GPU replica, and the CPUs and RAM that its stages need
+    gpu_kinds   the model of each GPU that the user has given, by the GPU's index
+    unused      by the user's pool: how many of its GPUs the layout leaves out
+    use         the utilization of all given GPUs, weighted by their speed
+    bottleneck  the stage that limits the throughput, or HOST
+    limit       why `use` is below GOAL, or None
+    moves       whether weights are swapped between a GPU and RAM
+    cores       the CPU cores needed to encode the video files
+    slots       how many jobs must run at once to keep the GPUs busy
+    is_fixed    whether all replicas always run, without autoscaling: on one machine, and for a latency goal
     """
 
     form: Form

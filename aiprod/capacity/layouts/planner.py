@@ -1,7 +1,7 @@
 """Choose the layout with the highest throughput, given the costs of the models' stages and the available GPUs.
 
-Two forms are compared: "shared" (all stages in one process on each GPU) and "pools" (a deployment for each stage). FP8 changes the
-frames and offloading slows every step, so a model gets them only if nothing fits without.
+Two forms are compared: "shared" (all stages in one process on each GPU) and "pools" (a deployment for each stage).
+FP8 changes the frames, and offloading slows every step. These are "sacrifices": a model gets them only if nothing fits without.
 """
 
 import math
@@ -22,15 +22,17 @@ from aiprod_components.errors import ConfigError
 
 FORMS: tuple[Form, ...] = ("shared", "pools")
 TIE = 0.995  # layouts with this fraction of the best throughput count as tied; the cheapest and simplest wins
-FOR_SHIFTS = 0.85  # this fraction of the best throughput is enough if it lets GPUs move between models as traffic shifts
+# With several models, a layout that lets GPUs move between them as traffic shifts is preferred, if it reaches this
+# fraction of the best throughput.
+FOR_SHIFTS = 0.85
 
 
 @dataclass(frozen=True)
 class Candidate:
-    """One assignment of processes to GPUs, with the memory-saving options (variant) chosen for each model."""
+    """One assignment of processes to GPUs that the planner considers."""
 
-    variants: Sequence[Variant]
-    flow: Flow
+    variants: Sequence[Variant]  # for each model: its stages under the chosen memory-saving options
+    flow: Flow  # which processes run on which GPUs, and the resulting throughput
 
 
 def plan_layout(
@@ -44,9 +46,9 @@ def plan_layout(
 
     Raises ConfigError if nothing fits; the message names the memory that is lacking.
     """
-    supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]
-    found: dict[Form, Layout | str] = {}
-    sacrifices: dict[Form, int] = {}
+    supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]  # each pool's GPUs, with their speed for these models
+    found: dict[Form, Layout | str] = {}  # each form's best layout, or the reason why none fits
+    sacrifices: dict[Form, int] = {}  # how much each form's layout gives up to save memory; lower is better
     for each in FORMS:
         best = _best_within_ram(costs.models, supplies, each, machine)
         if best is None:
@@ -58,6 +60,7 @@ def plan_layout(
     if isinstance(chosen, str):
         raise ConfigError(chosen)
     (other,) = found.values()
+    # Times are reported only if they were measured, or if the speed of every GPU is known.
     is_timed = costs.is_measured or all(each.gpu_kind.tflops for each in supplies)
     return Choice(chosen, other, costs.source if is_timed else None)
 
@@ -69,10 +72,12 @@ def plan_groups(
     machine: Machine | None = None,
     node_gpus: int | None = None,
 ) -> list[Layout]:
-    """Return the layout with the most videos for each size of the groups of ranks, the largest first.
+    """Return layouts with multi-GPU replicas (groups of ranks): for each group size, largest first, the one with
+    the most throughput.
 
-    Those in which the heavy stages of a single model share one group follow.
-    A cluster's machines have `node_gpus`; by default the `gpus` of their pool. The precision is that of the best pools.
+    For a single model, they are followed by the layouts in which its heavy stages share one group.
+    `node_gpus` is the number of GPUs in each of a cluster's machines; by default the `gpus` of their pool.
+    The layouts use the same precision as the best layout of the form "pools".
     """
     supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]
     if machine is not None and len(supplies) > 1:  # Ray would give a rank any kind of GPU

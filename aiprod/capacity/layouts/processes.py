@@ -16,11 +16,12 @@ from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.stage_table import SAMPLING, WITH_VAE
 from deployments.scheduling.policy import TIMEOUT_SECONDS
 
-JOBS_A_GPU = 3  # jobs in flight per GPU; one computes, and with fewer waiting, Serve's random routing leaves GPUs idle
+# Jobs in flight per GPU. Only one of them computes, but with fewer waiting, Serve's random routing leaves GPUs idle.
+JOBS_A_GPU = 3
 
 
 class Time(NamedTuple):
-    """The seconds for which a GPU computes, and for which it waits for weights."""
+    """The seconds for which a GPU computes, and for which it waits for weights to arrive from RAM."""
 
     computing: float
     waiting: float
@@ -32,10 +33,10 @@ class Time(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class Process:
-    """A replica process. It serves one stage, which several models may have in common, or all stages of some models (`is_shared`).
+    """Describes a replica process. It serves one stage, possibly for several models, or all stages of some models (`is_shared`).
 
-    With several `ranks` (GPUs), it describes one rank; under a full queue each rank works on its own video. `exchange` is the size of
-    NCCL's buffers on each rank, in bytes.
+    For a replica with several `ranks` (GPUs), it describes a single rank: under a full queue, each rank works on its own video.
+    `exchange` is the size of NCCL's buffers on each rank, in bytes.
     """
 
     name: str
@@ -46,12 +47,13 @@ class Process:
 
     @cached_property
     def weights(self) -> float:
+        """The bytes of its weights on the GPU. A network that several stages use counts once."""
         return sum(_networks(self.stages.values()).values())
 
     @cached_property
     def working(self) -> float:
         """The minimum working memory that it needs beyond its weights, in bytes."""
-        return max(cost.ways[-1].working for cost in self.stages.values())
+        return max(cost.ways[-1].working for cost in self.stages.values())  # a stage's last way to run needs the least memory
 
     @cached_property
     def min_bytes(self) -> float:
@@ -60,7 +62,7 @@ class Process:
 
     @cached_property
     def loras(self) -> float:
-        """The bytes of idle LoRAs, which it frees for its own work but not for a neighbour's."""
+        """The bytes of LoRAs that it caches on the GPU. It frees them for its own work, but not for another process."""
         return max(cost.loras for cost in self.stages.values())
 
     @cached_property
@@ -86,10 +88,12 @@ class Process:
 
     @cached_property
     def samples(self) -> bool:
+        """Whether it has a sampler (a denoising stage)."""
         return any(stage_id.stage in SAMPLING for stage_id in self.stages)
 
     @cached_property
     def tiles(self) -> bool:
+        """Whether it has a VAE, whose tile size adapts to the available memory."""
         return any(stage_id.stage in WITH_VAE for stage_id in self.stages)
 
     def time_on(self, gpu: GPUKind, budget: float) -> Time:

@@ -24,9 +24,11 @@ def requests_of(costs: Costs) -> list[tuple[ModelCost, RequestCost]]:
 def model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
     """Return the queueing model of a layout, with all of its replicas running."""
     servers = [_Server(each, costs, layout) for each in layout.deployments if each.gpu_indices]
+    # For each stage: the index of its line in the model, and the description of its deployment.
     by_stage = {stage_id: (number, each) for number, each in enumerate(servers) for stage_id in each.process.stages}
     jobs: list[tuple[Visit, ...]] = []
     for model, request in requests_of(costs):
+        # If the planner has added the option `split`, each denoiser call becomes two calls, one for each transformer.
         calls = _split(request.calls, model.second) if "split" in layout.options[model.name] else request.calls
         visits: list[Visit] = []
         for call in calls:
@@ -34,6 +36,7 @@ def model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
             line, server = by_stage[stage_id]
             visits.append(server.visit(line, stage_id, call))
         jobs.append(tuple(visits))
+    # For each class of requests: the index of its model.
     families = tuple(number for number, model in enumerate(costs.models) for _ in model.requests)
     return Model(tuple(each.line for each in servers), tuple(jobs), families, costs.overhead, slots=layout.slots, seed=seed)
 
@@ -42,19 +45,21 @@ class _Server:
     """Describes one deployment to the simulator. Call times are those on the deployment's first GPU."""
 
     def __init__(self, deployment: Deployment, costs: Costs, layout: Layout) -> None:
+        # For each model: the variant whose memory-saving options the layout has chosen.
         variants = {model.name: each for model in costs.models for each in model.variants if each.options == layout.options[model.name]}
         stages = {stage_id: variants[stage_id.family].stages[stage_id.stage] for stage_id in deployment.stage_ids}
         self.process = Process(deployment.name, stages, is_shared=deployment.is_shared)
         self._deployment = deployment
         self._layout = layout
         self._gpu = layout.gpu_kinds[deployment.gpu_indices[0]]
-        self._is_shared_group = self.process.is_shared and deployment.ranks > 1
+        self._is_shared_group = self.process.is_shared and deployment.ranks > 1  # several stages share one multi-GPU replica
         if self._is_shared_group:
             (model,) = costs.models
             self.process = shared_group(model, variants[model.name], self._gpu, ranks=deployment.ranks, is_whole=layout.form == "shared")
 
     @property
     def line(self) -> Line:
+        """The deployment's queue and replicas, each replica with its GPUs and their relative speed."""
         deployment = self._deployment
         ranks = deployment.ranks
         groups = [deployment.gpu_indices[first : first + ranks] for first in range(0, len(deployment.gpu_indices), ranks)]
@@ -70,6 +75,7 @@ class _Server:
         )
 
     def visit(self, line: int, stage_id: StageId, call: CallCost) -> Visit:
+        """Return a call as the simulator needs it, with its times adjusted for offloading, VAE tiles and weight swaps."""
         gpu = self._gpu
         cost = self.process.stages[stage_id]
         alone = call.seconds[gpu.sheet]

@@ -1,8 +1,9 @@
-"""Generate the arrangements in which a sampler's replica spans several GPUs (a group of ranks), to lower latency.
+"""Generate the assignments of processes to GPUs ("arrangements") in which a sampler's replica spans several GPUs.
 
-Groups use the fastest GPUs, and each has its own node. The other stages get the remaining GPUs, or share those of the ranks: under load
-each rank works on its own video, so they slow only that video. Alternatively, all heavy stages of a model share one group
-(`shared_group.py`).
+Such a replica is a group of ranks, and lowers latency. Groups use the fastest GPUs, and each group has its own node.
+The other stages get the remaining GPUs, or share the ranks' GPUs. Under load each rank works on its own video, so a
+stage beside a rank slows only that video.
+Alternatively, all heavy stages of a model share one group (`shared_group.py`).
 """
 
 import math
@@ -31,7 +32,11 @@ def group_arrangements(
     node_gpus: int,
     is_one_machine: bool,
 ) -> Iterator[list[Load]]:
-    """Yield arrangements for each group size. In a cluster of several machines, the size must divide `node_gpus`, the GPUs of one."""
+    """Yield arrangements for each group size.
+
+    `supplies` are the user's pools. If the fastest pool has several machines, a group's size must divide
+    `node_gpus`, the number of GPUs in one machine.
+    """
     fastest, *slower = sorted(supplies, key=lambda each: -each.speed)
     samplers = [each for each in processes if each.samples]
     others = [each for each in processes if not each.samples]
@@ -40,17 +45,21 @@ def group_arrangements(
     by_name = {model.name: model for model in models}
     has_any_size = is_one_machine or fastest.count <= node_gpus
     possible = {size for size in range(2, fastest.count + 1) if has_any_size or node_gpus % size == 0}
+    # For each sampler: the group sizes that the hardware allows, and that speed the sampler up.
     sizes = {each: sorted(possible.intersection(_sizes_of(each, by_name, fastest.gpu_kind))) for each in samplers}
+    # The other stages' fraction of all work, and the number of GPUs that corresponds to it.
     fraction = sum(each.work for each in others) / max(sum(each.work for each in processes), MIN_SECONDS)
     needed = math.ceil(fraction * fastest.count)
     for maximum in sorted({size for own in sizes.values() for size in own}):
-        for reserved in sorted({0, 1, 2, needed, needed + 1}):
+        for reserved in sorted({0, 1, 2, needed, needed + 1}):  # GPUs to set aside for the other stages
             ranks = _choose_ranks(sizes, fastest, gpu_count=fastest.count - reserved, max_ranks=maximum)
             if maximum not in ranks.values():
                 continue
             grouped = [_with_ranks(each, fastest.gpu_kind, ranks=count) for each, count in ranks.items()]
             sampling = _fill(grouped, fastest, gpu_count=fastest.count - reserved)
+            # The GPUs that the groups leave.
             left = replace(fastest, count=fastest.count - sum(load.count for load in sampling))
+            # Place the other stages either on the ranks' GPUs, or on the spare GPUs.
             if beside := _beside_ranks(sampling, others):
                 yield beside
             for loads in _on_spare_gpus(others, [left, *slower], is_one_machine=is_one_machine):
@@ -60,9 +69,10 @@ def group_arrangements(
 def shared_groups(
     model: ModelCost, supplies: Sequence[Supply], *, sacrifice: int, node_gpus: int, is_one_machine: bool
 ) -> Iterator[tuple[Variant, list[list[Load]]]]:
-    """Yield for each size of group, the largest first, the plainest variants that fit a shared process, with their arrangements.
+    """Yield the arrangements in which a model's heavy stages share one group, each with the variant that it needs.
 
-    No variant gives up more than `sacrifice`, except for offloading: it changes no frame, and the simulation counts its time.
+    For each group size, largest first, it takes the variants that fit and give up the least to save memory (`Variant.sacrifice`).
+    No variant gives up more than `sacrifice`, except for offloading: that changes no frame, and the simulation counts its time.
     """
     fastest = max(supplies, key=lambda each: each.speed)
     calls = [call for request in model.requests for call in request.calls if call.stage in SAMPLING]

@@ -31,12 +31,12 @@ SMALL_TILES = 1 / 12  # a VAE that needs less than this fraction of a GPU's memo
 
 @dataclass(frozen=True)
 class Rehearsed:
-    """A request, its rehearsal, its fraction of the traffic, and the body that it was read from."""
+    """Holds a typical request and its rehearsal."""
 
     request: VideoRequest
     rehearsal: Rehearsal
-    fraction: float = 1.0
-    body: Mapping[str, Any] = field(default_factory=dict[str, Any])
+    fraction: float = 1.0  # of the whole traffic
+    body: Mapping[str, Any] = field(default_factory=dict[str, Any])  # the JSON body that `request` was parsed from
 
 
 def rehearse_models(
@@ -46,7 +46,11 @@ def rehearse_models(
     *,
     with_ranks: bool = False,
 ) -> Costs:
-    """Return the costs of the models with these args; `with_ranks` adds their times on several GPUs. Raises AiprodError."""
+    """Return the costs of models, each given by its args. Raises AiprodError.
+
+    `requests` are the typical requests, each a body and its weight in the traffic. `with_ranks` also computes times
+    on several GPUs.
+    """
     families = [make_family_for_layout(args) for args in models]
     source = computed_from(pool.gpu_kind for pool in with_gpus(pools))
     return costs_of(rehearse_work(models, families, pools, requests, with_ranks=with_ranks), source=source)
@@ -64,7 +68,8 @@ def rehearse_work(
     gpus = [pool.gpu_kind for pool in with_gpus(pools)]
     largest = max(gpus, key=lambda gpu: gpu.memory_gb)
     planned = plan_requests(requests, families)
-    bodies = chain((body for body, _ in requests), repeat(dict[str, Any]()))  # the rest are default videos
+    # `planned` has the given requests first, and then default videos, which get an empty body.
+    bodies = chain((body for body, _ in requests), repeat(dict[str, Any]()))
     named = list(zip(planned, bodies, strict=False))
     works: list[ModelWork] = []
     for args, family in zip(models, families, strict=True):
@@ -82,7 +87,7 @@ def work_of(
     *,
     with_ranks: bool = False,
 ) -> ModelWork:
-    """Add up a model's requests: seconds by their fractions, and the memory of the largest."""
+    """Combine a model's requests: their seconds are weighted by their fractions of the traffic, and memory is the largest need."""
     stages: dict[str, StageWork] = {}
     decoded = [*requests, *_with_vae(family, requests, gpus)]
     for stage in requests[0].rehearsal.stages:

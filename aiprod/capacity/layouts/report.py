@@ -9,13 +9,13 @@ from aiprod.capacity.pools import Pool
 from aiprod.capacity.slo import quantile_name
 from aiprod_components.errors import AiprodError
 
-TITLES = {"shared": "shared processes", "pools": "a pool for each stage"}
+TITLES = {"shared": "shared processes", "pools": "a pool for each stage"}  # how reports name each form of layout
 
 
 def describe_choice(choice: Choice) -> dict[str, Any]:
-    """Return the chosen layout with the `alternative`. Figures are null where seconds are not known."""
+    """Return the chosen layout and the `alternative` that lost, as JSON. Figures are null if the stages' times are unknown."""
     is_timed = choice.source is not None
-    if isinstance(choice.other, str):
+    if isinstance(choice.other, str):  # no layout of the other form fits, and this is the reason
         other = {"form": _other_form(choice), "cannot": choice.other}
     else:
         other = _describe(choice.other, is_timed=is_timed) | {"cannot": None, "latencies": _describe_latencies(choice.other_latencies)}
@@ -31,6 +31,7 @@ def describe_choice(choice: Choice) -> dict[str, Any]:
 
 
 def _describe_latencies(latencies: Sequence[Latency]) -> list[dict[str, Any]]:
+    """Return simulated latencies as JSON. A quantile is null if no simulated video completed."""
     return [
         {
             "videos_per_hour": each.videos_per_hour,
@@ -42,6 +43,7 @@ def _describe_latencies(latencies: Sequence[Latency]) -> list[dict[str, Any]]:
 
 
 def _describe(layout: Layout, *, is_timed: bool) -> dict[str, Any]:
+    """Return one layout as JSON. Unless it `is_timed`, the figures that depend on the stages' times are null."""
     figures = {
         "videos_per_hour": layout.videos_per_hour,
         "cost_per_1000_videos": layout.cost_per_1000,

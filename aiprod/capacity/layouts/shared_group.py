@@ -1,7 +1,7 @@
-"""Model a shared process that spans several GPUs (ranks), whose samplers and VAE decoder each use all ranks.
+"""Model a shared process that spans several GPUs (a group of ranks). Its samplers and its VAE decoder each use all ranks.
 
-The other stages run in pools on other GPUs, or on the first rank, which swaps weights to RAM as any shared process does. The other
-ranks never swap weights.
+The other stages run either in pools on other GPUs, or on the first rank. The first rank swaps weights to RAM when
+its GPU is full, as any shared process does. The other ranks ("followers") never swap weights.
 """
 
 from collections.abc import Mapping
@@ -20,16 +20,17 @@ ON_RANKS = (*SAMPLING, "vae_decoder")  # the stages that use all ranks
 
 @dataclass(frozen=True, eq=False)
 class SharedGroup(Process):
-    """One rank of the group. Its `stages` carry the whole group's times; `one_gpu` is their total time on a single GPU."""
+    """Describes the group as one of its ranks. The seconds in its `stages` are those that the whole group takes."""
 
-    one_gpu: float = 0.0
+    one_gpu: float = 0.0  # the total seconds of the same stages on a single GPU
 
     @cached_property
     def follower(self) -> Process:
-        """The stages that every rank but the first holds."""
+        """The process of any rank but the first, which has only the stages in ON_RANKS."""
         return Process(self.name, {stage_id: cost for stage_id, cost in self.stages.items() if stage_id.stage in ON_RANKS})
 
     def fits(self, gpu: GPUKind) -> bool:
+        """Return whether the first rank fits with swapping, and a follower with all its weights loaded."""
         return gpu.fits(self.min_bytes) and gpu.fits(self.exchange + self.follower.weights + self.follower.working)
 
     def time_on(self, gpu: GPUKind, budget: float) -> Time:
@@ -38,26 +39,33 @@ class SharedGroup(Process):
         return Time(min(self.one_gpu, held), max(held - self.one_gpu, 0.0))
 
     def waiting_on(self, gpu: GPUKind) -> float:
+        """Return the bytes of weights that stay in RAM, averaged over the ranks."""
         return self._mean(super().waiting_on(gpu), self.follower.waiting_on(gpu))
 
     def loading_on(self, gpu: GPUKind) -> float:
+        """Return the bytes of RAM that loading a stage takes, averaged over the ranks."""
         return self._mean(super().loading_on(gpu), self.follower.loading_on(gpu))
 
     def _budget_of(self, cost: StageCost, gpu: GPUKind) -> float:
-        memory = gpu.memory_gb * 1e9 - exchange_bytes(self.ranks)  # as a replica counts, which knows nothing of its link
+        """Return the bytes of working memory that a stage gets for VAE tiles."""
+        # Subtract NCCL's buffers as a real replica does, which does not know whether its GPUs have NVLink.
+        memory = gpu.memory_gb * 1e9 - exchange_bytes(self.ranks)
         return budget_in_shared_process(memory, weights=self.weights, own=max(cost.weights, self.follower.weights)).planned
 
     def _mean(self, first: float, other: float) -> float:
+        """Average over the ranks a value that is `first` on the first rank, and `other` on each follower."""
         return (first + (self.ranks - 1) * other) / self.ranks
 
 
 def shared_group(model: ModelCost, variant: Variant, gpu: GPUKind, *, ranks: int, is_whole: bool = True) -> SharedGroup:
-    """Return the process of a model on this many of these GPUs. Unless it `is_whole`, it has only the stages that use all ranks."""
+    """Return a model's shared process on `ranks` GPUs. With `is_whole` it has all stages; otherwise only those in ON_RANKS."""
     fractions = _time_fractions(model, gpu, ranks=ranks)
     own = {StageId(model.name, stage): cost for stage, cost in variant.stages.items() if is_whole or stage in ON_RANKS}
-    # Halves of the ranks that take a pass each divide its tokens among fewer, and have NCCL's buffers of their own.
+    # With guidance, each half of the ranks may run one pass. A half is a smaller group, with NCCL buffers of its own.
     groups = [ranks, ranks // 2] if ranks in model.halved else [ranks]
-    parts = max(min(groups) // 2, 1)  # a rank's exchanges take about as much memory as its fraction of the tokens
+    # A sampler's working memory is divided by this. It is half the number of ranks, because a rank's exchanges take
+    # about as much memory again as its part of the tokens.
+    parts = max(min(groups) // 2, 1)
     stages = {
         stage_id: _on_ranks(cost, fraction=fractions.get(stage_id.stage, 1.0), parts=parts if stage_id.stage in SAMPLING else 1)
         for stage_id, cost in own.items()

@@ -1,4 +1,4 @@
-"""Turn the chosen arrangement into a `Layout`: its deployments, the node size of each pool, and its throughput and utilization."""
+"""Turn the chosen assignment of processes to GPUs into a `Layout`: deployments, node sizes, throughput and utilization."""
 
 import math
 from collections import Counter
@@ -17,8 +17,11 @@ from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB
 from deployments.config.defaults import MAX_TOGETHER
 
 RAY_UNITS = 10_000  # Ray counts a GPU in this many units
-SWAPPING_FRACTION = 0.6  # GPU fraction of replicas that replace each other on a GPU; above half, so that Ray never puts two on one
+# `num_gpus` of the replicas that autoscaling exchanges for each other on a GPU. It is above half, so that Ray never
+# puts two of them on one GPU.
+SWAPPING_FRACTION = 0.6
 BATCH_SLOTS = MAX_TOGETHER + 2  # job slots for a full batch, plus one job that is being encoded and one that is being decoded
+# Texts for `Layout.limit`, which says why a layout with multi-GPU replicas leaves GPU time unused.
 GROUPS_LIMIT = "the groups of ranks, which divide the cards in larger parts than single replicas"
 SHARED_GROUP_LIMIT = "the ranks' exchanges, and the stages that use no ranks"
 
@@ -30,21 +33,27 @@ def size_layout(
     supplies: Sequence[Supply],
     machine: Machine | None,
 ) -> Layout:
-    """Build the layout of an arrangement. In `full`, light stages still have a replica on every GPU that may get one."""
+    """Build the layout for the assignment `full`, with one variant (set of memory-saving options) for each model.
+
+    In `full`, light stages still have a replica on every GPU that may get one. The replicas that they do not need
+    are removed first.
+    """
     flow = thin_out(full)
-    host_seconds = sum(each.host_seconds for each in flow.seconds)
-    cores = _given_cores(flow) if machine is None else machine.cores
-    period = max(flow.period, host_seconds / cores)
-    gpu_use = flow.computing / sum(each.count * each.speed for each in supplies)
-    use = gpu_use * flow.period / period
+    host_seconds = sum(each.host_seconds for each in flow.seconds)  # CPU seconds to encode one video
+    cores = _given_cores(flow) if machine is None else machine.cores  # the cores available for encoding
+    period = max(flow.period, host_seconds / cores)  # seconds between two videos, limited by the GPUs or by encoding
+    gpu_use = flow.computing / sum(each.count * each.speed for each in supplies)  # GPU utilization, if encoding keeps up
+    use = gpu_use * flow.period / period  # the actual GPU utilization
     needed_cores = host_seconds / flow.period
     has_groups = any(each.ranks > 1 for each in flow.seconds)
     of_groups = SHARED_GROUP_LIMIT if flow.bottleneck.is_shared else GROUPS_LIMIT
+    # If the utilization is below the goal, give the reasons: groups of ranks or GPU memory, and too few cores.
     limits = [of_groups if has_groups else _memory_limit(flow, supplies, machine)] if gpu_use < GOAL else []
     if use < min(GOAL, gpu_use) and period > flow.period:
         limits.append(f"the host: encoding needs {needed_cores:.1f} cores, and has {cores:g}")
 
     pairs = list(zip(models, variants, strict=True))
+    # List the deployments in the order of the models and their stages.
     order = [StageId(model.name, stage) for model, variant in pairs for stage in variant.stages]
     processes = sorted(flow.seconds, key=lambda each: order.index(next(iter(each.stages))))
     deployments = [_deployment(each, flow, full, supplies, period=period) for each in processes]

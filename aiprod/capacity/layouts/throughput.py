@@ -1,8 +1,8 @@
 """Compute the throughput of an assignment of processes to GPUs, assuming that the queue is never empty.
 
-A call goes to the replica with the least work, whatever else runs on its GPU. So a deployment's work is assumed to spread over its GPUs
-in proportion to their speed. Processes on one GPU get equal time slices: while one computes for a second, each neighbour takes at most
-a second.
+The router sends a call to the replica with the least work, regardless of what else runs on that replica's GPU. So a
+deployment's work is assumed to spread over its GPUs in proportion to their speed.
+Processes on one GPU get equal time slices: while one process computes for a second, each other process takes at most a second.
 """
 
 import math
@@ -19,18 +19,19 @@ MIN_SECONDS = 1e-9  # time assumed for a stage without work
 
 @dataclass(frozen=True, eq=False)
 class Supply:
-    """The GPUs available in one of the user's pools. `speed` is the videos a second that one would make with unlimited memory."""
+    """Describes the GPUs that are available in one of the user's pools."""
 
     pool: Pool
     gpu_kind: GPUKind
     count: int
-    speed: float
+    speed: float  # the videos a second that one of these GPUs would make if it had unlimited memory
 
 
 @dataclass(frozen=True)
 class Load:
-    """`count` GPUs that each run the same processes. `pool` is the name of their planned pool.
+    """Assigns the same `processes` to each of `count` GPUs from one supply. A list of loads is an "arrangement".
 
+    `pool` is the name of the pool that the layout plans for these GPUs.
     On a node with a multi-GPU replica, `positions` says which of the node's GPUs these are.
     """
 
@@ -43,11 +44,12 @@ class Load:
 
 @dataclass(frozen=True)
 class Flow:
-    """The steady state of an arrangement, which finishes one video every `period` seconds.
+    """The steady state of an arrangement (`loads`), which finishes one video every `period` seconds.
 
-    budgets    the working memory, beyond its weights, that a process may use on each of its GPUs
-    seconds    the GPU time that each replica of a process takes in one `period`
-    computing  the sum of all GPUs' speeds, each weighted by its utilization
+    budgets     the bytes of working memory, beyond its weights, that a process may use on each of its GPUs
+    seconds     the GPU time that each replica of a process takes in one `period`
+    bottleneck  the process that limits the throughput
+    computing   the sum of all GPUs' speeds, each weighted by its utilization
     """
 
     loads: Sequence[Load]
@@ -62,9 +64,10 @@ class Flow:
 
 
 def find_flow(loads: Sequence[Load], budgets: Mapping[Process, float] | None = None) -> Flow:
-    """Compute the steady state. By default the processes on each GPU divide its free memory."""
+    """Compute an arrangement's steady state. Without `budgets`, the processes on each GPU divide its free memory."""
     budgets = budgets or _min_budgets(loads)
     times: dict[tuple[Process, Supply], Time] = {}
+    # The videos a second that each process could serve on each load.
     rates = defaultdict[Process, list[tuple[Load, float]]](list)
     for load in loads:
         for process in load.processes:
@@ -72,6 +75,7 @@ def find_flow(loads: Sequence[Load], budgets: Mapping[Process, float] | None = N
             rates[process].append((load, load.count / max(time.total, MIN_SECONDS)))
     seconds = {process: 1 / sum(rate for _, rate in own) for process, own in rates.items()}
 
+    # A process's period is its own time, plus the time slices that the other processes on its GPUs take meanwhile.
     periods = defaultdict[Process, float](float)
     computed = 0.0
     for process, own in rates.items():

@@ -11,15 +11,17 @@ from deployments.config.defaults import FAMILY_BUILDER, SHARED, SHARED_BUILDER
 
 
 def keep_user_configs(given: Sequence[Options], planned: Sequence[Options]) -> None:
-    """Copy the given applications' settings into the planned ones, except for `threads` and `min_ranks`.
+    """Copy each stage's `user_config` from the `given` Serve applications into the `planned` ones, in place.
 
-    Raises InvalidRequestError for a setting that models with one pool cannot share.
+    `threads` and `min_ranks` are not copied, because the planner chooses them.
+    Raises InvalidRequestError if several models now share a deployment, and their settings cannot be merged.
     """
-    own = {stage_id: each.get("user_config") or {} for stage_id, each in _stages(given)}
+    given_configs = {stage_id: each.get("user_config") or {} for stage_id, each in _stages(given)}
     for stage_id, deployment in _stages(planned):
-        is_newly_split = stage_id.stage == "denoiser_2" and stage_id not in own
+        # If the plan newly splits the denoiser in two, the second half inherits the denoiser's settings.
+        is_newly_split = stage_id.stage == "denoiser_2" and stage_id not in given_configs
         source = StageId(stage_id.family, "denoiser") if is_newly_split else stage_id
-        _merge(own.get(source, {}), deployment, stage_id)
+        _merge(given_configs.get(source, {}), deployment, stage_id)
 
 
 def _stages(applications: Sequence[Options]) -> Iterator[tuple[StageId, Options]]:
@@ -36,7 +38,9 @@ def _stages(applications: Sequence[Options]) -> Iterator[tuple[StageId, Options]
 
 
 def _merge(settings: Mapping[str, Any], deployment: Options, stage_id: StageId) -> None:
+    """Merge one stage's settings into the `user_config` of its planned deployment, which may serve other stages too."""
     is_shared = deployment["name"] == SHARED
+    # Whether a setting is copied to this deployment. Settings that are not listed are always copied.
     applies = {
         "threads": False,
         "min_ranks": False,
@@ -48,6 +52,8 @@ def _merge(settings: Mapping[str, Any], deployment: Options, stage_id: StageId) 
             continue
         merged = deployment["user_config"]
         present = merged.get(name, value)
+        # Preset prompts are united, and the smallest batch wins. Other settings must agree, and a shared process
+        # takes no `weights`.
         if name == "prompts":
             merged[name] = list(dict.fromkeys([*present, *value]))
         elif name == "batch":

@@ -1,6 +1,7 @@
 """Derive a model's variants: the costs of its stages under each option that saves memory (FP8, offloading, `split`).
 
-The variants follow from the headers of the weight files, so a model is rehearsed only once.
+`split` puts the two transformers of a denoiser into two stages, `denoiser` and `denoiser_2`.
+The variants are computed from the headers of the weight files, so a model is rehearsed only once.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -32,12 +33,12 @@ UNKNOWN_WORKING = 0.2  # fraction of GPU memory reserved as working memory for a
 
 @dataclass(frozen=True)
 class StageWork:
-    """A stage's weight bytes without FP8, and its work for an average video of the traffic."""
+    """Holds a stage's memory, and its work for an average video of the traffic, before any variant is applied."""
 
-    weights: float
-    ways: tuple[Way, ...]
-    host_seconds: float = 0.0
-    passes: float = 0.0
+    weights: float  # bytes, without FP8
+    ways: tuple[Way, ...]  # its working memory and seconds; a VAE has one entry for each tile size
+    host_seconds: float = 0.0  # CPU seconds in addition to the GPU's time
+    passes: float = 0.0  # how often its network runs
 
     def scaled(self, factor: float) -> "StageWork":
         """Return the stage with this many times the work."""
@@ -50,20 +51,20 @@ class StageWork:
 
 @dataclass(frozen=True)
 class ModelWork:
-    """The work of a model with its configured args. `second` is the fraction of sampling that `split` would move to `denoiser_2`."""
+    """Holds the work of a model with its configured args. The fields after `stages` are copied into its `ModelCost`."""
 
     args: Mapping[str, Any]
     family: Family
     stages: Mapping[str, StageWork]
-    second: float = 0.5
-    video: str | None = None
-    requests: tuple[RequestCost, ...] = ()
-    ranks: tuple[int, ...] = ()
-    halved: tuple[int, ...] = ()
+    second: float = 0.5  # the fraction of the sampling that `split` would move to `denoiser_2`
+    video: str | None = None  # the largest video that memory is planned for, as WIDTHxHEIGHTxFRAMES
+    requests: tuple[RequestCost, ...] = ()  # the calls of each typical request
+    ranks: tuple[int, ...] = ()  # the numbers of ranks that its samplers can have
+    halved: tuple[int, ...] = ()  # those numbers at which each half of the ranks runs one guidance pass
 
 
 def make_family_for_layout(args: Mapping[str, Any]) -> Family:
-    """Make a family. Raises AiprodError, also for one whose args need ranks: the planner chooses those."""
+    """Make a family from its args. Raises AiprodError, also if the args require several ranks: the planner chooses the ranks."""
     family = FamilyArgs.model_validate(args).make()
     _refuse_ranks(family)
     return family

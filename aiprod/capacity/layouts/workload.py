@@ -21,7 +21,7 @@ from deployments.jobs.work import graph_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RENAMED, PlannedRequest, RequestReader
 
-Typical = tuple[Mapping[str, Any], float]  # a request's body without its prompt, and how often it comes
+Typical = tuple[Mapping[str, Any], float]  # a request's body without its prompt, and its relative frequency
 Job = Mapping[str, Any]  # a job as the API returns it
 
 
@@ -54,17 +54,18 @@ def plan_requests(
 
 
 def _plan(body: Mapping[str, Any], reader: RequestReader) -> PlannedRequest:
+    """Plan one request, with a sample prompt, and with a grey image for each required image that the body lacks."""
     files: dict[str, bytes] = {}
-    if family := reader.families.get(str(body["model"]).partition("/")[0]):
-        needed = [RENAMED.get(name, name) for name in family.required_fields]
+    if family := reader.families.get(str(body["model"]).partition("/")[0]):  # `model` may have a suffix after a slash
+        needed = [RENAMED.get(name, name) for name in family.required_fields]  # under their names in the API
         files = {name: grey_image(family) for name in needed if name not in body}
-    if "reference_images" in files:
+    if "reference_images" in files:  # this field is a list, whose entries refer to uploaded files by name
         body = {**body, "reference_images": [{"file": "reference_images"}]}
     return reader.read(Body({"prompt": PROMPT, **body}, files, is_json=True))
 
 
 def requests_of_traffic(traffic: Traffic) -> list[Typical]:
-    """Return each different request with its arrivals. Raises InvalidRequestError if there are none."""
+    """Return each distinct request with its number of arrivals. Raises InvalidRequestError if nothing arrives."""
     arrivals = Counter[int](traffic.columns().kind.tolist())
     if not arrivals:
         problem = f"traffic: no request arrives within its {traffic.seconds:g} seconds"

@@ -22,36 +22,37 @@ from aiprod_components.stage_table import OFFLOADED
 from aiprod_components.stages import stages_of
 
 RANKS = (2, 4, 8)  # the numbers of GPUs per replica that can be suggested
-# Options that save GPU memory: each with its name, its value, and the stages that it affects.
+# Options that save GPU memory. Each has its name, its value, and the stages that it affects.
+# SPLIT puts a denoiser's two transformers into two stages. OFFLOAD streams a network's blocks from RAM in every pass.
+# PRECOMPUTE offloads what a video needs only once: the text encoder, and the layers that read only noise levels.
 SPLIT, OFFLOAD = Saving("split", "true", ("denoiser",)), Saving("offload", GROUP, tuple(OFFLOADED))
 PRECOMPUTE = Saving("offload", CONDITIONING, ("text_encoder", "denoiser"))
 
 
 def with_saving(family: Family, saving: Saving) -> Family:
-    """Return the family with this option."""
+    """Return a copy of the family with this option set."""
     return replace(family, options=family.options.changed(**{saving.option: True if saving is SPLIT else saving.value}))
 
 
 @dataclass(frozen=True)
 class StageFit:
-    """One stage's memory needs, whether it fits on the GPU, the known GPUs that it fits on, and the remedies (`ways_out`).
-
-    All sizes are bytes. `peak` is its peak GPU memory, and `main_memory` the RAM that offloading takes. `loras` stay cached on the GPU
-    on top of the peak, as far as they fit. `streamed` is what offloading copies to the GPU.
-    """
+    """Says what one stage needs, and whether it fits on the chosen GPU. All sizes are bytes."""
 
     stage: str
-    needs: StageNeeds
-    peak: float
-    main_memory: float
+    needs: StageNeeds  # as its rehearsal has counted them
+    peak: float  # of GPU memory
+    main_memory: float  # the RAM that offloading takes
     fits: bool
-    fitting_gpus: tuple[str, ...]
-    ways_out: tuple[str, ...]
-    loras: float
-    streamed: float = 0.0
+    fitting_gpus: tuple[str, ...]  # names of the known GPUs that it fits on
+    ways_out: tuple[str, ...]  # the remedies, if it does not fit
+    loras: float  # cached on the GPU in addition to the peak, as far as they fit
+    streamed: float = 0.0  # what offloading copies to the GPU for one video
 
     def seconds(self, gpu: GPUKind) -> float:
-        """Return how long the stage takes. Offloaded blocks arrive while others compute."""
+        """Return how long the stage takes.
+
+        Offloaded blocks are copied while other blocks compute, so the slower of the two counts.
+        """
         return max(self.needs.seconds(gpu), gpu.copy_seconds(self.streamed))
 
 
@@ -59,7 +60,7 @@ class StageFit:
 class LoneVideo:
     """The time of one video in a shared process while no other video waits.
 
-    `seconds` include the `moving_seconds`, in which `moved` bytes of weights come back to the GPU.
+    `seconds` includes `moving_seconds`, the time to copy `moved` bytes of swapped-out weights back to the GPU.
     """
 
     seconds: float
@@ -71,9 +72,10 @@ class LoneVideo:
 class ProcessFit:
     """The bytes that all stages need in one process, which loads equal networks once.
 
-    `peak` has all `weights` on the GPU. If that does not fit, the process `moves` them.
-    `main_memory` has offloaded weights, `host_loras`, the `waiting` frames and uploads,
-    and the copies of the weights that move; where none move, the largest stage on its way to the GPU.
+    `peak` is the GPU memory with all `weights` loaded. If that does not fit, the process swaps weights to RAM (`moves`).
+    `loras` are cached on the GPU, and `host_loras` in RAM. `waiting` is the RAM for buffered frames and uploads.
+    `main_memory` is all RAM: offloaded weights, `host_loras`, `waiting`, and the copies of swapped weights. If no
+    weights are swapped, it counts instead the largest stage while that is being loaded.
     """
 
     weights: float

@@ -1,7 +1,8 @@
-"""Check before a start whether the stages that share a GPU can make a family's smallest video, and its default video.
+"""Check before the server starts whether the stages that share a GPU (a `Group`) have enough memory.
 
-Refusing to start must be certain, so that check uses a lower bound of the memory. A warning uses the estimate of `aiprod fit`, with its
-safety margins.
+If a family's smallest video cannot fit, the server refuses to start. That must never be a false alarm, so this
+check uses a lower bound of the memory.
+If the default video may not fit, the server only warns. That check uses the estimate of `aiprod fit`, with its safety margins.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -27,7 +28,7 @@ def find_refusals(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iter
     rehearsal = _rehearse(family, request, groups, gpu)
     for group in groups:
         needs = _needs_of(group, family, rehearsal, gpu)
-        # One stage computes at a time, in one of its replicas.
+        # The lower bound: all weights, plus the working memory of only the largest replica, as if no two computed at once.
         minimum = sum(each.weights for each in needs.values()) + CERTAIN * max(each.working for each in _processes(needs))
         if minimum > gpu.memory_gb * 1e9:
             problem = f"{describe_group(group)}: not even the smallest video ({request.video.describe()}) fits on {_title(gpu)}"
@@ -47,7 +48,7 @@ def find_warnings(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iter
 
 
 def _rehearse(family: Family, request: VideoRequest, groups: Sequence[Group], gpu: GPUKind) -> Rehearsal:
-    """Rehearse a request up to its last step in one of the groups."""
+    """Rehearse a request, but only up to the last of its steps that runs in one of these groups."""
     stages = {each.stage for group in groups for each in group if each.family == family.name}
     return Rehearsal(family, cut_after(request.plan(family), stages), gpu)
 
@@ -55,7 +56,10 @@ def _rehearse(family: Family, request: VideoRequest, groups: Sequence[Group], gp
 def _needs_of(
     group: Group, family: Family, rehearsal: Rehearsal, gpu: GPUKind, changed: Mapping[str, Family] | None = None
 ) -> dict[PlacedStage, StageNeeds]:
-    """Return what each stage needs; one without a step has its weights alone. `changed` has other options for some stages."""
+    """Return the memory that each stage of a group needs. A stage that the request does not call needs only its weights.
+
+    `changed` maps some stages to a copy of the family with other options, to see whether those would help.
+    """
     needs = {each: StageNeeds(int(each.weights), int(each.weights)) for each in group}
     weights = float(sum(each.replicas * each.resident * each.weights for each in group))
     processes = sum(each.replicas for each in group)

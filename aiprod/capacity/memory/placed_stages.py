@@ -29,37 +29,43 @@ class PlacedStage:
     weights: float  # bytes, in BF16 or FP8
     resident: float  # fraction of the weights that is on the GPU at a time
     gpus: float  # `num_gpus` of a replica
-    replicas: int  # how many may share a GPU
+    replicas: int  # how many of its replicas may share one GPU
     ranks: int  # GPUs that divide the work of one replica
-    is_certain: bool  # whether it starts with the server, and keeps all its weights on the GPU while it computes
-    shared: str | None = None  # name of its shared process, in which one stage computes at a time and the others can be swapped out
-    added: float = 1.0  # fraction of its weights that no earlier stage of that process has
-    named_gpus: str = ""  # the GPUs that its deployment names, if any
-    budget: float | None = None  # the memory budget that its deployment states, if any
-    processes: int = 1  # ranks of all replicas that it starts with
-    is_in_group: bool = False  # whether it uses the ranks of a shared process
-    groups: Sequence[int] = field(default=(), hash=False)  # sizes of the groups of ranks in which it computes
+    is_certain: bool  # whether the check can rely on it: it is not autoscaled, and no weights are offloaded
+    # Name of its shared process, if any; there only one stage computes at a time, and the others can be swapped
+    # out.
+    shared: str | None = None
+    added: float = 1.0  # in a shared process: the fraction of its weights that no earlier stage has loaded already
+    named_gpus: str = ""  # the GPUs that its deployment lists in an environment variable, such as "0,1"
+    budget: float | None = None  # bytes of GPU memory for VAE tiles, if its deployment states them
+    processes: int = 1  # the number of processes at the start: replicas times ranks
+    is_in_group: bool = False  # whether it runs on all ranks of a multi-GPU shared process
+    # Sizes of the groups and subgroups of ranks in which it computes; each needs NCCL buffers.
+    groups: Sequence[int] = field(default=(), hash=False)
 
     @property
     def name(self) -> str:
         return f"{self.family}.{self.stage}"
 
     def process(self, *, weights: float, working: float = 0.0) -> Process:
-        """Return a replica with this stage alone. `working` is what all of its ranks need beside the weights."""
+        """Return the memory model of one rank with only this stage.
+
+        `working` is the bytes beyond the weights on all ranks together.
+        """
         way = Way(working=working / self.ranks, seconds={})
         cost = stage_cost(self.stage, {self.name: weights}, [way], resident=self.resident)
         return Process(self.name, {StageId(self.family, self.stage): cost})
 
 
 class WeightsInRAM(NamedTuple):
-    """The bytes of weights in a machine's RAM: the minimum, those that are `waiting` there, and more while all are `loading`."""
+    """Holds the bytes of weights that a config keeps in a machine's RAM."""
 
-    min_bytes: float
-    waiting: float
-    loading: float
+    min_bytes: float  # a certain lower bound
+    waiting: float  # the estimate for weights that stay in RAM: offloaded ones, and copies of swapped ones
+    loading: float  # the additional bytes while all stages load at once
 
 
-Group = Sequence[PlacedStage]  # on one GPU
+Group = Sequence[PlacedStage]  # the stages that share one GPU
 
 
 def describe_group(group: Group) -> str:

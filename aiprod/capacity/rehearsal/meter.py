@@ -1,7 +1,8 @@
 """Count the memory and the kernels of code that runs on PyTorch's meta device, whose tensors have a shape but no values.
 
-PyTorch takes up to a millisecond to infer a result's shape, and a tiled video has a million operations. So counts are cached by the
-shapes of the arguments, and repeats are not run: this holds for single operations, and for a VAE's passes over its tiles.
+PyTorch takes up to a millisecond to infer a result's shape, and a tiled video has a million operations. So counts
+are cached by the shapes of the arguments, and a repeated call is counted without being run. This applies to single
+operations, and to a whole pass of a VAE over one tile.
 """
 
 import weakref
@@ -38,7 +39,8 @@ from aiprod_components.kernels.graphs import count_as_replay
 
 shapes.meta_nonzero_assume_all_nonzero = True  # assume that a boolean mask selects every element
 META, CPU = torch.device("meta"), torch.device("cpu")
-# Operations that read a value, which meta tensors lack. Stages only ask whether values are finite, or any is above zero.
+# Operations that read a tensor's values, which meta tensors lack. The meter answers them with True or 1.
+# That is enough, because stages only ask whether values are finite, or whether any is above zero.
 READING = {"_local_scalar_dense", "item"}
 COMPARING = {"is_nonzero", "equal", "allclose"}
 aten = torch.ops.aten
@@ -56,28 +58,29 @@ class Form(NamedTuple):
 
 @dataclass(frozen=True)
 class Counted:
-    """What a call took: its peak bytes above those at its start (`rise`), and its operations. `left` is the `Form` of its results."""
+    """Holds the cached counts of one call, so that a repeat need not run."""
 
-    rise: int
-    operations: Counter[Operation]
-    left: Any
+    rise: int  # its peak bytes above those in use at its start
+    operations: Counter[Operation]  # how often it ran each kernel
+    left: Any  # its result, with each tensor replaced by its `Form`
 
 
 class Meter(TorchDispatchMode):
-    """Counts what the meta device allocates and computes, and supplies stand-ins where code reads a tensor's values."""
+    """Counts the memory and the kernels of all operations on the meta device. Use it as a context manager."""
 
-    large = 2**24  # elements; a larger tensor is copied to the host as a single zero, broadcast to its shape
+    large = 2**24  # copying a tensor with more elements than this to the CPU returns one broadcast zero, which takes no RAM
 
     def __init__(self) -> None:
         super().__init__()
         self.operations: Counter[Operation] = Counter()
-        self.peak = self._now = 0
-        self._counted: dict[Hashable, Counted] = {}
-        self._known = weakref.WeakSet[torch.UntypedStorage]()
-        self._entered: list[tuple[Token[Any], Token[Any]]] = []
-        self._pool = 0  # bytes that CUDA graphs keep for their work
+        self.peak = self._now = 0  # the most bytes in use so far, and the bytes in use now
+        self._counted: dict[Hashable, Counted] = {}  # by function and the shapes of its arguments
+        self._known = weakref.WeakSet[torch.UntypedStorage]()  # the storages whose bytes are counted already
+        self._entered: list[tuple[Token[Any], Token[Any]]] = []  # to reset the context variables that `__enter__` sets
+        self._pool = 0  # bytes of the memory pool that CUDA graphs reserve
 
     def __enter__(self) -> Self:
+        # These hooks make fused kernels and CUDA graphs report to this meter, so that each counts as a single launch.
         self._entered.append((count_as_one.set(self._count_as_one), count_as_replay.set(self._count_as_replay)))
         return super().__enter__()
 

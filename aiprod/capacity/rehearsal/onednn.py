@@ -1,7 +1,7 @@
 """Compute the temporary memory that oneDNN takes for a 3D convolution on a CPU.
 
-Its kernels read channels in blocks as wide as a vector register. It copies tensors into that layout if they have another, and frees the
-copies before it returns.
+oneDNN's kernels read channels in blocks as wide as a vector register. oneDNN copies tensors with another layout
+into this blocked layout, and frees the copies before it returns.
 """
 
 import torch
@@ -11,24 +11,26 @@ BLOCK = 16 if torch.backends.cpu.get_cpu_capability() == "AVX512" else 8  # floa
 
 
 def layout_of(given: Tensor, weight: Tensor) -> torch.memory_format:
-    """Return the layout in which PyTorch hands input and weights to oneDNN, and gets the result."""
-    is_last = any(each.stride(1) == 1 and not each.is_contiguous() for each in (given, weight))
-    return torch.channels_last_3d if is_last else torch.contiguous_format
+    """Return the memory format in which PyTorch passes the input (`given`) and the weights to oneDNN, and gets the result."""
+    is_channels_last = any(each.stride(1) == 1 and not each.is_contiguous() for each in (given, weight))
+    return torch.channels_last_3d if is_channels_last else torch.contiguous_format
 
 
 def workspace(given: Tensor, weight: Tensor, made: Tensor) -> int:
     """Return the peak bytes that a convolution holds beyond its input (`given`), its weights and its result (`made`)."""
     layout = layout_of(given, weight)
+    # PyTorch first copies the input and the weights into that format, unless they have it already.
     handed = sum(each.nbytes for each in (given, weight) if not each.is_contiguous(memory_format=layout))
-    if layout == torch.channels_last_3d:  # input and result are used where they lie
+    if layout == torch.channels_last_3d:  # oneDNN uses input and result in place, and copies only the weights
         return handed + _blocked(weight, 0)
-    # An input of fewer channels than a block is read as it is.
+    # Otherwise it makes blocked copies of input and weights. An input with fewer channels than a block needs no copy.
     copies = _blocked(weight, 0) if given.shape[1] < BLOCK else _blocked(given, 1) + _blocked(weight, 0, 1)
-    # The result is computed in blocks too, and gets its own memory when the copies are freed.
+    # The result is computed in a blocked buffer too. Its final tensor is allocated only after the copies are freed,
+    # so the copies count only as far as they exceed it.
     return max(handed + copies - made.nbytes, 0) + _blocked(made, 1)
 
 
 def _blocked(tensor: Tensor, *axes: int) -> int:
-    """Return the bytes of a copy in which these axes are filled up to whole blocks."""
+    """Return the bytes of a copy in which these axes are padded to a multiple of BLOCK."""
     shape = torch.Size(size + -size % BLOCK if axis in axes else size for axis, size in enumerate(tensor.shape))
     return shape.numel() * tensor.element_size()

@@ -12,25 +12,23 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.timing.measured_gpu import Numbers
 from aiprod.capacity.timing.speeds import DEFAULT, IN_TRITON, MASKED, Kind
 
-ATTENTION = "scaled_dot_product_attention"
+ATTENTION = "scaled_dot_product_attention"  # the name of PyTorch's attention operation
 
 
 class Operation(NamedTuple):
-    """One kernel: the FLOPs of its matmuls, the bytes that it reads and writes (`moved`), and its precision (`numbers`).
+    """Describes one GPU kernel."""
 
-    `backend` matters only for attention. `is_fused` marks a Triton kernel, and `is_replayed` one that is part of a CUDA graph.
-    """
-
-    flops: int
-    moved: int
-    name: str = ""
-    numbers: Numbers = "16 bits"
-    backend: str = DEFAULT
-    is_fused: bool = False
-    is_replayed: bool = False
+    flops: int  # of its matmuls, convolution or attention; 0 for any other kernel
+    moved: int  # the bytes that it reads and writes
+    name: str = ""  # of the PyTorch operation
+    numbers: Numbers = "16 bits"  # its precision
+    backend: str = DEFAULT  # the attention backend; it matters only for attention
+    is_fused: bool = False  # it is one of our fused Triton kernels
+    is_replayed: bool = False  # it is part of a CUDA graph, so the CPU does not launch it separately
 
     @property
     def kind(self) -> Kind:
+        """The class of kernel, which selects the speed that applies. "product" is a matmul, and "memory" has no FLOPs."""
         if not self.flops:
             return "memory"
         if self.name == ATTENTION or self.backend != DEFAULT:
@@ -44,17 +42,18 @@ class Operation(NamedTuple):
         return gpu.speeds.on_gpu(self.kind, flops=self.flops, moved=self.moved, numbers=self.numbers, backend=self.backend)
 
     def launch_seconds(self, gpu: GPUKind) -> float:
-        """Return how long the GPU's host takes to launch it."""
+        """Return how long the CPU takes to launch it."""
         if gpu.speeds is None:
             return math.nan
         return 0.0 if self.is_replayed else gpu.speeds.on_host(is_fused=self.is_fused)
 
 
-REPLAY = Operation(0, 0, "replay", is_fused=True)  # launches a block's CUDA graph; it costs the host as much as a fused function
+# The launch of one transformer block's CUDA graph. It takes as much CPU time as the launch of a fused kernel.
+REPLAY = Operation(0, 0, "replay", is_fused=True)
 
 
 def fuse_operations(plain: Mapping[Operation, int], name: str, *, moved: int) -> Operation:
-    """Return the kernel in Triton whose plain form has these operations."""
+    """Return the fused Triton kernel that replaces the `plain` operations. Of their FLOPs, only those of attention count."""
     attentions = {each: count for each, count in plain.items() if each.kind == "attention"}
     if not attentions:
         return Operation(0, moved, name, is_fused=True)

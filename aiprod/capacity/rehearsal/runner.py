@@ -1,7 +1,7 @@
 """Rehearse a request: run each stage of its plan without weights, to count the stage's memory and kernels.
 
 The stages run their real code on PyTorch's meta device, whose tensors have a shape but no values. Allocations and operations are
-counted as they happen. Only one or two denoising steps are run, and the last stands for all others.
+counted as they happen. Only one or two denoising steps are run, and the last one's counts are repeated for the remaining steps.
 """
 
 import warnings
@@ -31,8 +31,9 @@ from aiprod_components.stages.vae_memory import budget_on_own_gpu, memory_budget
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Video, VideoShape
 
-HOST_CPU_SECONDS = 0.06e-6  # per pixel, to encode and store frames with the default encoder (benchmarks/server.md)
-# The backend whose speed each value of the option `attention` has. auto counts as torch's own, since the others are optional packages.
+HOST_CPU_SECONDS = 0.06e-6  # CPU time per pixel to encode and store frames with the default encoder (benchmarks/server.md)
+# Maps each value of the option `attention` to the backend whose speed it has. Other values, such as `auto`, count
+# as torch's default, since the faster backends are optional packages.
 BACKENDS: Mapping[str, str] = {"flash3": "flash3", "flash": "flash", "xformers": "flash", "sage": "sage"}
 
 
@@ -87,10 +88,10 @@ class StageNeeds:
 
 
 class Rehearsal:
-    """The steps of a plan, run without weights. `steps` has what each of them needs.
+    """Runs the steps of a plan without weights. Afterwards, `steps` has what each step needs, by its name.
 
-    A VAE chooses its tiles as on a `card` of its own, by default one of 80 GB.
-    Raises ConfigError for a family that cannot be rehearsed, and for a plan in which another one takes steps.
+    A VAE chooses its tiles as if it had `gpu` to itself, by default a GPU of 80 GB.
+    Raises ConfigError if the family cannot be rehearsed, or if another family runs some of the plan's steps.
     """
 
     def __init__(self, family: Family, plan: Plan, gpu: GPUKind | None = None) -> None:

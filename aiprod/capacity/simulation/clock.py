@@ -1,7 +1,9 @@
 """Keep the simulation's pending events in time order, on clocks that slow down when work competes for cores or GPUs.
 
-All work on a machine slows down by the same factor. So each machine has a clock that slows down with it, and its events are sorted by that
-clock, however often the speed changes. Work that shares no cores has a clock of constant speed.
+All work on a machine slows down by the same factor. So each machine has a virtual clock that runs slower by that
+factor, and its events are scheduled at a "reading" of that clock. Their order then stays valid, however often the
+speed changes.
+`now` is always the simulation's global time, which never slows down. Work that shares no cores uses a clock of constant speed.
 """
 
 from collections.abc import Callable, Sequence
@@ -19,19 +21,22 @@ class Clock:
     """The virtual clock and event queue of one machine. With `machine=None` it runs at constant speed."""
 
     def __init__(self, machine: Machine | None) -> None:
-        self.events: list[tuple[float, int, Callback, Any]] = []
+        self.events: list[tuple[float, int, Callback, Any]] = []  # a heap of (reading, sequence number, callback, subject)
         self._machine, self._numbers = machine, count()  # the counter breaks ties between events
         self._wanted, self._pace = 0.0, 1.0  # cores in demand, and the clock's resulting speed
-        self._reading, self._since = 0.0, 0.0  # the clock's reading when its speed last changed, and the time of that
+        # The clock's reading when its speed last changed, and the global time of that change.
+        self._reading, self._since = 0.0, 0.0
 
     def read(self, now: float) -> float:
+        """Return the clock's reading at the global time `now`."""
         return self._reading + (now - self._since) * self._pace
 
     def due(self) -> float:
-        """Return the time of the next event."""
+        """Return the global time of the next event, if the speed stays as it is."""
         return self._since + (self.events[0][0] - self._reading) / self._pace if self.events else inf
 
     def at(self, reading: float, callback: Callback, subject: Any) -> None:
+        """Schedule `callback(subject, now)` for when the clock shows `reading`."""
         heappush(self.events, (reading, next(self._numbers), callback, subject))
 
     def delay(self, seconds: float, now: float, callback: Callback, subject: Any) -> None:
@@ -48,20 +53,21 @@ class Clock:
         self.at(self.read(now) + seconds, end, subject)
 
     def want(self, threads: float, now: float) -> None:
-        """Take this many more cores, or give some back."""
+        """Add `threads` to the cores in demand, or release cores with a negative number. This changes the clock's speed."""
         if self._machine is not None:
             self._reading, self._since = self.read(now), now
             self._wanted += threads
             self._pace = self._machine.pace(self._wanted)
 
 
-GPU = list["GPUClock"]  # a simulated GPU is the list of the work that runs on it
+GPU = list["GPUClock"]  # a simulated GPU: the clocks of all work that runs on it now
 
 
 class GPUClock:
-    """The clock of one piece of work on some GPUs. It advances by an equal time slice of the busiest of them.
+    """The virtual clock of one piece of work on one or more GPUs.
 
-    It has one event at a time, and keeps that in a `base` clock of constant speed.
+    All work on a GPU gets equal time slices. So this clock runs at `speed`, divided by the number of clocks on its busiest GPU.
+    It has one event at a time, which it schedules on `base`, a clock of constant speed.
     """
 
     def __init__(self, base: Clock, gpus: Sequence[GPU], *, speed: float) -> None:
@@ -72,7 +78,7 @@ class GPUClock:
         self._reading = 0.0
         self._since = 0.0
         self._event: tuple[float, Callback, Any] | None = None
-        self._version = 0
+        self._version = 0  # counts reschedulings, so that outdated events on `base` are ignored
 
     def read(self, now: float) -> float:
         return self._reading + (now - self._since) * self._pace

@@ -14,7 +14,8 @@ from deployments.service.parsing.request_reader import RequestReader
 
 
 def plan_of(request: Mapping[str, Any], *, reader: RequestReader) -> Plan:
-    """Plan one request. Raises InvalidRequestError as the server would."""
+    """Plan one request from a traffic file, with a generated prompt and seed. Raises InvalidRequestError as the server would."""
+    # A dummy `Arrival` supplies the prompt and the seed.
     return reader.read(Body(Arrival(0.0, "", request, None, number=0).body, is_json=True)).plan
 
 
@@ -37,7 +38,7 @@ def sampling_of(call: Call[Any]) -> tuple[int, Hashable]:
             return max(call.sampling.num_inference_steps, 1), (type(call), call.video)
         case Sample():
             return max(call.steps, 1), (type(call), call.video)
-        case Pause():
+        case Pause():  # a draft, which stops the call that it wraps after some steps
             return call.steps, sampling_of(call.call)[1]
         case _:
             return 1, None

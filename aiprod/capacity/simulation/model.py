@@ -1,6 +1,7 @@
 """Define the queueing model that the simulator runs, and the outcome that it returns.
 
-A job is a series of `Visit`s, each to one `Line`: a stage's queue with its replicas.
+A `Line` is a stage's queue with its replicas. A `Visit` is one call of a simulated job to a line, and a job is a
+series of visits.
 """
 
 from collections.abc import Hashable, Iterable, Mapping
@@ -12,16 +13,16 @@ from numpy.typing import NDArray
 from aiprod.capacity.timing.times import Overhead
 from aiprod.capacity.traffic import Columns, Floats
 
-UNLIMITED = 2**62
+UNLIMITED = 2**62  # a number of replicas or slots that stands for no limit
 NO_OVERHEAD = Overhead()
 
 
 @dataclass(frozen=True)
 class Machine:
-    """The cores that several stages share."""
+    """Describes a machine whose cores several stages share."""
 
     cores: float
-    exponent: float = 1.0
+    exponent: float = 1.0  # how sharply work slows down when the cores are overbooked; 1: they are shared fairly
 
     def pace(self, wanted: float) -> float:
         """Return the relative speed of all work on the machine while it demands `wanted` cores."""
@@ -30,62 +31,52 @@ class Machine:
 
 @dataclass(frozen=True)
 class Seat:
-    """The GPUs of one replica, one for each rank, and their speed relative to the GPU that the visits were timed on."""
+    """Says which GPUs one replica runs on."""
 
-    gpu_indices: tuple[int, ...]
-    speed: float = 1.0
+    gpu_indices: tuple[int, ...]  # one for each rank
+    speed: float = 1.0  # relative to the GPU that the calls' times were given for
 
 
 @dataclass(frozen=True)
 class Line:
-    """A stage's queue and replicas. A replica `accepts` this many calls at once, and batches up to `batch`; further calls wait.
-
-    With `machine` (an index), each busy replica demands `threads` of that machine's cores.
-    With `seats`, one for each replica, replicas on the same GPU get equal slices of its time.
-    A line that `is_shared` serves several stages. One with `min_ranks` has multi-GPU replicas, and gives no call fewer ranks.
-    """
+    """Describes a stage's queue and its replicas."""
 
     name: str
     replicas: int = UNLIMITED
-    machine: int | None = None
-    threads: float = 1.0
-    accepts: int = 1
-    batch: int = 1
-    seats: tuple[Seat, ...] = ()
-    is_shared: bool = False
-    min_ranks: int | None = None
+    machine: int | None = None  # index into `Model.machines`, if the stage shares that machine's cores
+    threads: float = 1.0  # the cores that each busy replica demands of that machine
+    accepts: int = 1  # the calls that a replica accepts at once; further calls wait in the queue
+    batch: int = 1  # the max batch size
+    seats: tuple[Seat, ...] = ()  # each replica's GPUs, if known; replicas on the same GPU get equal slices of its time
+    is_shared: bool = False  # each replica is a shared process, which serves several stages
+    min_ranks: int | None = None  # set for multi-GPU replicas: the fewest ranks that a call gets
 
 
 @dataclass(frozen=True)
 class Visit:
-    """A step of a job: the index of its line, its seconds on a device of its own, the visits that it waits for, and its send time.
+    """Describes one call of a job to a stage."""
 
-    It can be preempted between its sampler `steps`. Calls of one `kind` can be batched, and then pay the fraction `shared` of a step
-    once.
-    For `host` more seconds, the call occupies the replica but not the device.
-    `on_ranks` has the fraction of its seconds that it takes on each number of ranks.
-    In a shared process it is for the stage `place`, and first takes `load` seconds unless its `moving` networks are still on the GPU.
-    """
-
-    line: int
-    seconds: float
-    spread: float = 0.0
-    inputs: tuple[int, ...] = ()
-    hop: float = 0.0
-    steps: int = 1
-    kind: Hashable = None
-    shared: float = 0.0
-    host: float = 0.0
+    line: int  # index into `Model.lines`
+    seconds: float  # its mean duration on a device of its own
+    spread: float = 0.0  # the standard deviation of the logarithm of that duration
+    inputs: tuple[int, ...] = ()  # indices of the job's visits that it waits for
+    hop: float = 0.0  # seconds to send it to its stage
+    steps: int = 1  # its sampler steps; it can be preempted between two
+    kind: Hashable = None  # calls of the same kind can be batched
+    shared: float = 0.0  # the fraction of a step that a batch pays only once
+    host: float = 0.0  # further seconds in which it occupies the replica, but not the device
+    # By number of ranks: the fraction of `seconds` that it takes.
     on_ranks: Mapping[int, float] = field(default_factory=dict[int, float], hash=False)
-    place: str = ""
-    moving: tuple[str, ...] = ()
-    load: float = 0.0
+    place: str = ""  # in a shared process: its stage, as FAMILY.STAGE
+    moving: tuple[str, ...] = ()  # the networks that it needs, and that the shared process swaps between GPU and RAM
+    load: float = 0.0  # seconds to bring these networks back, unless they are still on the GPU
 
 
 @dataclass(frozen=True)
 class Model:
-    """`jobs` has the visits of each class of requests, each after its inputs. `family` has the index of each class's family.
+    """The whole queueing model.
 
+    `jobs` has the visits of each class of requests, in dependency order. `family` has the index of each class's model family.
     At most `slots` jobs of a family are in progress at a time.
     """
 

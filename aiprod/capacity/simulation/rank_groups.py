@@ -9,22 +9,22 @@ from aiprod.capacity.simulation.replicas import NO_HISTORY, ONE_TENANT, Call, Re
 from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.ranks import assign_ranks, divide_ranks
 
-ROUNDING = 1e-6  # seconds
+ROUNDING = 1e-6  # tolerance in seconds for deciding that two calls' steps end at the same moment
 
 
 @dataclass(slots=True, eq=False)
 class Ranked:
-    """A call with the fields that the rule for dividing ranks reads. Simulated requests have no deadlines."""
+    """Wraps a simulated call as the `RankedCall` that `scheduling/ranks.py` expects."""
 
     call: Call
     job: Hashable
-    place: str
-    since: float
+    place: str  # its stage, as FAMILY.STAGE
+    since: float  # when its replica accepted it
     min_ranks: int
-    expected: float = 0.0
-    ranks: range = range(0)
-    task: Task | None = None
-    due: float = math.inf
+    expected: float = 0.0  # seconds of work left, if it had all ranks
+    ranks: range = range(0)  # the ranks of its latest step
+    task: Task | None = None  # the steps that it is running now, if any
+    due: float = math.inf  # its deadline; simulated requests have none
     priority: JobPriority = ONE_TENANT
 
     @property
@@ -33,10 +33,11 @@ class Ranked:
 
 
 class RankGroups(Replicas):
-    """The multi-GPU replicas of a stage. Several calls can compute at once, each on its own ranks."""
+    """Simulates a stage's multi-GPU replicas. Unlike in `Replicas`, several calls compute at once, each on its own ranks."""
 
     @cached_property
     def _ranked(self) -> dict[Call, Ranked]:
+        """The wrapper of each call that still needs ranks."""
         return {}
 
     def _accept(self, call: Call, replica: Replica, now: float) -> None:
@@ -44,10 +45,12 @@ class RankGroups(Replicas):
         self._ranked[call] = Ranked(call, call.job, call.place, now, self._line.min_ranks or 1)
 
     def _wake(self, replica: Replica, now: float) -> None:
+        """Divide a replica's ranks again, even while it computes: some ranks may be free for a new call."""
         self._occupied[replica.number] = replica
         self._go_on(replica, now)
 
     def _interrupt(self, call: Call, replica: Replica, now: float) -> None:
+        """Stop a cancelled call, and give its ranks to the other calls."""
         if (task := self._ranked[call].task) is not None:
             self._stop(task, task.steps_done(now), now)
         self._ranked.pop(call, None)

@@ -25,23 +25,24 @@ NO_HISTORY = History()
 
 @dataclass(slots=True, eq=False)
 class Call:
-    """One call of a job to a stage."""
+    """One call of a job to a stage, while it is simulated."""
 
     job: Any
     number: int  # index of the visit within its job
-    visit: Visit
+    visit: Visit  # the call's description in the queueing model
     left: int  # sampler steps that remain
-    step_seconds: float
-    begun: float = 0.0  # when its job got a slot
-    rest: float = 0.0  # seconds of work in the job's other calls
-    sent_at: float = 0.0
+    step_seconds: float  # the duration of each step, as drawn for this call
+    begun: float = 0.0  # when its job got a dispatcher's slot
+    rest: float = 0.0  # seconds of work in the job's other unfinished calls
+    sent_at: float = 0.0  # when it reached its stage's queue
     since: float = 0.0  # when its replica accepted it
-    worked: float = 0.0
+    worked: float = 0.0  # the seconds for which it has been computed so far
     replica: "Replica | None" = None
     priority: JobPriority = ONE_TENANT
 
     @property
     def place(self) -> str:
+        """Its stage, as FAMILY.STAGE."""
         return self.visit.place
 
     @property
@@ -52,24 +53,24 @@ class Call:
 
 @dataclass(slots=True, eq=False)
 class Replica:
-    """A replica with the calls that need its device. `accepted` also counts calls that only have CPU work left."""
+    """Holds the state of one simulated replica."""
 
     number: int
-    calls: list[Call] = field(default_factory=list[Call])
-    task: "Task | None" = None
-    accepted: int = 0
+    calls: list[Call] = field(default_factory=list[Call])  # the accepted calls that still need the device
+    task: "Task | None" = None  # what the device computes now
+    accepted: int = 0  # all accepted calls, including those that have only CPU work left
 
 
 @dataclass(slots=True, eq=False)
 class Task:
-    """A batch of calls that takes `steps` of `seconds` each, from the time `began` on. The first begins at the `clock`'s `reading`."""
+    """Holds a run of sampler steps that a replica computes for one batch of calls."""
 
     replica: Replica
     calls: list[Call]
     steps: int
-    seconds: float
-    began: float
-    reading: float
+    seconds: float  # of each step
+    began: float  # the global time at which the task began
+    reading: float  # the reading of `clock` at which its first step begins
     clock: Clock | GPUClock
 
     def steps_done(self, now: float) -> int:

@@ -24,17 +24,18 @@ Deployment = tuple[str, str]  # family, stage
 
 @dataclass(frozen=True)
 class ReplicaLimits:
-    """A stage's `max_ongoing_requests` and `batch` in the config. None: the default."""
+    """Holds a stage's limits from the serve config. None means the default."""
 
-    accepts: int | None = None
-    batch: int | None = None
+    accepts: int | None = None  # `max_ongoing_requests`
+    batch: int | None = None  # the max batch size
 
 
 @dataclass(frozen=True)
 class Setting:
-    """Everything that a simulation depends on, except the numbers of replicas.
+    """Holds everything that a simulation depends on, except the numbers of replicas.
 
-    `slots` limit the jobs in progress only where stages share cores. Otherwise the plan chooses them.
+    `slots` is the config's limit on a family's jobs in progress. It applies only if stages share a machine's cores.
+    Otherwise the simulation has no such limit, and the plan chooses the slots from its result.
     """
 
     traffic: Traffic
@@ -46,15 +47,17 @@ class Setting:
 
     @cached_property
     def graphs(self) -> tuple[Graph, ...]:
-        """The tasks of each class of requests."""
+        """The graph of stage calls for each class of requests."""
         return tuple(map(graph_of, self._plans))
 
     @cached_property
     def _plans(self) -> tuple[Plan, ...]:
         """The plan of each class of requests.
 
-        Pools that name no audio decoder are planned without the audio of our own families, which takes little beside the images.
-        Where they name no stage `reward`, the denoiser is planned to choose between drafts, unless the config names a reward model.
+        Two optional stages are left out if no pool lists them:
+
+        - `audio_decoder`: families whose audio is optional are planned without audio, which takes little time beside the frames.
+        - `reward`: the denoiser is planned to choose between drafts itself, unless the config names a reward model.
         """
         named, families = {stage for pool in self.pools.pools for stage in pool.stages}, dict(self.families)
         if "audio_decoder" not in named:

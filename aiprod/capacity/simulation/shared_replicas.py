@@ -11,11 +11,11 @@ from deployments.scheduling.state import Device, History, WholeJob
 
 @dataclass
 class Loaded:
-    """The swappable networks now on a replica's GPU, when they were loaded, how long that took, and the scheduler's history."""
+    """Holds the state of one simulated shared process: which weights are on its GPU, and its scheduler's history."""
 
-    networks: tuple[str, ...] = ()
-    at: float = 0.0
-    seconds: float = 0.0
+    networks: tuple[str, ...] = ()  # the swappable networks that are on the GPU now
+    at: float = 0.0  # when they were loaded
+    seconds: float = 0.0  # how long loading them took
     history: History = NO_HISTORY
 
     def has(self, call: Call) -> bool:
@@ -24,13 +24,15 @@ class Loaded:
 
 
 class SharedReplicas(Replicas):
-    """Replicas that each serve several stages in one process."""
+    """Simulates replicas that each serve several stages in one process."""
 
     @cached_property
     def _loaded(self) -> list[Loaded]:
+        """Each replica's state, by its number."""
         return [Loaded() for _ in range(self._line.replicas)]
 
     def _unloaded(self, replica: Replica, call: Call) -> frozenset[str]:
+        """Return the call's stage (its `place`) if that stage's weights are not on the replica's GPU, else an empty set."""
         return frozenset(() if self._loaded[replica.number].has(call) else [call.place])
 
     def _rank(self, replica: Replica, now: float) -> list[Call]:
@@ -47,9 +49,11 @@ class SharedReplicas(Replicas):
         return ranked
 
     def _stays_first(self, first: Call, calls: Sequence[Call]) -> bool:
+        """Return whether no other call can become more urgent than `first`, so that all its steps can be simulated at once."""
         return all(call is first or call.expected >= first.expected + first.rest for call in calls)
 
     def _prepare(self, replica: Replica, calls: Sequence[Call], now: float) -> float:
+        """Swap in the weights for these calls if needed, and return the seconds that this takes."""
         loaded = self._loaded[replica.number]
         first = calls[0]
         # Without a last job the policy never waits for a call that is on its way.

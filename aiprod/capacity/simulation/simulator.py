@@ -1,6 +1,7 @@
 """Run a queueing model as a discrete-event simulation.
 
-Each arriving job waits for a dispatcher's slot. Then each of its calls is sent to its stage as soon as its inputs are ready.
+Each arriving job waits for one of the dispatcher's slots. Then each of its calls ("visits") is sent to its stage (a
+"line") as soon as its inputs are ready. `model.py` defines these terms.
 """
 
 from collections import defaultdict, deque
@@ -17,7 +18,7 @@ from aiprod.capacity.simulation.replicas import Call, Replicas
 from aiprod.capacity.simulation.shared_replicas import SharedReplicas
 from aiprod.capacity.traffic import Columns
 
-ROUNDING = 1e-9  # seconds
+ROUNDING = 1e-9  # a wait of fewer seconds than this is a rounding error
 
 
 @dataclass(slots=True, eq=False)
@@ -31,32 +32,35 @@ class Job:
     begun: float = 0.0  # when it got a slot
     left: float = 0.0  # total seconds of its unfinished visits
     missing: list[int] | None = None  # for each visit, how many inputs it still waits for; set once the job has a slot
-    calls: list[Call] = field(default_factory=list[Call])
-    answered: int = 0
-    is_over: bool = False
+    calls: list[Call] = field(default_factory=list[Call])  # its calls that are at their stages now
+    answered: int = 0  # the number of its visits that have finished
+    is_over: bool = False  # it has completed, or was cancelled
 
 
 class Simulation:
-    """One run of a queueing model, for the arrivals in `columns`."""
+    """Runs a queueing model once. `columns` has the arrivals, as arrays of their times and classes."""
 
     def __init__(self, model: Model, columns: Columns) -> None:
         self._model, self._columns = model, columns
+        # Clock 0 has a constant speed. Each machine with shared cores has a further clock, which slows down under load.
         self._clocks = [Clock(None), *map(Clock, model.machines)]
         self._api_clock = self._clocks[1 if model.machines else 0]  # the API runs on the first shared machine
-        clocks = [self._clocks[0 if line.machine is None else line.machine + 1] for line in model.lines]
+        clocks = [self._clocks[0 if line.machine is None else line.machine + 1] for line in model.lines]  # each line's clock
         gpus = defaultdict[int, GPU](list)
+        # The replicas of each line, simulated by the class that suits it, each with its own seed.
         self._lines = [
             _kind_of(line)(line, clock, self._answer, seed=model.seed * len(clocks) + number, gpus=gpus)
             for number, (line, clock) in enumerate(zip(model.lines, clocks, strict=True))
         ]
-        # For each class and visit: the visits that need its result, as often as they use it.
+        # For each class and visit: the indices of the visits that need its result, once for each time they list it as an input.
         self._feeds = [
             [[fed for fed, visit in enumerate(visits) for each in visit.inputs if each == source] for source in range(len(visits))]
             for visits in model.jobs
         ]
-        self._slots = dict.fromkeys(model.family, model.slots)
-        self._unclaimed = {family: deque[Job]() for family in model.family}
-        self._at_work = self._peak = 0
+        self._slots = dict.fromkeys(model.family, model.slots)  # free slots, by family
+        self._unclaimed = {family: deque[Job]() for family in model.family}  # the jobs that wait for a slot
+        self._at_work = self._peak = 0  # the jobs in progress now, and the most so far
+        # The results for each job: when it was done, how long it waited for a slot, and how long at each line.
         self._done, self._for_slot = [float("nan")] * len(columns), [0.0] * len(columns)
         self._waited = [[0.0] * len(columns) for _ in model.lines]
 

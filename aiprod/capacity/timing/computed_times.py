@@ -20,14 +20,17 @@ HOST_CORES = 8  # CPU cores assumed per GPU; calls share them for encoding
 
 
 def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], pools: Pools) -> Times:
-    """Return `times` plus estimates for the stages that the traffic needs and that it lacks. What cannot be estimated stays missing.
+    """Return `times`, completed with estimates for the stages that the traffic needs but that have no measured time.
 
-    Raises InvalidRequestError naming the class that the server would refuse.
+    A stage that cannot be estimated stays missing. Raises InvalidRequestError if the server would refuse a class of the traffic.
     """
+    # For each stage: its seconds on the GPU, and its seconds on the CPU, both by the call's units of work.
     found = defaultdict[Key, dict[float, float]](dict)
     on_host = defaultdict[Key, dict[float, float]](dict)
     for plan in plans_of(traffic, families):
-        tasks = {task.step: task for task in graph_of(plan).tasks if task.units}  # one of two transformers may have no step
+        # Skip steps without work. In a model with two transformers, one of them may get no sampler step.
+        tasks = {task.step: task for task in graph_of(plan).tasks if task.units}
+        # The steps that need an estimate, each with the GPU that it runs on.
         missing = {task.step: gpu for task in tasks.values() if (gpu := _gpu_for(task.family, task.stage, times, pools)) is not None}
         if not missing:
             continue
@@ -38,14 +41,15 @@ def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], po
         try:
             steps = Rehearsal(family, plan).steps
         except AiprodError:
-            continue  # a family cannot be rehearsed
+            continue  # this family cannot be rehearsed
         for name, gpu in missing.items():
             task = tasks[name]
             streamed = streamed_bytes(family, task.stage, weights=steps[name].weights, passes=passes[name])
             seconds = max(steps[name].seconds(gpu), gpu.copy_seconds(streamed))
-            # Times are divided by the pool's speed, which is here that of its GPU already.
+            # The simulation divides times by the pool's `speed`. This estimate is already for the pool's GPU, so cancel that out.
             found[task.family, task.stage][task.units] = seconds * pools.of(task.stage).speed
             if cpu_seconds := steps[name].host_cpu_seconds:
+                # HOST_CALLS calls encode at once, and share HOST_CORES cores.
                 on_host[task.family, task.stage][task.units] = cpu_seconds * HOST_CALLS / HOST_CORES
     if not found:
         return times

@@ -1,6 +1,8 @@
 """Estimate how long sampling and decoding take on several GPUs (ranks), including the communication between them.
 
 With sequence parallelism, ranks exchange queries, keys and values before each self-attention, and its result after it.
+A "pass" is one forward pass of the transformer. A "vote" is a small collective on the CPUs, by which all ranks
+agree that none has failed and that they can go on.
 benchmarks/gpu-times.md, "Several GPUs for one video", has the sources of the constants.
 """
 
@@ -17,25 +19,26 @@ from aiprod_components.families.division import GUIDANCE, Division
 from aiprod_components.plan import Call, Work
 from aiprod_components.values import VideoShape
 
-STAGE = "denoiser"  # its transformer stands for those of all sampling stages
+STAGE = "denoiser"  # the stage whose transformer is taken as typical for all sampling stages
 MAX_RANKS = 8  # GPUs in a typical machine
 TENSORS = 4  # tensors exchanged per self-attention: queries, keys, values and the result
-EXCHANGES = 2  # collectives per self-attention; audio-to-video attention takes as many
-MOVES = 4  # GPU memory accesses per exchanged byte: it is read and written to join it, and again to reorder it
-GRAPH_MOVES = 2  # further accesses, to copy it into the fixed buffer of a CUDA graph
+EXCHANGES = 2  # collectives per self-attention; audio-to-video attention needs the same number again
+MOVES = 4  # GPU memory accesses per exchanged byte: a read and a write to pack it for sending, and again to reorder it
+GRAPH_MOVES = 2  # further accesses with CUDA graphs, to copy that byte into the graph's fixed buffer
 OF_LINK = 0.8  # fraction of NVLink's bandwidth that collectives reach
-VOTE_SECONDS = 225e-6  # host time of a vote (ranks agree that all can go on), and again for each doubling of the ranks
-STEP_VOTES = 4  # votes per sampler step, plus one in each pass
-HALF_VOTES = 3  # further votes when each half of the ranks runs one guidance pass
+VOTE_SECONDS = 225e-6  # CPU time of a vote; each doubling of the ranks adds this time once more
+STEP_VOTES = 4  # votes per sampler step; each pass adds one more
+HALF_VOTES = 3  # further votes per step when each half of the ranks runs one guidance pass
 ORDER_SECONDS = 5e-3  # assumed time to send a step to the ranks and collect its result
 TILE_WORK = 1.5  # assumed total work of a multi-GPU decode relative to one GPU: tiles overlap, and do not divide evenly
 
 
 @dataclass(frozen=True)
 class Transformer:
-    """The sizes that decide a transformer's sequence-parallel traffic: its number of blocks, and the bytes per token.
+    """Holds the sizes that decide a transformer's sequence-parallel traffic.
 
-    Where audio attends to video, ranks also exchange each token's key and value, of `audio_bytes` each.
+    `token_bytes` is the size of one token's query, key or value in self-attention.
+    If audio attends to video, ranks also exchange a key and a value of `audio_bytes` each for every video token.
     """
 
     blocks: int
@@ -44,22 +47,22 @@ class Transformer:
 
     @property
     def exchanges(self) -> int:
-        """The exchanges of a pass. The last one joins its result."""
+        """The number of collectives in one pass, including a last one that gathers the result."""
         return self.blocks * EXCHANGES * (2 if self.audio_bytes else 1) + 1
 
     @property
     def exchanged_bytes(self) -> int:
-        """The bytes that they carry for each token."""
+        """The bytes that one pass exchanges for each token."""
         return self.blocks * (TENSORS * self.token_bytes + 2 * self.audio_bytes)
 
 
 @dataclass(frozen=True)
 class Sharing:
-    """How the ranks of a family's samplers divide a step (None: they take no ranks), and the `transformer` if they divide its tokens."""
+    """Describes how a family's samplers divide a step among ranks."""
 
-    division: Division | None = None
-    transformer: Transformer | None = None
-    has_graphs: bool = False
+    division: Division | None = None  # by tokens, by guidance passes, or both; None: the family cannot use several ranks
+    transformer: Transformer | None = None  # set only if the ranks can divide tokens
+    has_graphs: bool = False  # whether the family uses CUDA graphs
 
     @property
     def sizes(self) -> tuple[int, ...]:
@@ -68,7 +71,7 @@ class Sharing:
 
     @property
     def halved(self) -> tuple[int, ...]:
-        """Those of the `sizes` whose halves take a pass of guidance each."""
+        """The `sizes` at which each half of the ranks runs one guidance pass."""
         return tuple(count for count in self.sizes if self.division is not None and self.division.divides_passes(count))
 
     def seconds(self, call: Call[Any], work: Work, needs: StageNeeds, gpu: GPUKind, *, ranks: int) -> float:

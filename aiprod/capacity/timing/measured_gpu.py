@@ -10,7 +10,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_json
 
 Numbers = Literal["float8", "16 bits", "tf32", "float32"]  # the precision of a matmul
-MEASURE_AGAIN = "run `aiprod doctor --gpu` on the card to write a new report"
+MEASURE_AGAIN = "run `aiprod doctor --gpu` on the card to write a new report"  # the hint in error messages
 
 
 class MeasuredGPU(BaseModel):
@@ -30,12 +30,12 @@ class MeasuredGPU(BaseModel):
 
 
 def is_report(text: str) -> bool:
-    """Return whether a text that names a GPU is the path of a report."""
+    """Return whether the user's name for a GPU is the path of a report, instead of a model name or a memory size."""
     return text.strip().lower().endswith(".json")
 
 
 def read_report(path: str) -> MeasuredGPU:
-    """Return the GPU of a report of `aiprod doctor --gpu`. Raises InvalidRequestError if it has no usable figures."""
+    """Return the GPU speeds in a report of `aiprod doctor --gpu`. Raises InvalidRequestError if it has no usable figures."""
     report = read_json(Path(path).expanduser())
     figures = report.get("card") if isinstance(report, dict) else None
     if figures is None:
@@ -54,6 +54,7 @@ def read_report(path: str) -> MeasuredGPU:
 
 
 def _needed_figures(gpu: MeasuredGPU) -> dict[str, float | None]:
+    """Return the figures that must be positive, by their path in the report. A required figure that is missing is None."""
     products = {"16 bits": None, "float32": None, **gpu.products}
     return {
         **gpu.model_dump(include={"memory_gb", "convolution", "bandwidth", "copy_speed", "launch_seconds"}),

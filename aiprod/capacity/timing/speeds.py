@@ -10,18 +10,22 @@ from typing import Literal
 
 from aiprod.capacity.timing.measured_gpu import Numbers
 
-Generation = Literal["Ampere", "Ada", "Hopper", "Blackwell", "GeForce 50", "RTX PRO"]  # the last two are Blackwell's small chips
-Kind = Literal["product", "attention", "convolution", "memory"]  # the kind of a kernel; "memory" has no matmul
+# GPU architectures. GeForce 50 and RTX PRO are the smaller Blackwell chips, whose attention speeds differ from the B200's.
+Generation = Literal["Ampere", "Ada", "Hopper", "Blackwell", "GeForce 50", "RTX PRO"]
+# The kind of a kernel: "product" is a matmul, and "memory" has no matmul at all.
+Kind = Literal["product", "attention", "convolution", "memory"]
+# Names of attention backends.
 DEFAULT = "default"  # the attention backend that torch chooses
 MASKED = "masked"  # the backend that torch chooses for attention with a mask
-IN_TRITON = "flash"  # our block-sparse kernel is assumed to be as fast as FlashAttention 2, whose method it uses
+# The backend whose speed our block-sparse Triton kernel is assumed to have: it uses FlashAttention 2's method.
+IN_TRITON = "flash"
 
-# The fractions of an isolated kernel's speed that kernels reach inside a network. Fitted to published times, with Blackwell's default
-# attention.
+# Inside a network, kernels are slower than in isolation. They reach these fractions of the isolated FLOP/s and memory bandwidth.
+# Both were fitted to published times, together with the speed of Blackwell's default attention below.
 OF_ARITHMETIC = 0.85
 OF_BANDWIDTH = 0.59
 
-# The speeds of isolated kernels, as fractions of the GPU's sustained 16-bit matmul speed.
+# The speed of each attention backend in isolation, as a fraction of the GPU's sustained 16-bit matmul speed.
 ATTENTION_FRACTIONS: Mapping[Generation, Mapping[str, float]] = {
     "Ampere": {DEFAULT: 0.77, "flash": 0.77, "efficient": 0.48},
     "Ada": {DEFAULT: 0.9, "flash": 0.9, "efficient": 0.57, "sage": 1.9},
@@ -30,15 +34,16 @@ ATTENTION_FRACTIONS: Mapping[Generation, Mapping[str, float]] = {
     "GeForce 50": {DEFAULT: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 2.5},
     "RTX PRO": {DEFAULT: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 1.6},
 }
-CONVOLUTION_FRACTION = 0.875
-FLOAT8_FRACTION = 0.9  # FP8 reaches this fraction of the peak utilization that 16-bit matmuls sustain
+CONVOLUTION_FRACTION = 0.875  # the same for convolutions
+FLOAT8_FRACTION = 0.9  # the utilization of FP8 matmuls, relative to that of 16-bit matmuls
 COPY_FRACTION = 0.9  # fraction of the data sheet's memory bandwidth that kernels reach
 
 MIN_SECONDS = 5e-6  # the shortest time of any GPU kernel
-COPY_SPEED = 10e9  # bytes a second from RAM that is not pinned; assumed
+COPY_SPEED = 10e9  # assumed bytes a second for copies to the GPU from RAM that is not pinned
 
-# The host's time to launch the smallest operation, and its multiples for a plain and a fused one inside a network, with their Python.
-# All three are measured on a Xeon of 2 GHz, with a block of LTX-2.3 on the null GPU.
+# LAUNCH_SECONDS is the CPU time to launch the smallest operation. Inside a network, Python's overhead adds to it: a
+# plain PyTorch operation takes PLAIN_LAUNCH times as long, and a fused kernel FUSED_LAUNCH times.
+# All three were measured on a 2 GHz Xeon, with one block of LTX-2.3 on `testbed/null_gpu`, which computes nothing.
 LAUNCH_SECONDS = 5e-6
 PLAIN_LAUNCH = 7
 FUSED_LAUNCH = 45
@@ -46,13 +51,13 @@ FUSED_LAUNCH = 45
 
 @dataclass(frozen=True)
 class Speeds:
-    """The speeds that isolated large kernels sustain on a GPU, in the units of `MeasuredGPU`."""
+    """Holds the speeds that isolated large kernels sustain on a GPU."""
 
-    products: Mapping[Numbers, float]
-    attention: Mapping[str, float]
-    convolution: float
-    bandwidth: float
-    copy_speed: float = COPY_SPEED / 1e9
+    products: Mapping[Numbers, float]  # TFLOP/s of matmuls, by precision
+    attention: Mapping[str, float]  # TFLOP/s, by backend
+    convolution: float  # TFLOP/s in 16 bits
+    bandwidth: float  # GB/s of GPU memory
+    copy_speed: float = COPY_SPEED / 1e9  # GB/s from RAM to the GPU
     launch_seconds: float = LAUNCH_SECONDS
 
     def on_gpu(self, kind: Kind, *, flops: float, moved: float, numbers: Numbers, backend: str) -> float:

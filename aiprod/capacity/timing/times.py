@@ -1,7 +1,8 @@
 """Read times.yaml: how long stages and hops (sending a call to a stage) take, and how stages slow down when they share cores.
 
-A unit of work is one token that passes once through the denoiser. A call has `network_calls x tokens x weight` units.
-A unit is a thousandth of one unit of `cost` in `POST /v1/plans`.
+A unit of work is one token that passes once through the denoiser. A call's units are its forward passes, times its
+tokens, times a `weight` that says how costly its network is relative to the denoiser.
+1,000 units are one unit of `cost` in `POST /v1/plans`.
 """
 
 from collections.abc import Mapping
@@ -19,11 +20,15 @@ Amount = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 
 
 class StageTime(Strict):
-    """Duration of a call on a device of its own: linear in its units of work, or interpolated between measured `points` (units, seconds).
+    """The duration of a call on a device of its own.
 
-    Beyond the points, time is proportional to the units. `spread` is the standard deviation of the logarithm of a call's duration.
-    `seconds_per_batch` is the part of each sampler step that requests pay once when they take it together; with 0, batches gain nothing.
-    `host` is the time of the call's work beside the device, such as encoding.
+    It is either linear in the call's units of work (`seconds_per_call` and `seconds_per_unit`), or interpolated
+    between measured `points`, each a pair of units and seconds. Outside the range of the points, time is
+    proportional to the units.
+    `spread` is the standard deviation of the logarithm of a call's duration.
+    `seconds_per_batch` is the part of each sampler step that a batch pays only once, however many requests it has.
+    With 0, batching gains nothing.
+    `host` is the time of the call's CPU work, such as encoding the video file.
     """
 
     seconds_per_unit: Seconds = 0.0
@@ -42,6 +47,7 @@ class StageTime(Strict):
         return self
 
     def seconds(self, units: float) -> float:
+        """Return the mean duration of a call with this many units of work."""
         if not self.points:
             return self.seconds_per_call + self.seconds_per_unit * units
         amounts, seconds = zip(*self.points, strict=True)
@@ -59,11 +65,16 @@ class Hop(Strict):
     seconds_per_megabyte: Seconds = 0.0
 
     def of(self, size: int) -> float:
+        """Return the seconds for inputs of `size` bytes."""
         return self.seconds + self.seconds_per_megabyte * size / 1e6
 
 
 class Overhead(Strict):
-    """Seconds of a job outside its steps: `before` it can be claimed, `held` in its slot, and `after` its end until the client knows."""
+    """The seconds of a job outside its steps.
+
+    `before` pass until a dispatcher can claim it, `held` while it occupies a dispatcher's slot, and `after` from
+    its end until the client knows.
+    """
 
     before: Seconds = 0.0
     held: Seconds = 0.0
