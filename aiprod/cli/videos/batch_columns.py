@@ -70,6 +70,7 @@ NUMBER = re.compile(r"-?(\d+|\d{1,3}( \d{3})+)([.,]\d+)?")
 # An ambiguous number: a seed of 1,000 may be 1 or 1000. No float field reaches a thousand, so there 23,976 means 23.976.
 THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
 THOUSANDS_POINT = re.compile(r"[1-9]\d{0,2}\.000")  # such as 1.000, which would pass for the integer 1
+ROUNDED = re.compile(r"\d[.,]\d+[Ee]\+\d+")  # how spreadsheets write a long number
 # The fields that take floats.
 FRACTIONS = {
     *(each.name for each in fields(VideoSettings) if float in get_args(each.type)),
@@ -145,6 +146,8 @@ def read_cell(field: str, cell: Any) -> tuple[str, Any]:
     number = NUMBER.fullmatch(unicodedata.normalize("NFKC", cell))
     if field == "seed" and THOUSANDS_POINT.fullmatch(cell):
         raise InvalidRequestError(f"has the seed {cell}, whose point may mark decimals or thousands; write it without a point")
+    if field == "seed" and ROUNDED.fullmatch(cell):
+        raise InvalidRequestError(f"has the seed {cell}, which may have lost digits; format its column as text, and write all digits")
     if number and field not in FRACTIONS and THOUSANDS.fullmatch(number[0]):
         return field, cell
     try:

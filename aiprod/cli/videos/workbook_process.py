@@ -21,6 +21,7 @@ TOO_LARGE = 4  # it exceeds the memory limit
 # Cells of type "str" are excluded: Excel saves that type for a formula whose computed value is empty.
 FORMULA_WITHOUT_VALUE = re.compile(rb'<c (?![^>]*t="str")[^>]*><f\b[^>]*>[^<]*</f>(<v ?/>|<v></v>|</c>)')
 CHUNK_BYTES = 1 << 20  # how much of a sheet's XML is read at a time
+MAX_EXACT_INTEGER = 2**53 - 1  # above it, several integers share one float
 
 
 def main(path: str, memory_bytes: str) -> int:
@@ -57,7 +58,9 @@ def _filled_rows(sheet: CalamineSheet) -> list[tuple[int, list[tuple[int, str]]]
 
 
 def _as_text(cell: object) -> str:
-    """Return a cell as text. Workbooks store whole numbers as floats."""
+    """Return a cell as text. Workbooks store whole numbers as floats, so a very large one gets an exponent, not invented digits."""
+    if isinstance(cell, float) and abs(cell) > MAX_EXACT_INTEGER:
+        return f"{cell:.14E}"
     return str(int(cell) if isinstance(cell, float) and cell.is_integer() else cell).strip()
 
 

@@ -144,6 +144,14 @@ def test_a_workbook_is_read_by_its_content_and_not_its_ending(tmp_path):
     assert rows_of(write_xlsx(tmp_path / "a.xls", {"Shots": SHOTS})) == [ROW]
 
 
+def test_a_seed_with_more_digits_than_a_workbooks_number_fails_its_row(tmp_path):
+    seeds = ("seed", 2**53 - 1, 2**53 + 1, str(2**53 + 1))
+    cells = {(row, column): cell for row, seed in enumerate(seeds) for column, cell in enumerate(("a ball" if row else "prompt", seed))}
+    exact, rounded, as_text = read_rows(write_xlsx(tmp_path / "a.xlsx", {"Shots": cells}), VideoSettings())
+    assert (exact.body["seed"], as_text.body["seed"]) == (2**53 - 1, 2**53 + 1)
+    assert "format its column as text" in rounded.error
+
+
 def test_prompts_in_two_sheets_are_refused_so_that_none_is_left_out(tmp_path):
     with pytest.raises(InvalidRequestError, match=r"sheets 'May', 'June'.*hide all but one"):
         rows_of(write_xlsx(tmp_path / "a.xlsx", {"May": SHOTS, "June": SHOTS}))
