@@ -59,7 +59,7 @@ class Idle:
 class Endless:
     """A stand-in for a stepped stage, which samples until it is stopped."""
 
-    run = finish = keep = resume = kind = lambda self, *arguments: "any"
+    run = finish = save_checkpoint = resume = kind = lambda self, *arguments: "any"
 
     def __init__(self, previews):
         self.preview = lambda before, after: previews.append(after.done)

@@ -253,7 +253,7 @@ def test_the_number_of_children_at_a_time_is_limited(monkeypatch: pytest.MonkeyP
 def test_a_child_ends_with_its_parent():
     script = """
 import sys, time
-from aiprod_components.media import sandbox
+from aiprod_components.media.sandbox import client as sandbox
 with sandbox.start_child(sandbox.CHECKING) as process:
     sandbox.await_ready(process)
     print(process.pid, flush=True)

@@ -25,8 +25,8 @@ except KeyboardInterrupt:
 """
 TRAIN = """
 from aiprod.cli.main import app
-from aiprod.training.finetune import planning as of_loras
-from aiprod.training.pretrain import planning as of_models
+from aiprod.training.finetune import planner as of_loras
+from aiprod.training.pretrain import planner as of_models
 of_loras.plan_run = of_models.plan_model = stuck
 app()
 """
