@@ -134,17 +134,17 @@ class InputImage(Upload):
 class FootageShape:
     """The size of a video as it is shown (upright, with square pixels), its length in seconds and its frame rate.
 
-    `audio_seconds` is 0 if it has no readable audio. One of its `audio_tracks` is read, which has `audio_channels`.
-    `crowded_frames` follow another frame too closely to be shown at `frame_rate`.
+    `sound_seconds` is 0 if it has no readable audio. One of its `sound_tracks` is read, which has `sound_channels`.
+    `crowded_frames` follow another frame too closely to be shown at `frame_rate`. Stored requests hold these names.
     """
 
     width: int
     height: int
     seconds: float
     frame_rate: float
-    audio_seconds: float = 0.0
-    audio_tracks: int = 0
-    audio_channels: int = 0
+    sound_seconds: float = 0.0
+    sound_tracks: int = 0
+    sound_channels: int = 0
     crowded_frames: int = 0
 
     def frames_at(self, frame_rate: float) -> int:

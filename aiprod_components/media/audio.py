@@ -72,7 +72,7 @@ def audio_from_answer(task: Task, answers: Answers) -> InputAudio:
 def probe_audio(audio: InputAudio | Footage) -> float:
     """Return the seconds of audio, 0 for none. Audio that was not checked yet is checked here."""
     if isinstance(audio, Footage):
-        return probe_footage(audio).audio_seconds
+        return probe_footage(audio).sound_seconds
     return cast(float, check_audio(audio.data, field=FIELD).seconds) if audio.seconds is None else audio.seconds
 
 

@@ -40,9 +40,9 @@ def footage_from_answer(task: Task, answers: Answers) -> Footage:
             "height": int(height),
             "seconds": float(seconds),
             "frame_rate": float(rate),
-            "audio_seconds": float(heard),
-            "audio_tracks": int(tracks),
-            "audio_channels": int(channels),
+            "sound_seconds": float(heard),
+            "sound_tracks": int(tracks),
+            "sound_channels": int(channels),
             "crowded_frames": int(crowded),
         }:
             if min(width, height) > 0 and isfinite(seconds) and isfinite(rate) and isfinite(heard):

@@ -79,7 +79,7 @@ class ICLora(Upscaled, frozen=True):
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
         shape = self.reference_video and probe_footage(self.reference_video.footage)
-        return self if shape and (shape.audio_tracks or shape.audio_seconds) else self.model_copy(update={"keep_sound": False})
+        return self if shape and (shape.sound_tracks or shape.sound_seconds) else self.model_copy(update={"keep_sound": False})
 
     def sides(self, family: Family) -> range:
         possible, control = super().sides(family), self._find_lora(family)

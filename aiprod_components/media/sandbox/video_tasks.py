@@ -22,7 +22,7 @@ class Readers(ImageReaders):
     def check_footage(self, upload: Upload) -> Iterator[Answer]:
         shape = measure_video(upload.data, field=upload.field)
         heard, tracks, channels = measure_audio_of_video(upload.data, field=upload.field)
-        yield asdict(replace(shape, audio_seconds=heard, audio_tracks=tracks, audio_channels=channels)), b""
+        yield asdict(replace(shape, sound_seconds=heard, sound_tracks=tracks, sound_channels=channels)), b""
 
     def read_footage(self, upload: Upload, *, num_frames: int, height: int, width: int, period: str, start: int = 0) -> Iterator[Answer]:
         shown = pick_frames(

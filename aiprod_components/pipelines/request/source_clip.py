@@ -37,18 +37,18 @@ def check_covers(footage: Footage, *, num_frames: int, frame_rate: float, grid: 
 
 
 def has_readable_audio(footage: Footage) -> bool:
-    return probe_footage(footage).audio_seconds > 0
+    return probe_footage(footage).sound_seconds > 0
 
 
 def audio_warnings(footage: Footage, *, field: str = "reference_video") -> list[str]:
     """Return warnings about what is lost of a clip's audio when a video keeps or follows it."""
     shape, name = probe_footage(footage), field.partition(".")[0]
-    if shape.audio_tracks and not shape.audio_seconds:
+    if shape.sound_tracks and not shape.sound_seconds:
         return [Loss(f"{field}: its sound cannot be decoded, so it counts as silent; save the clip with AAC sound", field=name)]
     said: list[str] = []
-    if shape.audio_tracks > 1:
-        tracks = f"only one of its {shape.audio_tracks} sound tracks is kept, the first that can be decoded; remove the others"
+    if shape.sound_tracks > 1:
+        tracks = f"only one of its {shape.sound_tracks} sound tracks is kept, the first that can be decoded; remove the others"
         said.append(Loss(f"{field}: {tracks}", field=name))
-    if shape.audio_channels > STEREO:
-        said.append(f"{field}: the {shape.audio_channels} channels of its sound are mixed down to stereo")
+    if shape.sound_channels > STEREO:
+        said.append(f"{field}: the {shape.sound_channels} channels of its sound are mixed down to stereo")
     return said

@@ -97,11 +97,11 @@ def test_decoding_stops_at_the_limit_of_samples(monkeypatch: pytest.MonkeyPatch)
 @pytest.mark.parametrize("container", slow_but(["mp4", "mov", "mkv"], "mp4"))
 def test_the_audio_of_a_video_is_measured_and_read(container: str, tmp_path: Path) -> None:
     film = check_footage(with_sound(tmp_path, container=container), field="reference_video")
-    assert film.shape is not None and film.shape.audio_seconds == pytest.approx(0.125, abs=0.03)
-    assert probe_audio(film) == film.shape.audio_seconds
+    assert film.shape is not None and film.shape.sound_seconds == pytest.approx(0.125, abs=0.03)
+    assert probe_audio(film) == film.shape.sound_seconds
     assert read_audio(film, sample_rate=16_000, start=0.0, seconds=0.125).shape == (2, 2000)
     silent = check_footage(footage(), field="reference_video")
-    assert silent.shape is not None and silent.shape.audio_seconds == 0 == probe_audio(Footage(footage()))
+    assert silent.shape is not None and silent.shape.sound_seconds == 0 == probe_audio(Footage(footage()))
 
 
 def test_audios_are_checked_along_with_images_and_videos() -> None:

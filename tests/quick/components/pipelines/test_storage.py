@@ -172,6 +172,14 @@ def test_what_is_known_of_footage_is_kept_with_it():
     assert (loaded.data, loaded.shape) == (LONG_FOOTAGE.data, LONG_FOOTAGE.shape)
 
 
+def test_footage_keeps_the_audio_that_a_release_has_stored_with_it():
+    record, media = dump_request(parse_request({"prompt": "a", "reference_video": {"footage": LONG_FOOTAGE}}, family=FAMILY))
+    audio = {"sound_seconds": 4.0, "sound_tracks": 2, "sound_channels": 6}
+    record["reference_video"]["footage"]["known"]["shape"] |= audio
+    stored_again, _ = dump_request(load_request(record, media=media.__getitem__, family=FAMILY))
+    assert stored_again["reference_video"]["footage"]["known"]["shape"].items() >= audio.items()
+
+
 def test_an_extension_is_stored_like_any_other():
     source = parse_request({"pipeline": "distilled", "prompt": "a ball", "seed": 1}, family=FAMILY)
     longer = extend_request(source, prompt="a cube", num_frames=24, family=FAMILY)

@@ -102,7 +102,7 @@ def test_a_client_finishes_a_draft_and_gets_the_video_with_audio(served, origina
     video = server.finish(draft)
     assert video["frames_sha256"] == frames_digest(run_original(original, **inputs)) and replicas.sampler_steps() == STEPS
     file = probe_footage(Footage(server.client.get(f"/v1/videos/{video['id']}/content").content))
-    assert file.audio_channels == 2 and file.audio_seconds == pytest.approx(124 / 24, abs=0.1)
+    assert file.sound_channels == 2 and file.sound_seconds == pytest.approx(124 / 24, abs=0.1)
     assert (
         server.client.post("/v1/videos/extensions", json={"video": {"id": video["id"]}, "prompt": "on", "seconds": "4"}).status_code == 400
     )

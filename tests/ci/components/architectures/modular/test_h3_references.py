@@ -136,7 +136,7 @@ def test_every_client_gets_the_same_video(h3, model, original, tmp_path, monkeyp
     here = ["--model", "it", "--weights", str(h3), "--arg", "workflow=ref2va", "--arg", "precision=float32", "--arg", "reference=true"]
     ended = CliRunner().invoke(app, [*words, *here, "-o", str(tmp_path / "made.mp4")], catch_exceptions=False)
     assert json.loads(ended.stdout)["frames_sha256"] == expected
-    assert probe_footage(Footage((tmp_path / "made.mp4").read_bytes())).audio_channels == 2
+    assert probe_footage(Footage((tmp_path / "made.mp4").read_bytes())).sound_channels == 2
 
 
 def test_a_phones_video_is_read_upright_at_the_models_rates(model):

@@ -65,7 +65,7 @@ def test_a_client_gets_a_video_with_audio_from_five_pools(pools, name, model):
         file = probe_footage(Footage(http.get(f"/v1/videos/{video}/content").content))
     assert {each["stage"] for each in job["stages"]} == set(stages_of(model.family))
     assert job["frames_sha256"] == model.make(**body)
-    assert file.audio_channels == 2 and file.audio_seconds == pytest.approx(seconds, abs=0.1)
+    assert file.sound_channels == 2 and file.sound_seconds == pytest.approx(seconds, abs=0.1)
 
 
 @pytest.mark.parametrize("name", ["h3"])
