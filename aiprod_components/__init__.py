@@ -13,11 +13,13 @@ import sys
 # package first.
 os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")
 
-# On a GPU, torch runs some small matrix products in Triton, which fails without a C compiler. torch reads this variable
-# at import. A user's program or Ray Train may have imported it already, so the switch is also set directly.
+# On a GPU, torch runs some small matrix products in Triton, which fails without a C compiler, so turn that off. torch
+# reads this variable at import. A user's program or Ray Train may have imported torch already, so torch's switch is
+# also set directly.
 if os.environ.setdefault("TORCH_DISABLE_NATIVE_JIT", "1") == "1" and (native := sys.modules.get("torch.backends.python_native")):
     native.triton.enabled = False  # pyright: ignore[reportAttributeAccessIssue]
 
-# diffusers imports xFormers wherever it is installed, and a build for another torch would warn in
-# every process. Attention then does not use it, and `aiprod doctor` names the mismatch.
+# Silence xFormers' warnings. diffusers imports xFormers wherever it is installed, and a build for another torch
+# version would warn in every process. Our attention does not use such a build, and `aiprod doctor` reports the
+# mismatch.
 logging.getLogger("xformers").setLevel(logging.ERROR)

@@ -16,8 +16,8 @@ class ByteCache(Generic[K, V]):
     def __init__(self, max_bytes: float) -> None:
         self.max_bytes = max_bytes
         self.nbytes = 0
-        self._entries = OrderedDict[K, tuple[V, int]]()
-        self._readers = WeakValueDictionary[K, Lock]()
+        self._entries = OrderedDict[K, tuple[V, int]]()  # each value with its size in bytes, least recently used first
+        self._readers = WeakValueDictionary[K, Lock]()  # one lock for each key that `get_or_read` is reading
         self._lock = RLock()
 
     def get(self, key: K) -> V | None:

@@ -30,14 +30,17 @@ DIGITS = 5  # decimals of a stored ratio, as in the tables of MagCache's authors
 
 
 class Remembering(Protocol):
-    """A denoiser's state between two steps, with the residual of each forward pass."""
+    """A denoiser's state between two sampler steps. `remembered` holds the latest residual of each kind of forward pass."""
 
     @property
     def remembered(self) -> Mapping[Pass, Tensor]: ...
 
 
 def calibrated_step(plan: Plan, family: Family) -> Step:
-    """Return the step whose passes a table could skip. Raises InvalidRequestError if it cannot be calibrated."""
+    """Return the plan's denoising step, whose forward passes are measured.
+
+    Raises InvalidRequestError if the plan cannot be calibrated.
+    """
     if other := next((step.place for step in plan.steps if step.other is not None), None):
         raise InvalidRequestError(f"{other} is another model's stage; leave first_frame_model out", field="first_frame_model")
     step = next((step for step in plan.steps if isinstance(step.call, Denoise | Sample)), None)

@@ -12,7 +12,7 @@ from typing import Self, TypedDict, Unpack
 
 
 def shown(value: object) -> str:
-    """Return a client's value as an error message shows it: quoted and shortened."""
+    """Format a value that a client has sent for an error message: quoted, and cut to 80 characters."""
     text = repr(value)
     return text if len(text) <= 80 else text[:77] + "..."
 
@@ -35,6 +35,8 @@ class Subcode(StrEnum):
 
 
 class _Parts(TypedDict, total=False):
+    """The keyword arguments of `AiprodError`, for subclasses that pass them on."""
+
     field: str | None
     hint: str | None
     subcode: Subcode | None

@@ -32,23 +32,24 @@ from aiprod_components.models.lpips import load_lpips
 from aiprod_components.models.reward import RewardHead
 from aiprod_components.values import VideoShape
 
-ENDINGS = (".mp4", ".mov", ".webm")
+VIDEO_SUFFIXES = (".mp4", ".mov", ".webm")  # file extensions of the videos that are compared
 FRAMES, RATE = 17, 16.0  # frames and frame rate at which videos are compared: their first second
 SIDE = 224  # input size of I3D, AlexNet and DINOv2, in pixels
 DINO_STEP = 4  # DINOv2 sees every fourth frame, since neighbouring frames are nearly equal
 FVD_FRAMES = 16  # frames per clip for FVD, as in papers
-I3D_FILE = "FVD needs the file i3d_torchscript.pt of StyleGAN-V"
+I3D_FILE = "FVD needs the file i3d_torchscript.pt of StyleGAN-V"  # the hint in errors about the I3D weights
 
 Clip = UInt8[Tensor, "1 T H W 3"]
-Extract = Callable[[Clip], Float[Tensor, "1 D"]]
+Extract = Callable[[Clip], Float[Tensor, "1 D"]]  # a function that returns a clip's feature vector
 
 
 @dataclass(frozen=True)
 class Distances:
-    """The distances between two folders; 0 means equal. FVD, LPIPS and DINOv2's distances are None without their
-    weights.
+    """The distances between two folders; 0 means equal. FVD, LPIPS and DINOv2's distances are None without their weights.
 
-    `shows_world` says whether all videos resemble the procedural ones that the miniature's networks were trained on.
+    `pairs` is the number of pairs of videos. `frechet` and `paired` are measured on the VAE's latents, and `reward_*`
+    on the reward model's features. `shows_world` says whether all videos resemble the procedural videos on which the
+    miniature model's networks were trained.
     """
 
     pairs: int
@@ -76,30 +77,38 @@ def compare_videos(
 
     Raises InvalidMediaError for a video that cannot be read, and CheckpointError for weights.
     """
-    encode, move = miniature_latents(), None if i3d is None else motion_features(i3d)
+    encode, extract_motion = miniature_latents(), None if i3d is None else motion_features(i3d)
     lpips = None if alexnet is None else load_lpips(alexnet)
     dino = None if dinov2 is None else DINOv2(dinov2, device=best_device())
-    described, is_known = list[tuple[Tensor, ...]](), True
-    head, judged = cast(RewardHead, make_family("miniature").load("reward")), list[tuple[Tensor, ...]]()
-    seen, moved = list[tuple[Tensor, ...]](), list[tuple[Tensor, ...]]()
-    apart, different = list[float](), list[float]()
+    dino_features, all_procedural = list[tuple[Tensor, ...]](), True
+    head, reward_features = cast(RewardHead, make_family("miniature").load("reward")), list[tuple[Tensor, ...]]()
+    latent_features, i3d_features = list[tuple[Tensor, ...]](), list[tuple[Tensor, ...]]()
+    latent_distances, lpips_distances = list[float](), list[float]()
     for number, pair in enumerate(pairs, start=1):
         clips = [read_clip(path) for path in pair]
         latents = [encode(clip) for clip in clips]
-        seen.append(tuple(torch.cat([each.mean(dim=1), each.std(dim=1)]) for each in latents))
-        apart.append((latents[0] - latents[1]).square().mean().sqrt().item())
-        judged.append(tuple(head.read(clip[0]).features for clip in clips))
-        if move is not None:
-            moved.append(tuple(move(clip)[0] for clip in clips))
+        latent_features.append(tuple(torch.cat([each.mean(dim=1), each.std(dim=1)]) for each in latents))
+        latent_distances.append((latents[0] - latents[1]).square().mean().sqrt().item())
+        reward_features.append(tuple(head.read(clip[0]).features for clip in clips))
+        if extract_motion is not None:
+            i3d_features.append(tuple(extract_motion(clip)[0] for clip in clips))
         if lpips is not None:
-            different.append(lpips(*(rearrange(to_unit(clip), "1 c t h w -> t c h w") for clip in clips)).mean().item())
+            lpips_distances.append(lpips(*(rearrange(to_unit(clip), "1 c t h w -> t c h w") for clip in clips)).mean().item())
         if dino is not None:
-            described.append(tuple(dino.features(clip[0, ::DINO_STEP]) for clip in clips))
-        is_known = is_known and all(shows_world(clip[0, -1].numpy()) for clip in clips)
+            dino_features.append(tuple(dino.features(clip[0, ::DINO_STEP]) for clip in clips))
+        all_procedural = all_procedural and all(shows_world(clip[0, -1].numpy()) for clip in clips)
         watch(number)
-    of_papers = _between(moved) if moved else None, mean(different) if different else None
-    of_frames = frame_distances(described) if described else (None, None)
-    return Distances(len(pairs), _between(seen), mean(apart), *of_papers, *reward_distances(judged), *of_frames, is_known)
+    fvd_and_lpips = _between(i3d_features) if i3d_features else None, mean(lpips_distances) if lpips_distances else None
+    dino_distances = frame_distances(dino_features) if dino_features else (None, None)
+    return Distances(
+        len(pairs),
+        _between(latent_features),
+        mean(latent_distances),
+        *fvd_and_lpips,
+        *reward_distances(reward_features),
+        *dino_distances,
+        all_procedural,
+    )
 
 
 def frame_distances(pairs: list[tuple[Tensor, ...]]) -> tuple[float, float]:
@@ -147,9 +156,9 @@ def pair_up(one: Path, other: Path) -> list[tuple[Path, Path]]:
 def videos_in(folder: Path) -> list[Path]:
     if not folder.is_dir():
         raise InvalidRequestError(f"{folder} is no folder; name one with videos", field="folder")
-    videos = sorted(path for path in folder.iterdir() if path.suffix.lower() in ENDINGS and not path.name.startswith("."))
+    videos = sorted(path for path in folder.iterdir() if path.suffix.lower() in VIDEO_SUFFIXES and not path.name.startswith("."))
     if not videos:
-        raise InvalidRequestError(f"{folder} has no videos ({', '.join(ENDINGS)}); name another folder", field="folder")
+        raise InvalidRequestError(f"{folder} has no videos ({', '.join(VIDEO_SUFFIXES)}); name another folder", field="folder")
     return videos
 
 

@@ -3,6 +3,7 @@
 import shlex
 import sys
 
+# The pip extra that installs each optional package, by the package's import name.
 EXTRAS = {
     **dict.fromkeys(("diffusers", "accelerate", "peft", "gguf", "ftfy"), "diffusers"),
     **dict.fromkeys(("torchmetrics", "pandas", "pyarrow", "tensorboardX"), "train"),
@@ -14,7 +15,7 @@ EXTRAS = {
 
 
 def install_command(extra: str) -> str:
-    """Return the command for the running Python, whose pip may not be the first on PATH."""
+    """Return the command that installs an extra into the running Python, whose pip may not be the first on PATH."""
     return f"{shlex.quote(sys.executable)} -m pip install 'aiprod[{extra}]'"
 
 

@@ -22,6 +22,8 @@ class NoProgress:
 
 
 class StageTable(Protocol):
+    """Looks up a loaded stage by its name, as `Step.place` gives it."""
+
     def __getitem__(self, name: str) -> Stage[Any, Any]: ...
 
 
@@ -49,6 +51,7 @@ def run_plan(
     results: dict[str, Any] = {}
     for step in plan.steps:
         call = fill(step.call, results)
+        # Some `DenoiseAgain` calls know their result without computing anything; the stage is then not called.
         known = call.answer() if isinstance(call, DenoiseAgain) else None
         results[step.name] = stages[step.place].run(call, watch(step)) if known is None else known
         if isinstance(result := results[step.name], UnenhancedPrompt):

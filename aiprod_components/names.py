@@ -7,7 +7,7 @@ from itertools import islice
 
 from aiprod_components.errors import InvalidRequestError, shown
 
-LAST = "last"
+LAST = "last"  # what a user types instead of an id to mean the latest one
 # Invisible letters and marks: those of Unicode's Default_Ignorable_Code_Point.
 INVISIBLE = re.compile("[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]")
 ACCENTS = re.compile("[\u0300-\u036f]")
@@ -16,21 +16,22 @@ TWINS = str.maketrans(
     "авекмнорстухіјѕԁһԛԝӏ" + "αβεζηικμνορτυχ" + "ıɑɡ",
     "abekmhopctyxijsdhqwl" + "abezhikmnoptyx" + "iag",
 )
-ESCAPES = {"\t": r"\t", "\n": r"\n", "\r": r"\r", "'": r"\'", "\\": r"\\"}
+ESCAPES = {"\t": r"\t", "\n": r"\n", "\r": r"\r", "'": r"\'", "\\": r"\\"}  # how bash's $'...' quotes write these characters
 
 
 def beginning_of(typed: str, *, kind: str) -> str | None:
-    """Return the id prefix that a user's text stands for. The text may leave out `KIND_`.
+    """Return the id prefix that a user has typed, such as "video_12ab" for "12ab" and the `kind` "video".
 
-    Returns None if the text has no digits: "video_$UNSET" must not find the only video.
+    Returns None if nothing follows the kind: "video_$UNSET", with an unset shell variable, must not find the only video.
     """
     digits = typed.strip().lower().removeprefix(f"{kind}_").rstrip("….")
     return f"{kind}_{digits}" if digits else None
 
 
 def find_id(typed: str, ids: Iterable[str], *, kind: str) -> str | None:
-    """Return the id that starts with a text, or for `last` the first of `ids`. Raises InvalidRequestError if several
-    match.
+    """Return the id that starts with the `typed` text, or the first of `ids` if the text is "last".
+
+    Raises InvalidRequestError if several ids match.
     """
     if typed == LAST:
         return next(iter(ids), None)
@@ -94,5 +95,6 @@ def _escape(character: str) -> str:
 
 
 def _outline(name: str) -> str:
+    """Reduce a name to a form that is equal for all names that look alike."""
     folded = ACCENTS.sub("", unicodedata.normalize("NFKD", unicodedata.normalize("NFKD", name).casefold()))
     return "".join(each for each in folded if _is_plain(each) and each != " ").translate(TWINS)

@@ -15,7 +15,7 @@ from aiprod_components.values import LatentGrid, Upload
 
 T = TypeVar("T")
 
-NOTHING: Mapping[str, str] = {}
+NOTHING: Mapping[str, str] = {}  # an empty mapping, as a default argument
 
 
 @dataclass(frozen=True)
@@ -25,7 +25,7 @@ class Ref(Generic[T]):
     step: str
 
 
-Input = Ref[T] | T
+Input = Ref[T] | T  # an input of a call: a value, or a reference to the step that will compute it
 
 
 @dataclass(frozen=True)
@@ -52,7 +52,7 @@ class Call(Generic[T]):
 
     @property
     def left_out(self) -> str | None:
-        """A description of the work that `acceleration` saves in this call, for plans and receipts, or None."""
+        """A description, for plans and receipts, of the work that the request's `acceleration` option saves, or None."""
         return None
 
 
@@ -66,11 +66,13 @@ class OtherFamily:
 
 @dataclass(frozen=True)
 class Step:
+    """One call in a plan, under a name that is unique in the plan."""
+
     name: str
     call: Call[Any]
     other: OtherFamily | None = None  # None: the plan's own family runs the step
     is_aside: bool = False  # it must run although the video does not need its result, like a moderation check
-    after: tuple[str, ...] = ()  # `is_aside` steps that must finish first; they are not part of its identity
+    after: tuple[str, ...] = ()  # names of the `is_aside` steps that must finish first; they do not affect this step's identity
 
     @property
     def place(self) -> str:

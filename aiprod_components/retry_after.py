@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 
 LONGEST_PAUSE = 86_400.0  # seconds; a wrong Retry-After header must not stop retries forever
-TRANSIENT_REFUSALS = (408, 429)
+TRANSIENT_REFUSALS = (408, 429)  # HTTP's Request Timeout and Too Many Requests
 
 
 def is_transient_status(status: int) -> bool:

@@ -13,10 +13,10 @@ HOST_CALLS = 4  # max calls whose CPU work, before or after the GPU's, a replica
 class StageKind:
     """The settings of a stage that are the same in every architecture.
 
-    - `ongoing`: calls that a replica accepts at once. One computes while the others are prepared, wait or are finished.
-    - `queued`: calls that may wait in each caller.
+    - `ongoing`: max calls that a replica accepts at once. One call computes while the others wait or do their CPU work.
+    - `queued`: max calls that may wait for a replica in each calling process.
     - `drain`: seconds that a stopping replica has to finish its calls. This must outlast its longest step.
-    - `is_light`: configs may leave the stage out, so it must fit beside the stages that they plan for.
+    - `is_light`: the stage is small. A config need not mention it, so it must fit beside the stages that the config lists.
     - `offloads`: whether `offload: group` keeps its weights in RAM.
     """
 

@@ -26,12 +26,13 @@ from aiprod_components.errors import ConfigError
 
 log = logging.getLogger(__name__)
 
+# The environment variables that set the cache's folder, its max size, and extra disk space to leave free.
 FOLDER = "AIPROD_START_CACHE"
 LIMIT = "AIPROD_START_CACHE_GB"
 RESERVE = "AIPROD_START_CACHE_RESERVE_GB"
-DEFAULT_GB = 100.0
+DEFAULT_GB = 100.0  # the cache's max size if its variable is not set
 FREE_FRACTION = 0.2  # min fraction of the disk that stays free; Kubernetes evicts pods below 0.15
-SMALL = 1 << 16  # entries up to this many bytes are written however full the disk is
+SMALL_ENTRY_BYTES = 1 << 16  # entries up to this many bytes are written however full the disk is
 # Entries used within this time are not evicted. Otherwise networks that do not fit together would evict each other at
 # every start.
 RECENT_SECONDS = 3600.0
@@ -39,11 +40,11 @@ STALLED_SECONDS = 120.0  # stop waiting for a writer that has made no progress f
 PAGE = 1 << 12  # bytes that the checksum adds up into one value
 BLOCK = 1 << 19  # bytes per read, small enough to stay in the CPU cache
 SHARD = 1 << 26  # consecutive bytes that one thread checks
-CHECKSUM = hashlib.sha256().digest_size
+CHECKSUM_BYTES = hashlib.sha256().digest_size  # length in bytes of the checksum at the end of an entry
 SPACE_LOCK = "room.lock"  # held while files are counted, added or renamed
-OWN_FILE = re.compile(r"[0-9a-f]{64}\.(entry|lock|\w+\.part)")
+OWN_FILE = re.compile(r"[0-9a-f]{64}\.(entry|lock|\w+\.part)")  # names of the cache's files; others are left alone
 
-Pieces = Callable[[], Iterable[bytes | memoryview]]
+Pieces = Callable[[], Iterable[bytes | memoryview]]  # a function that yields an entry's content, piece by piece
 
 
 @dataclass(frozen=True)
@@ -77,7 +78,7 @@ class StartCache:
             entry = self.folder / f"{key}.entry"
             for broken in (entry, *self.folder.glob(f"{key}.*.part")):
                 broken.unlink(missing_ok=True)
-            with self._reserved(key, size + CHECKSUM) as part, part.open("r+b") as file:
+            with self._reserved(key, size + CHECKSUM_BYTES) as part, part.open("r+b") as file:
                 for piece in make():
                     file.write(piece)
                     os.utime(lock.fileno())
@@ -91,10 +92,10 @@ class StartCache:
     def _read(self, key: str) -> memoryview | None:
         entry = self.folder / f"{key}.entry"
         with suppress(FileNotFoundError), entry.open("rb") as file:
-            size = os.fstat(file.fileno()).st_size - CHECKSUM
+            size = os.fstat(file.fileno()).st_size - CHECKSUM_BYTES
             with suppress(OSError):  # a read-only cache
                 os.utime(entry)
-            if size > 0 and os.pread(file.fileno(), CHECKSUM, size) == self._checksum(key, file, size):
+            if size > 0 and os.pread(file.fileno(), CHECKSUM_BYTES, size) == self._checksum(key, file, size):
                 return _map(file)
             log.warning("%s is damaged, and is computed again", entry)
         return None
@@ -134,7 +135,7 @@ class StartCache:
         """Evict the least recently used entries. Raises OSError if that would not free enough space."""
         files = self._list_files()
         lacking = sum(status.st_size for status in files.values()) + size - self.limit
-        if size > SMALL:
+        if size > SMALL_ENTRY_BYTES:
             disk = shutil.disk_usage(self.folder)
             promised = sum(status.st_size for path, status in files.items() if path.suffix == ".part")
             usable = disk.free - promised - FREE_FRACTION * disk.total - self.reserve
@@ -183,7 +184,7 @@ def _map(file: IO[bytes]) -> memoryview:
     """Map an entry. The map keeps the file open, and with it the lock that prevents its eviction."""
     with suppress(OSError):  # a file system without locks
         fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY))[:-CHECKSUM]
+    return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY))[:-CHECKSUM_BYTES]
 
 
 def _is_in_use(path: Path) -> bool:

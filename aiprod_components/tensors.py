@@ -17,7 +17,10 @@ from torch import Tensor
 
 @dataclass(frozen=True)
 class PromptEmbeds:
-    """An encoded prompt and, with guidance, the negative prompt. Families with audio have separate embeddings for it."""
+    """An encoded prompt and, with guidance, the negative prompt. Families with audio have separate embeddings for audio.
+
+    S and N are the token counts of the prompt and the negative prompt. E and A are the widths of the embeddings.
+    """
 
     embeds: Float[Tensor, "B S E"]
     mask: Bool[Tensor, "B S"]
@@ -36,9 +39,9 @@ class PromptEmbeds:
 class Latents:
     """Normalized video latents and, in families with audio, unnormalized audio latents.
 
-    `noise_state` is the state of stage 1's random generator, in families whose stage 2 continues it. `picture` has the
-    mean colours of an encoded image, which the technical check compares with the first frame. `score` is a draft's
-    score, from 0 to 1.
+    `noise_state` is the state of stage 1's random generator, in families whose stage 2 continues to draw from it.
+    `picture` is a small copy of an encoded input image; the technical check compares the video's first frame with it.
+    `score` is the reward model's score of a draft, from 0 to 1.
     """
 
     video: Float[Tensor, "B C T H W"]
@@ -65,9 +68,9 @@ class Waveform:
 
 @dataclass(frozen=True)
 class OpticalFlow:
-    """Where the pixels of each frame are in the next one, relative to their place: pixels to the right, pixels down.
+    """The displacement of each pixel from its frame to the next frame, in pixels to the right and pixels down.
 
-    `backward` is the same from the next frame to this one. `hidden` are the pixels that the next frame does not show.
+    `backward` is the same from the next frame to this one. `hidden` marks the pixels that the next frame does not show.
     """
 
     forward: Float[Tensor, "B T 2 H W"]
@@ -77,9 +80,10 @@ class OpticalFlow:
 
 @dataclass(frozen=True)
 class TensorTree:
-    """Tensors in any nest of lists, tuples and dicts, as the bytes of one. `layout` is the nest as JSON, with each tensor's place.
+    """Tensors in nested lists, tuples and dicts, packed into the one byte tensor `data`.
 
-    Stages of diffusers' models send each other these as prompt embeds and latents: every pipeline has another nest. `picture` is that of
+    `layout` is the structure as JSON, with each tensor's offset in `data`. The stages of diffusers' models send
+    prompt embeddings and latents in this form, because each pipeline has a different structure. `picture` is as in
     `Latents`.
     """
 

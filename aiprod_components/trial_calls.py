@@ -28,16 +28,18 @@ from aiprod_components.tensors import Waveform
 from aiprod_components.values import Footage, InputImage, VideoShape
 
 META = torch.device("meta")
-READING = ("cpu", "item", "tolist", "__bool__", "__int__", "__float__", "__index__", "equal", "allclose")
-ONE_STAGE = "ti2vid_one_stage"
+# The tensor methods that read values, which a tensor on the meta device does not have.
+VALUE_READERS = ("cpu", "item", "tolist", "__bool__", "__int__", "__float__", "__index__", "equal", "allclose")
+ONE_STAGE = "ti2vid_one_stage"  # the pipeline of small dummy calls, if the family has it and the stage is not of stage 2
 SIDE, SAMPLE_RATE = 64, 16_000  # of the dummy uploads: side in pixels, and audio samples per second
 # The request fields that a plan needs in order to include each optional stage.
-REACHING: Mapping[str, Mapping[str, Any]] = {
+FIELDS_FOR_STAGE: Mapping[str, Mapping[str, Any]] = {
     "prompt_enhancer": {"enhance_prompt": True},
     "denoiser_2": {"boundary_ratio": 1.0},
     "reward": {"best_of": 2},
 }
-# The last two encoded prompts, with and without a negative one; a deque, since families are not hashable.
+# Caches the dummy results of the last two text encoder calls (with and without a negative prompt), keyed by family
+# and call. It is a deque instead of a dict, because families are not hashable.
 _prompts = deque[tuple[tuple[Family, EncodePrompt], Any]](maxlen=2)
 
 
@@ -54,12 +56,13 @@ def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]
 
 
 def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
+    """Plan a dummy request that includes the stage `name`."""
     is_short = is_small and name not in REFINING and ONE_STAGE in pipelines_of(family)
     pipeline = ONE_STAGE if is_short else default_pipeline(family)
     known = fields_of(pipeline, family)
     images = {"image": {"picture": _image()}, "last_frame": _image(), "reference_images": (_image(),)}
     needed = {*family.required_fields, *(["image"] if name == "vae_encoder" else [])}
-    fields: dict[str, Any] = {"prompt": "a red ball", "pipeline": pipeline, "seed": 0, **REACHING.get(name, {})}
+    fields: dict[str, Any] = {"prompt": "a red ball", "pipeline": pipeline, "seed": 0, **FIELDS_FOR_STAGE.get(name, {})}
     fields |= {field: value for field, value in images.items() if field in needed and field in known}
     if "acceleration" in known:  # whatever the default is, any client may ask for the VAE
         fields["acceleration"] = EXACT
@@ -84,7 +87,7 @@ def _filled(step: Step, plan: Plan, family: Family, results: dict[str, Any]) -> 
 
 
 def _blank_prompt(family: Family, call: EncodePrompt) -> Any:
-    """Outline a prompt once for all stages of a process. A large text encoder takes a quarter of a minute for it."""
+    """Return dummy prompt embeddings, cached for all stages of a process: a large text encoder takes 15 seconds for them."""
     known = next((result for key, result in _prompts if key == (replace(family, vae_budget=None), call)), None)
     if known is None:
         known = _blank_result(family, call)
@@ -103,7 +106,10 @@ def _blank_result(family: Family, call: Call[Any]) -> Any:
 
 
 class _WithoutNumbers(TorchFunctionMode):
-    """Keeps tokens, masks and lengths on the host, since sizes depend on them. What else is read from the meta device is ones."""
+    """Lets a stage run on the meta device. Tokens, masks and lengths stay on the CPU, since sizes depend on their values.
+
+    Any other value that is read from a meta tensor is 1.
+    """
 
     def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None) -> Any:
         name, given = getattr(func, "__name__", ""), dict(kwargs or {})
@@ -114,7 +120,7 @@ class _WithoutNumbers(TorchFunctionMode):
             if not isinstance(made, Tensor) or not made.is_meta or made.is_floating_point() or made.is_complex():
                 return made
             args, given = _mapped([args, given], lambda each: CPU if isinstance(each, torch.device) else each)
-        elif name in READING or any(isinstance(each, torch.device) and each == CPU for each in parts):
+        elif name in VALUE_READERS or any(isinstance(each, torch.device) and each == CPU for each in parts):
             args, given = _mapped([args, given], _on_host)
         elif name in ("__setitem__", "copy_") and not args[0].is_meta:
             args = _mapped(args, _on_host)

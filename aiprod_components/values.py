@@ -11,7 +11,7 @@ from functools import cached_property
 
 from aiprod_components.errors import InvalidRequestError
 
-NTSC = (24, 30, 48, 60, 120)  # the frame rates that also exist at 1000/1001
+NTSC = (24, 30, 48, 60, 120)  # the frame rates that have an NTSC variant at 1000/1001 of the rate, such as 29.97
 Track = tuple[tuple[int, float, float], ...]  # an object's path, as (frame, x, y) points in pixels
 
 
@@ -55,7 +55,10 @@ class LatentGrid:
         return (self.channels, (video.num_frames - 1) // self.time + 1, video.height // self.space, video.width // self.space)
 
     def latent_frame(self, frame: int) -> int:
-        """Return the latent frame that holds a video frame. The first holds one frame, all others hold `time`."""
+        """Return the index of the latent frame that holds a video frame.
+
+        The first latent frame holds one video frame, and each later one holds `time` frames.
+        """
         return 0 if frame == 0 else (frame - 1) // self.time + 1
 
     def frames_in(self, latent_frames: int) -> int:

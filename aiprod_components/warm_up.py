@@ -21,11 +21,11 @@ from aiprod_components.stages.distributed.rank_group import without_compiling
 
 log = logging.getLogger(__name__)
 
-STEPS = 3  # sampler steps to run: in its third, UniPC first solves a linear system, which loads cuSOLVER
+STEPS = 3  # sampler steps to run; UniPC first solves a linear system in its third step, which loads cuSOLVER
 
 
 def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> None:
-    """Run a call through a stage that is on a GPU or is compiled. Raises ConfigError if that fails.
+    """Run a dummy call through the stage `name`, if it is on a GPU or is compiled. Raises ConfigError if the call fails.
 
     Compiled code is specialized for the first shapes that it sees, so a compiled stage warms up with the default video
     if that fits in memory.
@@ -42,18 +42,19 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
             with without_compiling():  # otherwise the blocks would be compiled for this size too
                 _try(family, name, stage, is_small=True)
     except Exception as error:  # compilers and kernels raise errors of any type
-        said = f"{type(error).__name__}: {' '.join(str(error).split())[:400]}"
+        cause = f"{type(error).__name__}: {' '.join(str(error).split())[:400]}"
         way_out = (
             "see `aiprod fit` for the memory that it needs"
             if is_out_of_memory(error)
             else f"{'leave compile out, or see' if compiles else 'see'} with `aiprod doctor --gpu` which options work here"
         )
-        raise ConfigError(f"stage {name} of {family.name} failed on {device.type} in its warm-up ({said}); {way_out}") from error
+        raise ConfigError(f"stage {name} of {family.name} failed on {device.type} in its warm-up ({cause}); {way_out}") from error
     if device.type != "cpu":
         torch.get_device_module(device).empty_cache()  # other stages may share the GPU
 
 
 def _fits(family: Family, name: str, stage: Any) -> bool:
+    """Warm up with the default video size. Return False if that runs out of memory."""
     try:
         _try(family, name, stage, is_small=False)
     except RuntimeError as error:
@@ -64,6 +65,7 @@ def _fits(family: Family, name: str, stage: Any) -> bool:
 
 
 def _try(family: Family, name: str, stage: Any, *, is_small: bool) -> None:
+    """Run a dummy call for the smallest or the default video. A sampler stops after its first steps."""
     from aiprod_components.trial_calls import trial_call  # imports all pipelines, which a replica needs for nothing else
 
     try:

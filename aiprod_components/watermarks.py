@@ -24,17 +24,19 @@ from aiprod_components.errors import ConfigError
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
 
-TEXT = "AI"
+# The text and the opacity of the visible label.
+LABEL_TEXT = "AI"
 OPACITY = 0.6
 
-KEY_VARIABLE, PUBLIC_KEY = "AIPROD_WATERMARK_KEY", "aiprod"
-BITS = 64  # cells per side of the invisible pattern, which repeats over the frame
+KEY_VARIABLE, PUBLIC_KEY = "AIPROD_WATERMARK_KEY", "aiprod"  # the variable with the invisible mark's key, and the default key
+PATTERN_CELLS = 64  # cells per side of the invisible pattern, which repeats over the frame
 LEVELS = 2  # how much brighter or darker the mark makes a pixel, of 255
 FINE_BELOW = 256  # frames with a shorter side below this have cells of 2 pixels instead of 4: small frames need more cells
-CLIP = 4.0  # limits the influence of edges in the image on detection, in levels
-LUMA = (0.299, 0.587, 0.114)
+CLIP = 4.0  # detection clamps each cell's contrast to this many levels of 255, so that edges in the image count little
+LUMA = (0.299, 0.587, 0.114)  # weights of red, green and blue in luminance
 
-# Frames without this key's mark score like a standard normal variable, which exceeds 6 once in a billion.
+# The min score of `detect` that counts as a mark. The score of unmarked frames is standard normal, so it exceeds 6
+# once in a billion.
 DETECTED = 6.0
 
 
@@ -89,8 +91,8 @@ def detect(frames: UInt8[Tensor, "T H W 3"], *, key: str) -> float:
     """Return how strongly frames carry the invisible mark of `key`, in standard deviations. `DETECTED` and more is certain."""
     cell = _cell(*frames.shape[1:3])
     cells = torch.stack([_residual(frame, cell) for frame in frames]).mean(dim=0)
-    folded = torch.zeros(BITS, BITS)
-    rows, columns = (torch.arange(size) % BITS for size in cells.shape)
+    folded = torch.zeros(PATTERN_CELLS, PATTERN_CELLS)
+    rows, columns = (torch.arange(size) % PATTERN_CELLS for size in cells.shape)
     folded.index_put_((rows[:, None], columns[None]), cells, accumulate=True)
     strength = folded.square().sum().sqrt()
     return float((folded * _signs(key)).sum() / strength) if strength > 0 else 0.0
@@ -135,10 +137,10 @@ def _plate(height: int, width: int) -> Float[Tensor, "h w 4"]:
     """Draw the label: red, green and blue from 0 to 255, and opacity."""
     size = max(min(height, width) // 18, 8)
     font = ImageFont.load_default(size)
-    left, top, right, bottom = font.getbbox(TEXT)
+    left, top, right, bottom = font.getbbox(LABEL_TEXT)
     pad = max(size // 4, 2)
     plate = Image.new("RGB", (round(right - left) + 2 * pad, round(bottom - top) + 2 * pad), "black")
-    ImageDraw.Draw(plate).text((pad - left, pad - top), TEXT, fill="white", font=font)
+    ImageDraw.Draw(plate).text((pad - left, pad - top), LABEL_TEXT, fill="white", font=font)
     colours = torch.from_numpy(np.array(plate)).float()
     return torch.cat([colours, torch.full_like(colours[..., :1], OPACITY)], dim=-1)
 
@@ -150,8 +152,8 @@ def _cell(height: int, width: int) -> int:
 @lru_cache(maxsize=16)
 def _signs(key: str) -> Float[Tensor, "n n"]:
     """Derive a square of 1 and -1 from the key."""
-    drawn = np.frombuffer(hashlib.shake_256(key.encode()).digest(BITS * BITS // 8), dtype=np.uint8)
-    return rearrange(torch.from_numpy(np.unpackbits(drawn)).float() * 2 - 1, "(row column) -> row column", row=BITS)
+    drawn = np.frombuffer(hashlib.shake_256(key.encode()).digest(PATTERN_CELLS * PATTERN_CELLS // 8), dtype=np.uint8)
+    return rearrange(torch.from_numpy(np.unpackbits(drawn)).float() * 2 - 1, "(row column) -> row column", row=PATTERN_CELLS)
 
 
 @lru_cache(maxsize=4)
@@ -160,7 +162,7 @@ def _grain(key: str, cell: int, width: int) -> UInt8[Tensor, "3 h W 3"]:
 
     The pattern repeats below these rows, so they take 9 MB even at 4K.
     """
-    across = -(-width // (BITS * cell))
+    across = -(-width // (PATTERN_CELLS * cell))
     signs = repeat(_signs(key), "r c -> (r y) (across c x) rgb", across=across, y=cell, x=cell, rgb=3)
     change = signs[:, :width] * LEVELS
     return torch.stack([(-change).clamp(min=0), 255 - change.clamp(min=0), change % 256]).to(torch.uint8)

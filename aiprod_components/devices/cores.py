@@ -16,7 +16,7 @@ QUOTA_FILES = (("cpu.max",), ("cpu.cfs_quota_us", "cpu.cfs_period_us"))
 # The files that hold a RAM limit in bytes. Above `memory.high` the kernel stalls a process. "max" or a huge number
 # means no limit.
 MEMORY_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
-THREADS = "OMP_NUM_THREADS"
+THREADS_VARIABLE = "OMP_NUM_THREADS"  # the environment variable that sets the thread count of torch and NumPy
 
 _defaults: dict[str, str] = {}  # the variables that `limit_default_threads` has set
 
@@ -38,8 +38,8 @@ def limit_default_threads() -> None:
     On a whole machine they keep their own default, which leaves out hyperthreads.
     """
     cores = usable_cores()
-    if THREADS not in os.environ and cores < _host_cores():
-        _defaults[THREADS] = str(cores)
+    if THREADS_VARIABLE not in os.environ and cores < _host_cores():
+        _defaults[THREADS_VARIABLE] = str(cores)
         os.environ.update(_defaults)
 
 

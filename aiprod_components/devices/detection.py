@@ -12,14 +12,14 @@ from torch.nn.attention import SDPBackend, sdpa_kernel
 
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 
-# Variables that configure torch's allocator; it reads only one.
+# The environment variables that configure torch's GPU memory allocator. torch reads only one of them.
 ALLOCATOR = ("PYTORCH_ALLOC_CONF", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF")
 CPU = torch.device("cpu")
 CHOICE = "AIPROD_DEVICE"  # environment variable that overrides the device type, such as "cpu"
 DRIVERS = {"11": 450, "12": 525, "13": 580}  # the oldest NVIDIA driver for each major version of CUDA
 DRIVER_FILE = Path("/proc/driver/nvidia/version")
 WITH_BFLOAT16 = (8, 0)  # min compute capability with native bfloat16
-BUILDS = "https://pytorch.org/get-started/locally/"
+BUILDS = "https://pytorch.org/get-started/locally/"  # where errors send users for another build of torch
 
 
 def chosen_device() -> torch.device | None:
@@ -34,7 +34,7 @@ def chosen_device() -> torch.device | None:
 
 
 def usable_gpu() -> torch.device:
-    """Return the GPU after a first computation on it. Raises ConfigError naming the driver or the build of torch that is needed."""
+    """Return the GPU, after a test computation on it. Raises ConfigError naming the driver or the torch build that is needed."""
     device = chosen_device() or torch.accelerator.current_accelerator()
     if device is None:
         kind = "MPS; use a Python for arm64" if sys.platform == "darwin" else f"CUDA; install its build for CUDA ({BUILDS})"

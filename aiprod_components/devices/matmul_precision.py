@@ -16,8 +16,9 @@ TF32: Precision = "high"
 FULL: Precision = "highest"
 
 _lock = threading.Lock()
-_open_blocks: dict[object, Precision] = {}  # active blocks; those of different threads may end in any order
-_restore = ExitStack()
+# The precision of each active `with` block; blocks of different threads may end in any order.
+_open_blocks: dict[object, Precision] = {}
+_restore = ExitStack()  # puts back the settings that the process had before the first block
 
 
 @contextmanager

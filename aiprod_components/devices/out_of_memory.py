@@ -4,15 +4,16 @@ import re
 
 import torch
 
-# The CUDA allocator raises OutOfMemoryError, except in these cases. They never come from communication between ranks.
-OF_ALLOCATOR = (
+# Patterns of the messages with which the CUDA allocator fails in the cases where it does not raise OutOfMemoryError.
+# Communication between ranks never causes these errors.
+ALLOCATOR_MESSAGES = (
     # The allocator queries NVML for its error message, and a MIG slice refuses the query.
     r"NVML_SUCCESS == r INTERNAL ASSERT FAILED",
     # No cuDNN engine could allocate its workspace.
     r"(GET|FIND) was unable to find an engine",
 )
-# The driver, its libraries, Apple's GPUs and the CPU allocator raise a plain RuntimeError.
-OF_OTHERS = (
+# Patterns of the plain RuntimeErrors that the driver, its libraries, Apple's GPUs and the CPU allocator raise.
+OTHER_MESSAGES = (
     r"(CUDA|HIP)( driver)? error: out of memory",
     r"CUDA driver error: device not ready",  # under WSL
     r"CUDA_ERROR_OUT_OF_MEMORY",
@@ -23,23 +24,23 @@ OF_OTHERS = (
     r"MPS backend out of memory",
     r"DefaultCPUAllocator: ",
 )
-ALLOCATOR_SAYS = re.compile("|".join(OF_ALLOCATOR))
-ANY_SAYS = re.compile("|".join((*OF_ALLOCATOR, *OF_OTHERS)))
+ALLOCATOR_PATTERN = re.compile("|".join(ALLOCATOR_MESSAGES))
+ANY_PATTERN = re.compile("|".join((*ALLOCATOR_MESSAGES, *OTHER_MESSAGES)))
 
 
 def is_out_of_memory(error: BaseException | None) -> bool:
     """Return whether an error or one of its causes is out of memory, even if it was wrapped as an error of a file, a
     LoRA or a rank.
     """
-    return _is_said(ANY_SAYS, error)
+    return _matches_error_or_cause(ANY_PATTERN, error)
 
 
 def has_allocator_refused(error: BaseException | None) -> bool:
     """Return whether the device's allocator ran out of memory. In that case the failed operation has not started."""
-    return _is_said(ALLOCATOR_SAYS, error)
+    return _matches_error_or_cause(ALLOCATOR_PATTERN, error)
 
 
-def _is_said(words: re.Pattern[str], error: BaseException | None) -> bool:
+def _matches_error_or_cause(words: re.Pattern[str], error: BaseException | None) -> bool:
     while error is not None:
         if isinstance(error, torch.OutOfMemoryError) or (isinstance(error, RuntimeError) and words.search(str(error))):
             return True

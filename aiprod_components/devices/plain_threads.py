@@ -7,7 +7,7 @@ import threading
 
 import torch
 
-_starting = threading.Lock()
+_starting = threading.Lock()  # one thread at a time changes and restores the process-wide default
 
 
 def take_one_core() -> None:

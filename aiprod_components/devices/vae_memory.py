@@ -12,15 +12,18 @@ from aiprod_components.devices.cores import memory_limits
 
 PROCESS_GB = 0.5  # GPU memory of each process's CUDA context
 MARGIN = 1.05  # bytes that the allocator reserves for each byte in use
-MIN_BUDGET = 2e9  # bytes; with less than this beside its weights, a shared process must offload some for any large video
-CHANNEL_BYTES = 12 * 2**20  # NCCL's buffers for one channel to another rank
+# Bytes; a process of several stages that has less than this beside its weights must offload stages for any large
+# video.
+MIN_BUDGET = 2e9
+CHANNEL_BYTES = 12 * 2**20  # GPU memory of NCCL's buffers for one channel to another rank
 
 
 @dataclass(frozen=True)
 class MemoryBudget:
-    """The bytes that a VAE may use besides the weights.
+    """The bytes that a VAE may use in addition to the weights.
 
-    Tiles grow to fill `planned`. At `limit`, other stages have no memory left to compute in.
+    The tile size is chosen to fill `planned`. `limit` is all that the weights leave; if the VAE uses that much, other
+    stages have no memory to compute in.
     """
 
     planned: float
@@ -37,13 +40,19 @@ NO_BUDGET = MemoryBudget(0.0, 0.0)  # selects the smallest tiles
 
 
 def budget_in_pool(memory: float, *, weights: float, fraction: float = 1.0, processes: int = 1) -> MemoryBudget:
-    """Return the budget of a stage that has a fraction of a GPU. `weights` are those of all processes on it."""
+    """Return the budget of a stage that has `fraction` of a GPU with `memory` bytes.
+
+    `weights` is the bytes of the weights of all `processes` on that GPU.
+    """
     left = max((memory - processes * PROCESS_GB * 1e9) / MARGIN - weights, 0.0)
     return MemoryBudget(min(fraction, 1) * left, left)
 
 
 def budget_in_shared_process(memory: float, *, weights: float, own: float) -> MemoryBudget:
-    """Return the budget of a stage whose process can offload the other stages. `weights` include its `own`."""
+    """Return the budget of a stage whose process can offload the other stages to RAM.
+
+    `memory` is the GPU's total, `weights` the size of all stages' weights, and `own` the size of this stage's, all in bytes.
+    """
     beside = budget_in_pool(memory, weights=weights)
     alone = budget_in_pool(memory, weights=own)
     return alone if beside.limit < MIN_BUDGET else MemoryBudget(beside.limit, alone.limit)

@@ -19,8 +19,10 @@ if TYPE_CHECKING:
 F = TypeVar("F")
 T = TypeVar("T")
 
+# The args that limit the LoRA caches on the GPU and in RAM. "Args" are the keys of a family's `args` in the Serve
+# config.
 LORA_BUDGETS = ("lora_gpu_bytes", "lora_host_bytes")
-ACCELERATION_ARGS = ("acceleration", "magnitudes")
+ACCELERATION_ARGS = ("acceleration", "magnitudes")  # the args that configure step skipping
 # The args that an operator can give to any family, in addition to the options of its architecture.
 EXTRAS = (
     *LORA_BUDGETS,
@@ -51,11 +53,12 @@ class StageCode:
     """The code and networks with which an architecture computes one stage.
 
     - `code`: the stage's class, which takes a family and `device`.
-    - `networks`: the networks that it loads from the family's folder. The first is required, the others are optional.
+    - `networks`: the networks that the stage loads from the family's folder. The first is required, the others are optional.
     - `exists`: whether a family has this stage.
     - `batches`: whether requests of the same shape can be sampled in one batch.
     - `shards`: whether several GPUs can work on one request.
-    - `form`: how it permanently changes its networks. Only stages of equal form share a network.
+    - `form`: returns a value that says how the stage permanently modifies its networks. Stages share a loaded network only
+      if these values are equal.
     """
 
     code: str | Callable[..., Any]
@@ -74,8 +77,8 @@ class Architecture(Generic[F]):
     """A kind of model, with the code that serves it. `F` is the class of its families.
 
     - `names`: the family names that are reserved for it.
-    - `claims`: whether it serves the family with these args, judged by the content of its weights.
-    - `default_name`: returns the name for weights that it claims, if the user gives none (None: that of their folder).
+    - `claims`: whether this architecture serves the family with these args, judged by the content of the weights.
+    - `default_name`: returns the family's name for a folder of weights, if the user gives none (None: the folder's name).
     - `options`: the args that a family takes in addition to `EXTRAS`.
     - `extras`: those of `EXTRAS` that it takes.
     - `refusal`: the message for an argument that it does not take.

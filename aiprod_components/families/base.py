@@ -47,12 +47,13 @@ F = TypeVar("F", bound="Family")
 
 RANDOM = "random"  # the value of `weights` that selects random weights, for measurements only
 EXACT, FAST = ACCELERATIONS = ("none", "regular")  # the values of a request's `acceleration`
+# Glob patterns of the files that the reward model VideoReward needs.
 VIDEO_REWARD_FILES = ("model_config.json", "checkpoint-*/model.pth", "prompt_template.py", "base/config.json", "base/tokenizer.json")
 REFINING = ("upsampler", "refiner")  # stages that only some pipelines use; a family can be served without their weights
-FLOW = "optical_flow"
+FLOW = "optical_flow"  # the name of the optical flow stage
 # The stage that runs each helper model, keyed by the arg that names the model.
 HELPERS = {"prompt_enhancer": "prompt_enhancer", "depth_estimator": "vae_encoder", "pose_estimator": "vae_encoder", "reward": "reward"}
-# A placeholder for models that use their own scheduler instead of AIPROD's.
+# A placeholder for the noise schedule's shift, for models that use their own scheduler instead of AIPROD's.
 UNSHIFTED = TokenShift(few_tokens=1, few_shift=1.0, many_tokens=2, many_shift=1.0)
 
 
@@ -62,9 +63,9 @@ class SamplingDefaults:
 
     num_inference_steps: int
     guidance: Guidance
-    shift: TokenShift = UNSHIFTED
-    refinement_sigmas: tuple[float, ...] = ()
-    distilled_sigmas: tuple[float, ...] = ()
+    shift: TokenShift = UNSHIFTED  # how the noise schedule is shifted, depending on the video's token count
+    refinement_sigmas: tuple[float, ...] = ()  # the noise levels of stage 2
+    distilled_sigmas: tuple[float, ...] = ()  # the noise levels of stage 1 in the pipeline `distilled`
     audio_guidance: Guidance = Guidance()
     scheduler: str = "shifted_flow"
     draft_shift: float | None = None  # shift for drafts that are refined afterwards (None: `shift`)
@@ -76,7 +77,8 @@ class Family(LoraLookup):
     """Everything that stages and pipelines need to know about a model."""
 
     architecture: ClassVar[Architecture[Any]]
-    encodes_alone: ClassVar[bool] = False  # whether encoding a negative prompt alongside changes a prompt's embeddings
+    # Whether a prompt's embeddings would change if it were encoded in one batch with the negative prompt.
+    encodes_alone: ClassVar[bool] = False
     antialiases_keyframes: ClassVar[bool] = True  # whether keyframes are downscaled with antialiasing, as in training
 
     name: str
@@ -88,8 +90,8 @@ class Family(LoraLookup):
     video: VideoShape  # the default video, and the shape at which the model drafts best
     options: Options
     weights: Path | None = None  # the folder of weights; None: random weights, or none
-    chaining: Chaining = UNCHAINED
-    attention_blocks: int = 0  # how many blocks of the denoiser skip guidance can choose from
+    chaining: Chaining = UNCHAINED  # how long videos are split into chunks
+    attention_blocks: int = 0  # the number of denoiser blocks among which skip guidance (STG) can choose
     frame_rates: tuple[float, ...] = ()  # the frame rates that the model was trained at (empty: any)
     refined: VideoShape | None = None  # the default video of pipelines that refine a draft (None: `video`)
     prompt_enhancer: Path | None = None  # a `transformers` folder with a causal language model; None: prompts are not enhanced

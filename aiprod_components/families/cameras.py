@@ -7,7 +7,8 @@ from functools import cache
 
 from aiprod_components.models.text.video_vocabulary import terms
 
-# The id of each move's term in the video vocabulary (`video_vocabulary.toml`).
+# Each camera move, with the id of its entry in `video_vocabulary.toml`, which lists the phrases that describe the
+# move.
 MOVES = {"dolly_in": 9, "dolly_out": 10, "dolly_left": 11, "dolly_right": 12, "jib_up": 21, "jib_down": 22, "static": 37}
 AMBIGUOUS = ("push", "pull")  # verbs that need not mean the camera: "she pulls back the curtain"
 
@@ -19,13 +20,15 @@ def move_in_name(name: str) -> str | None:
 
 
 def usual_phrases(move: str) -> list[str]:
-    """Return the video vocabulary's phrases for a move."""
+    """Return the phrases that describe a move in the video vocabulary, without those that begin with an ambiguous verb."""
     return [alias for alias in terms()[MOVES[move]] if not alias.startswith(AMBIGUOUS)]
 
 
 def searchable(phrases: Iterable[str]) -> tuple[str, ...]:
-    """Normalize phrases for a search in a `spaced` prompt. Latin ones match only whole words; other scripts may join
-    their words.
+    """Normalize phrases so that they can be searched for in a prompt that `spaced` has normalized.
+
+    Phrases in Latin script keep a space at each end, so they match only whole words. Other scripts may have no spaces
+    between words.
     """
     forms = [form for form in map(_spaced_phrase, phrases) if form.strip()]
     return tuple(form if unicodedata.name(form[1], "").startswith("LATIN") else form.strip() for form in forms)

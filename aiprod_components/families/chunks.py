@@ -9,10 +9,10 @@ from aiprod_components.values import LatentGrid
 class Chaining:
     """How long videos are split into chunks.
 
-    A chunk has `window` frames, lasts at most `seconds`, and begins with the last `overlap` latent frames of the
-    previous chunk. Chunks that are decoded for this overlap are reused for the final video, up to `decoded_bytes` in
-    total; later ones are decoded again. With `has_equal_chunks`, the same number of chunks divides the frames evenly,
-    because attention is quadratic in a chunk's length.
+    A chunk has at most `window` frames and lasts at most `seconds`. It begins with the last `overlap` latent frames of the
+    previous chunk, which is decoded for that purpose. The decoded frames are reused for the final video, up to
+    `decoded_bytes` in total; later chunks are decoded again. `has_equal_chunks` spreads the frames evenly over the same
+    number of chunks, which is faster, because attention is quadratic in a chunk's length.
     """
 
     window: int

@@ -27,7 +27,11 @@ class Description(NamedTuple):
 
 @dataclass(frozen=True)
 class Component:
-    """One network of a family: the class of its config, and the config for random weights (None: it needs trained weights)."""
+    """One network of a family.
+
+    `config` is the instance of `config_class` from which a network with random weights is built. If it is None, the
+    network needs trained weights.
+    """
 
     config_class: Any
     config: Any = None
@@ -42,7 +46,10 @@ class Component:
         return Description(asdict(self._config_in(name, folder)), shapes_in(folder / f"{name}.safetensors"))
 
     def load(self, name: str, folder: Path | None, *, narrowed: "Layers | None" = None) -> "nn.Module":
-        """Load the network for inference; `narrowed` as for `load_model`. Raises CheckpointError naming the file and the fix."""
+        """Load the network for inference. `narrowed` is passed on to `load_model`.
+
+        Raises CheckpointError naming the file and the fix.
+        """
         from aiprod_components.models.aiprod_v2.builder import load_network, random_network
 
         if folder is not None:

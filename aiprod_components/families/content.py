@@ -9,13 +9,13 @@ from aiprod_components.files.digests import digests_of_files
 
 @dataclass(frozen=True)
 class Content:
-    """The identity of a network: its local files, and `facts` such as its config or the Hub's hashes."""
+    """What identifies a network's weights: its local `files`, and other `facts`, such as its config or the Hub's file hashes."""
 
     facts: object
     files: tuple[Path, ...] = ()
 
     def equals(self, other: "Content", *, is_exact: bool) -> bool:
-        """Compare the files by sampled blocks, or with `is_exact` by all their bytes."""
+        """Return whether facts and files are equal. Files are compared by sampled blocks, or with `is_exact` by all their bytes."""
         if self.facts != other.facts or len(self.files) != len(other.files):
             return False
         pairs = [pair for pair in zip(self.files, other.files, strict=True) if not Path.samefile(*pair)]

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from aiprod_components.families.options import AUTO
 
+# The values of the option `parallel`, besides `auto`: split the tokens, the guidance passes, or both.
 SEQUENCE, GUIDANCE, BOTH = "sequence", "guidance", "both"
 
 
@@ -15,8 +16,9 @@ SEQUENCE, GUIDANCE, BOTH = "sequence", "guidance", "both"
 class Division:
     """A parallelism setting, and the number of attention heads that limits it.
 
-    `parallel` says what the ranks split. `auto` splits the tokens, and also the passes if only half the number of ranks
-    divides `heads`. With `heads` 0 (unknown), any number of ranks is accepted.
+    `parallel` says what the ranks split. Splitting tokens needs a number of ranks that divides `heads`. `auto` splits the
+    tokens among all ranks if it can. Otherwise it gives each guidance pass to half of the ranks, if that number divides
+    `heads`. With `heads` 0 (unknown), any number of ranks is accepted.
     """
 
     parallel: str = SEQUENCE

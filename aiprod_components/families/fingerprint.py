@@ -1,4 +1,4 @@
-"""Hash everything that the results of a family depend on: weights, tables, code and package versions.
+"""Compute a family's fingerprint: a hash of its weights, settings, code and package versions.
 
 Two processes with equal fingerprints compute equal results from equal calls, on one kind of device.
 """
@@ -17,20 +17,20 @@ from typing import Any
 from aiprod_components.files.digests import Stamp, digest_of_file, digests_of_files
 from aiprod_components.models.tensor_file import LONGEST_HEADER
 
-CODE = Path(__file__).parents[1]
+CODE = Path(__file__).parents[1]  # the folder of the package `aiprod_components`
 # Folders that the code's hash leaves out. They only provide calls and weights, which are hashed themselves.
 NOT_EXECUTED_BY_STAGES = ("miniature", "pipelines")
 # The packages whose versions can change a result.
 PACKAGES = ("torch", "numpy", "transformers", "tokenizers", "av", "pillow", "diffusers", "ftfy")
 # Bytes, for `sample_of_file`: max size that is hashed whole, size of a sampled block, and stride between blocks.
 WHOLE, BLOCK, STRIDE = 16 << 20, 4 << 10, 2 << 20
-READERS = 16
+READERS = 16  # threads that read the sampled blocks of a file
 
-Files = Iterable[tuple[str, Path]]
+Files = Iterable[tuple[str, Path]]  # pairs of a name that is equal on all machines, and the local path
 
 
 def fingerprint_of(tables: dict[str, Any], files: Files) -> str:
-    """Hash a family's tables (as JSON), the full content of its files, our code and the package versions."""
+    """Hash `tables` (a family's settings, as JSON data), the full content of its files, our code and the package versions."""
     versions = {package: _version_of(package) for package in PACKAGES}
     contents = sorted(hash_files(files).items())
     return hashlib.sha256(json.dumps([tables, versions, digest_of_code(CODE), contents], sort_keys=True).encode()).hexdigest()

@@ -8,7 +8,10 @@ from aiprod_components.values import VideoShape
 
 @dataclass(frozen=True)
 class Limits:
-    """The largest and smallest videos that a family accepts; sides in pixels."""
+    """The largest and smallest videos that a family accepts.
+
+    Sides are in pixels, `max_pixels` is width times height of one frame, and steps are sampler steps.
+    """
 
     max_frames: int
     min_side: int

@@ -17,6 +17,7 @@ from aiprod_components.calls.skips import Skips
 from aiprod_components.errors import ConfigError, shown
 from aiprod_components.files.config_files import read_json
 
+# For each sampler step, the magnitude of its residual divided by that of the previous step.
 Ratios = Annotated[tuple[Annotated[float, Field(gt=0, allow_inf_nan=False)], ...], Field(min_length=2)]
 Fraction = Annotated[float, Field(ge=0, le=1)]
 
@@ -26,12 +27,12 @@ class Magnitudes(BaseModel, frozen=True, extra="forbid"):
 
     - `threshold`: a pass is skipped while the estimated error since the last computed one stays below this.
     - `most_in_a_row`: the max number of consecutive skipped steps.
-    - `retention`: the fraction of their first passes that the first and the second transformer always compute.
+    - `retention`: for the first and the second transformer, the fraction of its passes, at the start, that is never skipped.
     - `conditional`: each step's residual magnitude, relative to the previous step. The first is 1.
     - `unconditional`: the same for the unconditional pass. None: the table is for sampling without guidance.
     """
 
-    source: str = ""
+    source: str = ""  # a note on the model and the videos with which the table was calibrated
     threshold: float = Field(default=0.06, ge=0, allow_inf_nan=False)
     most_in_a_row: int = Field(default=2, ge=1)
     retention: tuple[Fraction, Fraction] = (0.2, 0.2)
@@ -54,8 +55,9 @@ class Magnitudes(BaseModel, frozen=True, extra="forbid"):
 
     @property
     def min_steps(self) -> int:
-        """The min number of steps that the table is valid for: three fifths of its own. Longer steps change more than
-        it predicts.
+        """The min number of steps that the table is valid for: three fifths of its own number, rounded up.
+
+        With fewer steps, the residual changes more from step to step than the table predicts.
         """
         return -(-3 * self.steps // 5)
 

@@ -16,7 +16,7 @@ from aiprod_components.files.written_values import Strict, describe
 MODEL_FILE = "model.json"
 MAGNITUDES_FILE = "magnitudes.json"  # the table for step skipping (`acceleration: regular`)
 FAMILY = "aiprod"  # the default name of an AIPROD v2 model, and the family in its LoRAs' headers
-# The model's files in subfolders.
+# Glob patterns of the model's files in subfolders.
 LORA_FILES = ("loras/*.safetensors",)
 TOKENIZER_FILES = (
     "tokenizer/tokenizer.json",
@@ -31,6 +31,7 @@ TOKENIZER_FILES = (
 
 
 def _falling(sigmas: tuple[float, ...]) -> tuple[float, ...]:
+    """Validate a schedule of noise levels. Raises ValueError, which pydantic expects of a validator."""
     try:
         return explicit(sigmas)
     except InvalidRequestError as error:
@@ -53,8 +54,8 @@ class VideoSize(Strict):
 class ModelFile(Strict):
     """The defaults of requests that suit how a model was trained.
 
-    `video` is what stage 2 has learnt to make; stage 1 has learnt half its sides. Longer videos are made in chunks of at most its frames.
-    `shift` moves the log-odds of the noise levels of guided steps.
+    `video` is the size at which stage 2 was trained; stage 1 was trained at half its width and height. Longer videos are
+    made in chunks of at most its number of frames. `shift` is added to the log-odds of the noise levels of guided steps.
     """
 
     title: str

@@ -7,6 +7,7 @@ one language that is a common word in another may prevent the selection. The res
 
 import re
 
+# Negating words, separated by whitespace: in English, in other languages with Latin script, and in other scripts.
 ENGLISH = """
 no not never without nor neither none nothing cannot dont doesnt avoid avoids avoiding avoided except exclude excluding
 zero forbid forbidden prohibited banned disable disabled remove skip omit refrain unlike negative unwanted false

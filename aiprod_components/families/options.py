@@ -13,10 +13,14 @@ from pydantic import Field, ValidationError, ValidatorFunctionWrapHandler, WrapV
 from aiprod_components.errors import ConfigError
 from aiprod_components.files.written_values import SWITCHES
 
+# Values of the option `precision`.
 FLOAT8 = "float8"  # weights are stored in float8 with a scale per row, and upcast for each call
 PRODUCTS = "float8_products"  # the transformer's matrix products run in float8 too
+# `auto` lets AIPROD choose an option's value. `offload: group` keeps weights in RAM, and copies them to the GPU as
+# needed.
 AUTO, GROUP = "auto", "group"
-# Offloads what a video needs only once: the text encoder, and the layers that read only noise levels.
+# `offload: conditioning` offloads only what a video needs once: the text encoder, and the layers that read only noise
+# levels.
 CONDITIONING = "conditioning"
 # Each stage's default size in float8, as a fraction of its size in bfloat16. Stages that do not shrink are left out.
 IN_FLOAT8: Mapping[str, float] = {"text_encoder": 0.65, "denoiser": 0.5, "refiner": 0.5}
@@ -51,7 +55,7 @@ class Options:
 
     @property
     def can_offload(self) -> bool:
-        """Whether `offload: group` is off, and is compatible with the other options."""
+        """Whether `offload: group` could be turned on: it is off now, and is compatible with the other options."""
         try:
             return "offload" in self.names() and self.changed(offload=GROUP) != self
         except ConfigError:
@@ -77,6 +81,7 @@ class Options:
 
 
 def word_lack_of_bfloat16(precision: str, gpu: str, *, way_out: str) -> str:
+    """Return the error message for a precision that needs bfloat16, on a GPU that lacks it."""
     problem = f"precision {precision} needs attention in bfloat16, which the {gpu} lacks"
     return f"{problem}; {way_out}, or use a card of compute capability 8.0 or later, such as an L4 or an RTX 3060"
 

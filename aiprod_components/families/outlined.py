@@ -18,6 +18,7 @@ class OutlinedLoras(Family):
     """A family that builds LoRAs from their files' headers, so that no tensor is downloaded or read."""
 
     def lora(self, name: str) -> LoraFile:
+        # Without its `origin` on the Hub, the file's tensors are never downloaded.
         return replace(super().lora(name), origin=None)
 
     def load_lora(self, file: Path) -> "Lora":

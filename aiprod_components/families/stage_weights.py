@@ -18,13 +18,14 @@ from aiprod_components.models.tensor_file import copy_errors
 
 F = TypeVar("F", bound=Family)
 
-MAX_VALUE = 60  # max characters of a value in an error message
+MAX_VALUE_CHARACTERS = 60  # max characters of a value in an error message
 
 
 def with_weights(family: F, stage: str, folder: Path) -> F:
-    """Return the family with `stage`'s networks from `folder`, laid out as the family's own. Missing optional ones do not change.
+    """Return a copy of the family that loads `stage`'s networks from `folder`, which has the layout of the family's folder.
 
-    Raises CheckpointError naming the file and the fix when the stage has no weights, or they are missing, damaged or another network's.
+    Optional networks that `folder` lacks still come from the family's folder. Raises CheckpointError, naming the file
+    and the fix, if the stage has no weights, or if the new ones are missing, damaged or of a different network.
     """
     networks = family.networks_of(stage)
     if not networks:
@@ -66,7 +67,7 @@ def _difference(given: Mapping[str, Any], own: Mapping[str, Any], *, say: Callab
 
 
 def _short(value: Any) -> str:
-    return json.dumps(value, default=str)[:MAX_VALUE]
+    return json.dumps(value, default=str)[:MAX_VALUE_CHARACTERS]
 
 
 def _size(shape: tuple[int, ...] | None) -> str:

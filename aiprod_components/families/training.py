@@ -18,9 +18,9 @@ from aiprod_components.values import VideoShape
 
 F = TypeVar("F")
 
-LATENTS = "latents"  # key of a clip's video latents, among the tensors that a `Codec` returns
-NOTHING_GIVEN: Mapping[str, Tensor] = {}
-ALL_LEVELS = (0.0, 1.0)
+LATENTS = "latents"  # the key of the video latents in the dict that `Codec.encode_clip` returns
+NOTHING_GIVEN: Mapping[str, Tensor] = {}  # an empty mapping, as a default argument
+ALL_LEVELS = (0.0, 1.0)  # the whole range of noise levels
 
 
 @dataclass(frozen=True)
@@ -50,11 +50,11 @@ class TrainedNetwork(Protocol):
         sound: Float[Tensor, "B L C"] | None = None,
         given: Mapping[str, Tensor] = NOTHING_GIVEN,
     ) -> Float[Tensor, "B N C"]:
-        """Return the velocity of each token. The reference's tokens are clean, and nothing is predicted for them.
+        """Return the predicted velocity of each token of `noisy`, whose noise levels are `levels`.
 
-        A network that trains audio gets audio tokens at the highest of each clip's `levels`. Their velocities follow
-        the video's. `given` holds what the architecture's `Codec` has encoded of the clips in addition to their
-        latents.
+        `reference` holds the clean latents of a reference video, for which nothing is predicted. `sound` holds audio tokens,
+        at the highest of each clip's `levels`; their velocities follow the video's in the result. `given` holds the tensors
+        other than the latents that the architecture's `Codec` has made of the clips.
         """
         ...
 

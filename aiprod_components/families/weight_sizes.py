@@ -19,7 +19,9 @@ class StageNetwork:
     name: str
 
     def equals(self, other: object, *, is_exact: bool) -> bool:
-        """Return whether both can use the same loaded network. `is_exact` is as for `Content.equals`."""
+        """Return whether this and `other` can use the same loaded network. With `is_exact`, every byte of their files
+        is compared.
+        """
         if not isinstance(other, StageNetwork) or self.name != other.name or self._form() != other._form():
             return False
         if is_exact and other.family.seen_files.find_changed():  # its files have changed since it was loaded
@@ -29,11 +31,13 @@ class StageNetwork:
         return self.family.content_of(self.name).equals(other.family.content_of(self.name), is_exact=is_exact)
 
     def _form(self) -> object:
+        """Return what must be equal, besides the weights, for two stages to share a loaded network."""
         architecture = self.family.architecture
         form = architecture.stages[self.stage].form(self.family)
         return architecture.name, form, self.family.options.of_network(self.name)
 
     def _origin(self) -> object:
+        """Return where the weights come from. Networks of equal origin need no comparison of their files."""
         return self.family.name, self.family.options, self.family.folder_of(self.name)
 
     def weight_bytes(self) -> int:
@@ -41,6 +45,7 @@ class StageNetwork:
         return self.family.quantized_bytes(self.name) or BYTES * self.family.count_weights(self.name)
 
     def resident_bytes(self) -> float:
+        """Estimate the bytes of this network that are on the GPU, with the family's precision and offloading."""
         if (quantized := self.family.quantized_bytes(self.name)) is not None:  # the same in every precision
             return quantized * resident_fractions(self.family).get(self.stage, 1)
         return self.weight_bytes() * _resident_factor(self.family, self.stage)

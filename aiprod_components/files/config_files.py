@@ -16,8 +16,8 @@ import yaml
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.text_files import Refusal, read_text, same_name
 
-# No-break spaces before a key or after its colon. Text pasted from word processors and web pages has them; YAML needs
-# plain spaces.
+# Matches no-break spaces before a key or after its colon, which are replaced by the plain spaces that YAML needs.
+# Text pasted from word processors and web pages has them.
 WIDE_SPACES = re.compile(r"(?m)^[ -]*[\u00a0\u202f][\u00a0\u202f -]*|(?<=:)[\u00a0\u202f]+")
 # Ten times as fast as yaml.SafeLoader; a PyYAML that was built without libyaml lacks it.
 FAST_LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -38,7 +38,7 @@ YAML_ADVICE = {
 
 def read_json(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> Any:
     """Return the content of a JSON file."""
-    text = _filled(path, refuse)
+    text = _read_nonempty(path, refuse)
     try:
         return json.loads(text)
     except json.JSONDecodeError as error:
@@ -54,11 +54,12 @@ class YamlLoader(FAST_LOADER):
     """The loader of every YAML file that people write. It refuses a repeated key."""
 
     def construct_document(self, node: yaml.Node) -> Any:
-        _check_keys(node, seen=set())  # before merges are resolved, whose keys may be overridden
+        _check_keys(node, seen=set())  # check before merges (`<<`) are resolved, since overriding a merged key is allowed
         return super().construct_document(node)
 
 
 def _check_keys(node: yaml.Node, *, seen: set[yaml.Node]) -> None:
+    """Raise RepeatedKeyError if any mapping below a node has a key twice."""
     if node in seen:  # an alias
         return
     seen.add(node)
@@ -86,7 +87,10 @@ class YamlFile:
     node: yaml.Node
 
     def line_of(self, place: Iterable[int | str]) -> int:
-        """Return the line of a value. An element of a list is found by its index or its `name`, and unknown parts are skipped."""
+        """Return the line number of the value at `place`, a path of keys and list indices.
+
+        A list's element can also be found by its `name` key. Parts of the path that the file lacks are skipped.
+        """
         node, line = self.node, self.node.start_mark.line
         for part in place:
             line, node = next(_children(node, str(part)), (line, node))
@@ -109,7 +113,7 @@ def _children(node: yaml.Node, part: str) -> Iterator[tuple[int, yaml.Node]]:
 
 def read_yaml(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> YamlFile:
     """Return the content of a YAML file, which has one document."""
-    text = WIDE_SPACES.sub(lambda found: " " * len(found[0]), _filled(path, refuse))
+    text = WIDE_SPACES.sub(lambda found: " " * len(found[0]), _read_nonempty(path, refuse))
     try:
         try:
             content, node = _parse(text, YamlLoader)
@@ -141,7 +145,7 @@ def _parse(text: str, loader_type: Any) -> tuple[Any, yaml.Node | None]:
         loader.dispose()
 
 
-def _filled(path: str | Path, refuse: Refusal) -> str:
+def _read_nonempty(path: str | Path, refuse: Refusal) -> str:
     text = read_text(path, refuse=refuse)
     if not text.strip():
         raise refuse(f"{path} is empty; write its keys, or copy an example", field=str(path))

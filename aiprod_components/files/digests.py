@@ -28,21 +28,26 @@ from aiprod_components.start_cache import locked, start_cache_folder
 log = logging.getLogger(__name__)
 
 LARGE = 16 << 20  # bytes; smaller model files are hashed in each process, which is as fast as a cache lookup
-ANNOUNCED = 10e9  # hashing a file of this many bytes is logged
-BLOCK = 1 << 20
-READERS = 8
-# Digest cache that `aiprod pull FOLDER` writes beside large files, for all machines that mount them.
+ANNOUNCED = 10e9  # bytes; hashing a file at least this large is logged
+BLOCK = 1 << 20  # bytes per read
+READERS = 8  # threads that hash files in parallel
+# The name of the file of digests that `aiprod pull FOLDER` writes beside large files, for all machines that mount
+# them.
 BESIDE = ".aiprod-digests"
 SHA256 = re.compile(r"[0-9a-f]{64}")
 DOWNLOAD_SECONDS = 1.0  # max delay between a download's last write and its metadata file, for that digest to be trusted
 TICK_SECONDS = 0.02  # resolution of a file system's timestamps
 SLOW_TICK_SECONDS = 2.0  # the same, for file systems that store whole seconds
 
+# True while requests are only planned, not run. Large files are then identified by path and `Stamp`, and are not
+# read.
 _is_planning = ContextVar("is_planning", default=False)
-_progress = Counter[str]()
+_progress = Counter[str]()  # its entry "bytes" grows while files are hashed
 
 
 class Stamp(NamedTuple):
+    """A file's name, size, mtime and ctime (in nanoseconds). A file with the same stamp counts as unchanged."""
+
     name: str
     size: int
     modified: int
@@ -65,10 +70,10 @@ class Note(NamedTuple):
 
 
 class Digests:
-    """A thread-safe digest cache. It stores one list per folder, in the first of `caches` that is writable.
+    """A thread-safe digest cache. For each folder of hashed files, it stores a list in the first writable folder of `caches`.
 
-    Files below `min_bytes` are not listed. With `trusts_downloads`, a file that is unchanged since its download is not
-    read: the Hub's digest is used.
+    Files below `min_bytes` are hashed without the lists. With `trusts_downloads`, a file that is unchanged since its
+    download is not read: the Hub's digest is used.
     """
 
     def __init__(self, *caches: Path | None, min_bytes: int = 0, trusts_downloads: bool = False) -> None:

@@ -17,7 +17,7 @@ class SeenFiles:
         self._states = {file: _state_of(file) for file in files}
 
     def find_changed(self) -> Path | None:
-        """Return a file that has been written, replaced or deleted since, or None."""
+        """Return a file that has been written, replaced or deleted since the snapshot, or None."""
         return next((file for file, state in self._states.items() if _state_of(file) != state), None)
 
     def check(self) -> None:
@@ -27,7 +27,7 @@ class SeenFiles:
 
     @contextmanager
     def reading(self) -> Iterator[None]:
-        """Check the files after a block, also if that fails: a change explains any other error."""
+        """Run `check` after a `with` block, even if the block fails: a changed file is the likely cause of that failure."""
         try:
             yield
         except Exception:
@@ -37,9 +37,12 @@ class SeenFiles:
 
 
 def cut_off_error(file: Path, problem: str, *, way_out: str) -> CheckpointError:
-    """Return the error for a file whose end is missing. It is transient while the file may still be written."""
+    """Return the error for a truncated file, with `way_out` as its hint.
+
+    If the file was written recently, it may still be being copied, so the error is the transient FileChangingError.
+    """
     state = _state_of(file)
-    # A file server's clock may be ahead.
+    # `state[-1]` is the mtime in nanoseconds. `abs`, because a file server's clock may be ahead of ours.
     if state is not None and abs(time.time() - state[-1] / 1e9) < COPY_SECONDS:
         return FileChangingError(problem, hint=f"wait if it is still being copied, or else {way_out}")
     return CheckpointError(problem, hint=way_out)

@@ -8,20 +8,20 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-CREATOR = "user.creator"
+CREATOR_ATTRIBUTE = "user.creator"
 
 
 def mark_as_generated(file: Path) -> None:
     with suppress(OSError, AttributeError):  # not all file systems have such attributes, and Python has them only on Linux
-        os.setxattr(file, CREATOR, _mark_of(file))
+        os.setxattr(file, CREATOR_ATTRIBUTE, _mark_of(file))
 
 
 def is_generated(file: Path) -> bool:
     with suppress(OSError, AttributeError):
-        return os.getxattr(file, CREATOR) == _mark_of(file)
+        return os.getxattr(file, CREATOR_ATTRIBUTE) == _mark_of(file)
     return False
 
 
 def _mark_of(file: Path) -> bytes:
-    """Return a mark with the file's size, since attributes stay when other content is written over it."""
+    """Return the attribute's value. It includes the file's size, because an attribute survives when the file is overwritten."""
     return f"AIPROD, {file.stat().st_size} bytes".encode()

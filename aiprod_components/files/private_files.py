@@ -9,11 +9,11 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
-SHARED_WITH_GROUP = stat.S_ISGID | stat.S_IWGRP
+SHARED_WITH_GROUP = stat.S_ISGID | stat.S_IWGRP  # the mode bits of a folder that is shared on purpose
 
 
 def denied_bits(folder: Path) -> int:
-    """Return the permissions that our files and folders inside a folder must not have."""
+    """Return the permission bits that the files and folders which we create inside `folder` must not have."""
     is_shared = folder.stat().st_mode & SHARED_WITH_GROUP == SHARED_WITH_GROUP
     return stat.S_IRWXO if is_shared else stat.S_IRWXO | stat.S_IRWXG
 

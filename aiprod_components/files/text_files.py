@@ -6,7 +6,7 @@ from pathlib import Path
 
 from aiprod_components.errors import AiprodError, EncodingError, InvalidRequestError, shown
 
-Refusal = type[AiprodError]
+Refusal = type[AiprodError]  # the type of the error to raise for a bad file, which the caller chooses
 # UTF-32 comes first, because its little-endian mark begins with that of UTF-16.
 BYTE_ORDER_MARKS = {
     codecs.BOM_UTF32_LE: "utf-32",
@@ -15,6 +15,7 @@ BYTE_ORDER_MARKS = {
     codecs.BOM_UTF16_BE: "utf-16",
     codecs.BOM_UTF8: "utf-8",
 }
+# The first bytes of binary files that users may pass instead of text, with what the error calls each.
 BINARY_FORMATS = {b"PK\3\4": "a spreadsheet or an archive", b"\xd0\xcf\x11\xe0": "a spreadsheet", b"PAR1": "a Parquet file"}
 SAVE_AS_UTF8 = "save it as UTF-8"
 
@@ -31,7 +32,8 @@ def read_text(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> str
 def read_user_text(path: str | Path, *, encoding: str | None) -> str:
     """Return the text of prompts, captions or a table. Raises InvalidRequestError, or its subclass EncodingError.
 
-    `encoding` is for a file that is not UTF-8. Others stay UTF-8, because `aiprod data caption` writes its captions among the user's.
+    `encoding` applies only to a file that is not valid UTF-8. One folder may mix both kinds, because `aiprod data caption`
+    writes UTF-8 captions among the user's own.
     """
     data = _read_bytes(path, InvalidRequestError)
     if kind := next((kind for begin, kind in BINARY_FORMATS.items() if data.startswith(begin)), None):

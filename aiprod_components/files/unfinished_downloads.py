@@ -10,6 +10,7 @@ from aiprod_components.files.file_changes import cut_off_error
 # These downloaders write out of order under the final name. Until they finish, a control file with this suffix lies
 # beside the file.
 CONTROL_FILES = {"aria2c": ".aria2", "axel": ".st", "lftp": ".lftp-pget-status"}
+# The first bytes of what may have been downloaded in place of a model's file.
 LFS_POINTER = b"version https://git-lfs."
 WEB_PAGE = b"<!doctype html"
 

@@ -22,11 +22,13 @@ from typing import BinaryIO
 
 from aiprod_components.errors import InvalidRequestError
 
+# The name of the temporary file that `replacing` renames when it is complete.
 PARTIAL = re.compile(r"\..*\.[0-9a-f]{8}\.partial", re.DOTALL)
-DESCRIPTOR = re.compile(r"/dev/std(out|err)|(/dev|/proc/[^/]+)/fd/\d+")
+DESCRIPTOR = re.compile(r"/dev/std(out|err)|(/dev|/proc/[^/]+)/fd/\d+")  # paths that name an open file descriptor
+# The text of the last line that `write_editable` appends to a file. The hash of the rest of the file follows it.
 CHECKSUM = "AIPROD replaces this file only while it is unedited. Checksum: "
 MAX_TEXT_BYTES = 20_000_000  # a larger file cannot be one of our text files, and is not read
-MOVE_IT = "move it away, or name another file"
+MOVE_IT = "move it away, or name another file"  # the default hint in errors about a file that would be replaced
 COMMENTS = {".md": "<!-- {} -->", ".html": "<!-- {} -->"}  # comment syntax by file suffix; other files use `#`
 
 
@@ -54,7 +56,8 @@ def check_unedited(path: Path, *, way_out: str = MOVE_IT, field: str = "output")
 def check_folder(folder: Path, *, names: Iterable[str], marks: Iterable[str] = (), field: str = "output") -> None:
     """Raise InvalidRequestError if the folder has one of the `names` that we would write or delete, and is not ours.
 
-    Both are glob patterns. A folder is ours if it has one of the `marks`: files that the command writes first, and nobody else does.
+    `names` and `marks` are glob patterns. A folder is ours if it has one of the `marks`: files that the command writes
+    first, and that no other program writes.
     """
     if folder.exists() and not folder.is_dir():
         raise InvalidRequestError(f"{folder} is a file; name a folder", field=field)

@@ -18,16 +18,17 @@ from aiprod_components.files.config_files import YamlFile, read_yaml
 from aiprod_components.files.text_files import Refusal, check_encoding, same_name
 
 M = TypeVar("M", bound=BaseModel)
-AROUND = " \t\n\u00a0\u202f'\"“”„‘’«»"  # whitespace and quotes that are stripped from a value
+STRIPPED_CHARACTERS = " \t\n\u00a0\u202f'\"“”„‘’«»"  # whitespace and quotes that are stripped from a value
 NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?", re.IGNORECASE)
 DECIMAL_COMMA = re.compile(r"[+-]?(0|\d+),(\d+)")
+# The words that are accepted for a boolean.
 SWITCHES = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
 EncodingName = Annotated[str, AfterValidator(check_encoding)]
 
 
 class Strict(BaseModel):
-    """The base of models for files: frozen, and unknown fields are errors."""
+    """The base class of the pydantic models of handwritten files: frozen, and unknown fields are errors."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
@@ -62,7 +63,10 @@ def correct(content: Any, model: type[BaseModel], *, strict: bool = False) -> li
 
 
 def matching(pattern: str, *, words: str) -> AfterValidator:
-    """Return a check for texts, whose error says in `words` what they must be. pydantic's own would show the regular expression."""
+    """Return a validator that matches a text against `pattern`. Its error is "must be" followed by `words`.
+
+    pydantic's own error would show the regular expression.
+    """
 
     def check(text: str) -> str:
         if re.fullmatch(pattern, text) is None:
@@ -176,7 +180,7 @@ def _rename(record: Any, *, to: str) -> bool:
 
 def _meant(text: str, kind: str, *, choices: list[str]) -> Any:
     """Return the choice, number or switch that a text means, None if it is unclear."""
-    text = text.strip(AROUND)
+    text = text.strip(STRIPPED_CHARACTERS)
     if kind.startswith("bool"):
         return SWITCHES.get(text.casefold())
     if kind.startswith(("float", "int")):

@@ -1,7 +1,8 @@
-"""Read and update huggingface_hub's cache offline: which commit a name is pinned to, and whether files match the Hub's.
+"""Read and update huggingface_hub's cache offline: which commit a model is pinned to, and whether its files match the Hub's.
 
-A pin is a ref of our own, `refs/aiprod/PATH@REVISION`, because other programs move the library's refs. `hf cache prune`
-spares every commit that has a ref.
+A "name" is ORG/NAME[/PATH][@REVISION]. Pinning ties a name to one commit, so that the model does not change between
+starts. A pin is a ref of our own, `refs/aiprod/PATH@REVISION`, because other programs move huggingface_hub's refs.
+`hf cache prune` spares every commit that has a ref.
 """
 
 import hashlib
@@ -17,27 +18,29 @@ from uuid import uuid4
 from aiprod_components.files.digests import SHA256, checked_digests, is_as_downloaded, is_planning, read_note
 
 COMMIT = re.compile(r"[0-9a-f]{40}")
-MAIN = "main"
-OWN_REFS = "aiprod"
+MAIN = "main"  # the default revision
+OWN_REFS = "aiprod"  # the folder below `refs/` that holds the pins
 TENSOR_ENDINGS = (".safetensors", ".bin", ".gguf", ".pth")
 
 
 class Listed(NamedTuple):
-    """The Hub's metadata of a file. `git_id` hashes the content, or for a file in LFS its pointer."""
+    """The Hub's metadata of a file: its size in bytes, and git's hash of its content (for a file in LFS, of its pointer)."""
 
     size: int
     git_id: str
 
 
 def cache_of(repository: str) -> Path:
+    """Return the folder of a repository (ORG/NAME) in the cache. Other functions take this folder as `cache`."""
     from huggingface_hub.constants import HF_HUB_CACHE
 
     return Path(HF_HUB_CACHE).expanduser() / f"models--{repository.replace('/', '--')}"
 
 
 def cached_list(repository: str, commit: str, *, local_dir: Path | None = None) -> dict[str, Listed]:
-    """Return the cached list of a commit's files. It is empty if the cache has none, as after an older library's
-    download.
+    """Return the files of a commit by path, from the cached listing.
+
+    The result is empty if the cache has no listing, as after a download by an older huggingface_hub.
     """
     from huggingface_hub import errors, get_cached_repo_tree
 
@@ -48,15 +51,16 @@ def cached_list(repository: str, commit: str, *, local_dir: Path | None = None) 
 
 
 def pinned_commit(cache: Path, path: str, revision: str) -> str | None:
-    """Return the commit that a name is pinned to, or else one whose weights another program has downloaded for it."""
+    """Return the commit that a name is pinned to. Without a pin, return the one that another program has downloaded, or None."""
     if own := _read_ref(_own_ref(cache, path, revision)):
         return own
     return _fetched_by_others(cache, path, revision)
 
 
 def brought_commit(repository: str, path: str, revision: str, *, pinned: str) -> str | None:
-    """Return a commit that another program has downloaded for a name, if it has every file that the pinned commit has
-    locally.
+    """Return a commit other than `pinned` that another program has downloaded for a name, or None.
+
+    The commit counts only if it has all the files that have been downloaded for the pinned commit.
     """
     cache = cache_of(repository)
     if (theirs := _fetched_by_others(cache, path, revision)) is None or theirs == pinned:

@@ -21,7 +21,8 @@ from aiprod_components.hub.licences import (
     Licence,
 )
 
-# Upsampler and distilled LoRAs for stage 2 of LTX-2, for the repositories that do not include them.
+# The upsampler and the distilled LoRAs for stage 2 of LTX-2.0 (`_20`) and LTX-2.3 (`_23`), whose repositories do not
+# include them.
 UPSAMPLER_23 = "dg845/LTX-2.3-Spatial-Upsampler-Diffusers"
 DISTILLED_20 = "Lightricks/LTX-2/ltx-2-19b-distilled-lora-384.safetensors"
 DISTILLED_23 = "Lightricks/LTX-2.3/ltx-2.3-22b-distilled-lora-384-1.1.safetensors"
@@ -29,8 +30,9 @@ DISTILLED_23 = "Lightricks/LTX-2.3/ltx-2.3-22b-distilled-lora-384-1.1.safetensor
 
 @dataclass(frozen=True)
 class Published:
-    """A model on the Hugging Face Hub. `gigabytes` is the size of its weights as they are served, computed from its
-    dimensions.
+    """A model on the Hugging Face Hub.
+
+    `gigabytes` is the size of its weights in the precision in which they are served, computed from the model's dimensions.
     """
 
     repository: str
@@ -53,8 +55,8 @@ CATALOGUE = {
     "wan2.1-vace-1.3b": Published("Wan-AI/Wan2.1-VACE-1.3B-diffusers", 16, APACHE),
     "wan2.1-vace-14b": Published("Wan-AI/Wan2.1-VACE-14B-diffusers", 47, APACHE),
     "fastwan2.2-5b": Published("FastVideo/FastWan2.2-TI2V-5B-FullAttn-Diffusers", 24, APACHE),
-    # These have the names that `aiprod serve ORG/NAME` gives them. TurboWan's authors publish only pickle files, so its
-    # entries are the conversions that SGLang serves.
+    # These short names equal the names that `aiprod serve ORG/NAME` derives from the repositories. TurboWan's authors
+    # publish only pickle files, so the TurboWan entries are the conversions that SGLang serves.
     "fastwan2.1-t2v-1.3b": Published("FastVideo/FastWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
     "fastwan2.1-t2v-14b": Published("FastVideo/FastWan2.1-T2V-14B-Diffusers", 43, APACHE),
     "turbowan2.1-t2v-1.3b": Published("IPostYellow/TurboWan2.1-T2V-1.3B-Diffusers", 15, APACHE),

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 @dataclass(frozen=True)
 class Licence:
-    """A licence, and where to read it. Only open-source licences have no `limits`."""
+    """A licence, and where to read it. `limits` summarises its restrictions, and is empty only for open-source licences."""
 
     name: str
     url: str

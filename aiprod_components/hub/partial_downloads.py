@@ -1,8 +1,8 @@
 """Delete the partial files that interrupted downloads have left in the Hugging Face cache.
 
-The library writes each attempt to a new file, blobs/HASH.RANDOM.incomplete, and resumes none. The writer holds
-.locks/REPOSITORY/HASH.lock. On some file systems other machines do not see that lock, so a partial file is deleted only
-if nobody holds the lock and nobody has written to it for a while.
+huggingface_hub writes each download attempt to a new file, blobs/HASH.RANDOM.incomplete, and never resumes one.
+The writer holds .locks/REPOSITORY/HASH.lock. On some file systems other machines do not see that lock, so a partial
+file is deleted only if nobody holds the lock and nobody has written to it for a while.
 """
 
 import fcntl
@@ -12,19 +12,18 @@ from pathlib import Path
 
 from aiprod_components.files.file_changes import SeenFiles
 
-QUIET_SECONDS = 20.0  # min time without a write; twice the library's timeout for a silent connection
-LOOK_SECONDS = 0.2
+QUIET_SECONDS = 20.0  # min time without a write before deletion; twice huggingface_hub's timeout for a silent connection
+POLL_SECONDS = 0.2  # interval between two checks of a partial file
 
 
 def clear_parts(repository: Path) -> int:
-    """Delete the partial files of dead downloads, given a repository's cache folder. Return the bytes of its running
-    downloads.
+    """Delete the partial files of dead downloads. Return the bytes that running downloads of this repository have written.
 
-    This waits up to `QUIET_SECONDS` after a download that has just been killed.
+    `repository` is its folder in the cache. After a download has just been killed, this waits up to `QUIET_SECONDS`.
     """
     began = time.time()
-    # Older versions of the library resume their partial files. Those have no random part in their names, and are
-    # spared.
+    # Other repositories are cleaned too, but only of files with a random part in their names. The others come from
+    # older versions of huggingface_hub, which resume them.
     others = repository.parent.glob("models--*/blobs/*.????????.incomplete")
     parts = {part: SeenFiles([part]) for part in (*repository.glob("blobs/*.incomplete"), *others)}
     for part, seen in parts.items():
@@ -34,7 +33,7 @@ def clear_parts(repository: Path) -> int:
                 if time.time() >= quiet_at:
                     part.unlink()
                     break
-                time.sleep(LOOK_SECONDS)
+                time.sleep(POLL_SECONDS)
     return sum(map(_count_bytes, repository.glob("blobs/*.incomplete")))
 
 

@@ -1,6 +1,6 @@
 """Resolve a name on the Hugging Face Hub to one commit, and download its files into huggingface_hub's cache.
 
-A name stays pinned to its commit until `aiprod pull`, so a cached model starts without the Hub. The library's token,
+A name stays pinned to its commit until `aiprod pull`, so a cached model starts without the Hub. huggingface_hub's token,
 mirror (HF_ENDPOINT) and offline mode apply. Only operators name models: a server never downloads what a request names.
 """
 
@@ -46,14 +46,17 @@ from aiprod_components.hub.timeouts import is_silent, limit_requests
 
 log = logging.getLogger(__name__)
 
+# A name on the Hub: ORG/NAME[/PATH][@REVISION].
 NAME = re.compile(r"(?P<repository>\w[\w.-]*/\w[\w.-]*)(/(?P<path>[^@]*))?(@(?P<revision>[\w./-]+))?", re.ASCII)
-PAGE = re.compile(
+# The same parts in the URL of a page on the Hub, as users copy it from a browser.
+PAGE_URL = re.compile(
     r"(https?://(www\.)?(huggingface|hf)\.co/|hf://)(?P<repository>[^/?#]+/[^/?#]+)"
     r"(/(tree|blob|resolve)/(?P<revision>[^/?#]+))?(?P<path>/[^?#]*)?([?#].*)?"
 )
 LARGE_BYTES = 1e9  # downloads of at least this size are announced
 FREE_SPACE_HINT = "free some with `hf cache rm`, or set HF_HOME to a folder on a larger disk"
-# Older models, such as mT5, have only pickles; these are read as tensors only.
+# The suffixes of weight files. Older models, such as mT5, have only pickles, from which nothing but tensors is
+# loaded.
 WEIGHTS, PICKLES = ".safetensors", ".bin"
 # The files that `transformers` needs: configs, tokenizers, and the weights in one format only.
 MODEL_FILES = ("*.json", "*.safetensors", "*.model", "*.txt", "*.jinja")
@@ -72,7 +75,7 @@ class HubName:
 
     @property
     def root(self) -> Path:
-        """The repository's folder in the cache."""
+        """The folder of this commit's snapshot in the cache."""
         return cache_of(self.repository) / "snapshots" / self.commit
 
     @property
@@ -82,6 +85,7 @@ class HubName:
     @cached_property
     def sizes(self) -> Mapping[str, int]:
         """The size of each file below `path`, by its relative path. If `path` is a file, its key is empty."""
+        # The slash is appended and cut off again so that a `path` that is the file itself gives the empty key.
         own = {
             f"{path}/".removeprefix(f"{self.path}/")[:-1]: size
             for path, size in self.list_sizes().items()
@@ -97,8 +101,9 @@ class HubName:
 
     @cached_property
     def _listed(self) -> Mapping[str, Listed]:
-        """The Hub's list of all files. It is empty if the Hub fails and an older library, which stored no list, filled
-        the cache.
+        """The Hub's listing of all files, by path.
+
+        It is empty if the Hub cannot be reached and the cache was filled by an older huggingface_hub, which stored no listing.
         """
         from huggingface_hub import RepoFile, list_repo_tree
 
@@ -234,7 +239,7 @@ CHECK_DOWNLOAD = ContextVar[Callable[[str, int], None]]("check_download", defaul
 
 def plain_name(text: str) -> str:
     """Return the name in the address of a page on the hub, or the snapshot in a model's folder of its cache; else the text."""
-    if page := PAGE.fullmatch(text):
+    if page := PAGE_URL.fullmatch(text):
         revision = "" if page["revision"] in (None, MAIN) else f"@{unquote(page['revision'])}"
         return f"{page['repository']}{unquote(page['path'] or '').rstrip('/')}{revision}"
     cache = Path(text)
@@ -247,7 +252,7 @@ def is_named(text: str) -> bool:
     """Return whether a text names something on the Hub. A path that exists, or starts with an existing folder, does
     not.
     """
-    has_form = text.partition("@")[0] in CATALOGUE or any(form.fullmatch(text) for form in (NAME, PAGE))
+    has_form = text.partition("@")[0] in CATALOGUE or any(form.fullmatch(text) for form in (NAME, PAGE_URL))
     return has_form and not os.path.lexists(text.partition("/")[0])
 
 

@@ -13,12 +13,12 @@ if TYPE_CHECKING:
 WRITE_SECONDS = 120.0  # timeout for uploads: the Hub checks all files of a commit before it responds
 SILENT_SECONDS = 60.0  # after a timeout, only the cache is used for this long
 
-_installing = Lock()
+_installing = Lock()  # held while `limit_requests` changes the HTTP client
 _timed_out_at: dict[str, float] = {}  # time of the last timeout, by the Hub's URL
 
 
 def limit_requests() -> None:
-    """Add the timeouts to the library's HTTP client, which may be the user's own."""
+    """Add the timeouts to huggingface_hub's HTTP client, which may be one that the user's program has set."""
     from huggingface_hub import get_session, set_client_factory
 
     with _installing:
@@ -44,7 +44,10 @@ def _add_timeouts(request: "Request") -> None:
 
 
 def _note_silence(event: str, info: Mapping[str, Any]) -> None:
-    """Record a timeout until the next response. The library hides timeouts when it can fall back on its cache."""
+    """Record when a request times out, and forget that at the next response.
+
+    This trace hook is needed because huggingface_hub hides a timeout when it can fall back on its cache.
+    """
     from huggingface_hub import constants
 
     if type(info.get("exception")).__name__.endswith("Timeout"):
@@ -54,7 +57,9 @@ def _note_silence(event: str, info: Mapping[str, Any]) -> None:
 
 
 def is_silent() -> bool:
-    """Return whether the Hub has just timed out. Otherwise startup would wait again for each name."""
+    """Return whether the Hub has timed out within `SILENT_SECONDS`. Callers then skip it, instead of waiting again
+    for each model.
+    """
     from huggingface_hub import constants
 
     return time.monotonic() - _timed_out_at.get(constants.ENDPOINT, -math.inf) < SILENT_SECONDS

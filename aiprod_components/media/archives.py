@@ -1,4 +1,7 @@
-"""Read a long video in one pass: its frames as YUV planes, its audio, and where it is damaged. It is decoded by `archive_reader`."""
+"""Read a long video file (an "archive") in one pass: its frames as YUV planes, its audio, and reports of damage.
+
+The sandbox decodes the file (`readers/archive_reader.py`), and this process receives the results.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -27,14 +30,18 @@ class Frame(NamedTuple):
 
 
 class Trouble(NamedTuple):
-    """Reports damage that begins here: in the `video` track up to the next frame, or in the audio track."""
+    """A report that the `video` or `sound` track is damaged at this point of the file. Video damage lasts until the next frame."""
 
     track: str
     reason: str
 
 
 class Archive:
-    """An open video file. `tick` (the time base) and `stated_rate` come from its header, and are set when the first frame is read."""
+    """An open video file, which yields what the sandbox decodes. `side` is the max shorter side of its frames, in pixels.
+
+    `tick` is the seconds per unit of the timestamps, and `stated_rate` the frames per second. Both come from the
+    file's header, and are 0 until the first frame is read.
+    """
 
     def __init__(self, task: Task, answers: Answers, *, side: int) -> None:
         self.tick = 0.0
@@ -42,12 +49,17 @@ class Archive:
         self._task = task
         self._answers = answers
         self._side = side
-        self._size = (0, 0)
-        self._matrix = (1, 0, 0, 1)
+        self._size = (0, 0)  # width and height of the planes that the sandbox sends; 0 until it has reported them
+        self._matrix = (1, 0, 0, 1)  # the 2x2 display matrix, which says how to rotate or flip the frames
 
     def __iter__(self) -> Iterator[Frame | Block | Trouble]:
-        """Yield frames, audio and damage in file order. Raises InvalidMediaError when it has no frame, or the decoder dies."""
+        """Yield frames, blocks of audio and reports of damage, in file order.
+
+        Raises InvalidMediaError if the file has no frame, or if the decoder dies.
+        """
         while True:
+            # Each message is a frame (`shown` is its timestamp), damage, the frames' format (sent once, first), or
+            # audio.
             match header := self._answers.header(self._task):
                 case {"end": True}:
                     return
@@ -63,15 +75,17 @@ class Archive:
                     yield receive_block(self._task, self._answers, header)
 
     def cut_audio(self, blocks: list[Block], *, start: float, seconds: float) -> Float[np.ndarray, "2 N"]:
-        """Return stereo samples at SAMPLE_RATE. Raises InvalidMediaError if the blocks change their form."""
+        """Return `seconds` of stereo samples at SAMPLE_RATE. Raises InvalidMediaError if the blocks differ in channels or rate."""
         samples = cut_audio(blocks, sample_rate=SAMPLE_RATE, start=start, seconds=seconds, task=self._task)
         return samples / np.abs(samples).max(initial=1.0)  # surround channels can add up to more than full scale
 
     def _fits(self, width: int, height: int) -> bool:
+        """Return whether a reported frame size is plausible, and is the first one that was reported."""
         is_even = width % 2 == 0 and height % 2 == 0
         return self._size == (0, 0) and is_even and 0 < min(width, height) <= self._side + 1 and max(width, height) <= MAX_SIDE
 
     def _plane(self, stride: int, *, shrink: int) -> Plane:
+        """Receive one plane, whose sides are the frame's divided by `shrink`, and turn it upright."""
         width, height = (side // shrink for side in self._size)
         if not width <= stride <= width + MAX_PADDING:
             raise unreadable(self._task, "it reported an impossible shape")

@@ -1,6 +1,6 @@
 """Validate uploaded audio, and read it as stereo samples of a given rate and length.
 
-The sandbox decodes the bytes (`sound_probe`); this process sees only numbers and samples.
+The sandbox decodes the bytes (`readers/audio_probe.py`); this process sees only numbers and samples.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -19,12 +19,13 @@ from aiprod_components.media.readers.audio_probe import MAX_CHANNELS, MAX_SAMPLE
 from aiprod_components.media.sandbox.client import CHECKING, READING, Answers, Task, read_in_sandbox, unreadable
 from aiprod_components.values import Footage, InputAudio
 
-FIELD = "sound"  # named in errors about audio that was already checked
-REMEDY = "make it shorter, or save it again as wav"
-STEREO = 2
+FIELD = "sound"  # the request field that errors name when the caller gives none
+REMEDY = "make it shorter, or save it again as wav"  # the hint in errors about a file that cannot be read
+STEREO = 2  # number of channels
 PLAYED_RATE = 48_000  # sample rate of uploaded audio in a finished video
-PAUSE = 0.05  # seconds between two blocks that count as silence; smaller gaps come from coarse timestamps
-MARGIN = 1.0  # seconds that are read beyond those asked for, since resampling looks ahead
+# A gap between two blocks that is longer than this many seconds is silence; shorter gaps come from coarse timestamps.
+PAUSE = 0.05
+MARGIN_SECONDS = 1.0  # seconds that are read beyond those asked for, since resampling looks ahead
 # For each sample format: the NumPy type, the value of silence, and the distance from silence to full scale.
 SAMPLE_FORMATS: dict[str, tuple[type, float, float]] = {
     "u8": (np.uint8, 128.0, 128.0),
@@ -37,7 +38,7 @@ Samples = Float[np.ndarray, "_ _"]
 
 
 class Block(NamedTuple):
-    """Consecutive decoded samples (channels x samples), with the time at which they start in seconds."""
+    """Consecutive decoded samples (channels x samples), with FFmpeg's channel layout, the sample rate, and the start in seconds."""
 
     samples: Samples
     layout: str
@@ -57,6 +58,7 @@ def check_audio(data: bytes, *, field: str) -> InputAudio:
 
 
 def audio_task(data: bytes, *, field: str) -> Task:
+    """Return the sandbox task that checks uploaded audio."""
     return Task("check_audio", field, data, REMEDY, {})
 
 
@@ -92,7 +94,7 @@ def read_audio(
     field = field or (FOOTAGE_FIELD if isinstance(audio, Footage) else FIELD)
     task = Task("read_audio", field, audio.data, REMEDY, {})
     with read_in_sandbox([task], limits=READING) as answers:
-        blocks = list(_take_until(receive_blocks(task, answers, watch=watch), start + seconds + MARGIN))
+        blocks = list(_take_until(receive_blocks(task, answers, watch=watch), start + seconds + MARGIN_SECONDS))
     samples = cut_audio(blocks, sample_rate=sample_rate, start=start, seconds=seconds, task=task)
     is_surround = any(len(block.samples) > STEREO for block in blocks)
     return samples / np.abs(samples).max(initial=1.0) if is_surround else samples  # its channels can add up to more than full scale
@@ -123,7 +125,7 @@ def cut_audio(blocks: list[Block], *, sample_rate: int, start: float, seconds: f
 
 
 def _copy_into(cut: Samples, audio: Samples, *, first: int) -> None:
-    """Copy the part of `sound` that overlaps `cut`; `sound` starts at sample `first` of it, which may be negative or past its end."""
+    """Copy the part of `audio` that overlaps `cut`. `audio` starts at index `first` of `cut`, which may be out of range."""
     begin, end = max(first, 0), min(first + audio.shape[1], cut.shape[1])
     if begin < end:
         cut[:, begin:end] = audio[:, begin - first : end - first]

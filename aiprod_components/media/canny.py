@@ -18,8 +18,8 @@ from torch import Tensor
 
 from aiprod_components.media.frames import HOST_PIXELS, split_frames
 
-BLUR = 1.0  # standard deviation of the Gaussian, in pixels
-RADIUS = 3
+BLUR_SIGMA = 1.0  # standard deviation of the Gaussian, in pixels
+BLUR_RADIUS = 3  # of the Gaussian's kernel, in pixels
 # Gradient magnitudes are rounded to 1/64 level per pixel, so that the two sides of an ideal step tie on every machine.
 FINENESS = 64
 # For each gradient direction (0, 45, 90 and 135 degrees), the offset (down, right) of the neighbour in that direction.
@@ -28,7 +28,11 @@ NEIGHBOURS = np.pad(np.ones((1, 3, 3), bool), ((1, 1), (0, 0), (0, 0)))  # a pix
 
 
 def canny_edges(frames: UInt8[Tensor, "B T H W 3"], *, low: float = 5.0, high: float = 12.0) -> Float[Tensor, "B T H W"]:
-    """Return edge maps (0 or 1). Thresholds are in levels per pixel after the blur: a step of 100 levels has a gradient of 32."""
+    """Return edge maps (0 or 1).
+
+    `low` and `high` are the gradients of weak and strong edges, in brightness levels (of 255) per pixel, after the blur.
+    For scale: a sharp step of 100 levels has a gradient of 32.
+    """
     pieces = split_frames(rearrange(frames.cpu(), "b t h w c -> (b t) h w c"), pixels=HOST_PIXELS)
     edges = torch.cat([_edges(piece, low=low, high=high) for piece in pieces]).to(frames.device)
     return rearrange(edges.float(), "(b t) h w -> b t h w", b=frames.shape[0])
@@ -57,7 +61,7 @@ def _edges(pixels: UInt8[Tensor, "N H W 3"], *, low: float, high: float) -> Bool
 
 
 def _blur(planes: Float[Tensor, "N H W"]) -> Float[Tensor, "N H W"]:
-    bell = [math.exp(-(k**2) / (2 * BLUR**2)) for k in range(-RADIUS, RADIUS + 1)]
+    bell = [math.exp(-(k**2) / (2 * BLUR_SIGMA**2)) for k in range(-BLUR_RADIUS, BLUR_RADIUS + 1)]
     weights = [weight / sum(bell) for weight in bell]
     return _filter(planes, down=weights, right=weights)
 

@@ -1,4 +1,8 @@
-"""Draw control videos for `ic_lora`: tracks and poses as coloured lines, depth as grey levels, and a clip without its fine detail."""
+"""Draw control videos for `ic_lora`: tracks and poses as coloured lines, depth as grey levels, and a clip without its fine detail.
+
+A track is the path of one object through the frames. A "thing" is a flat object in front of a plain background, as in
+the miniature model's videos.
+"""
 
 import colorsys
 import math
@@ -16,16 +20,21 @@ from aiprod_components.values import Track, VideoShape
 
 # Each track gets the next colour; the list repeats.
 TRACK_COLOURS = ((255, 64, 64), (64, 255, 64), (64, 128, 255), (255, 255, 64), (255, 64, 255), (64, 255, 255))
-HEAD, TRAIL = 0.045, 0.012  # radius of a track's end and of its line, in frame heights
+# Radii of the disc at a track's current position and of the line behind it, as fractions of the frame height.
+HEAD, TRAIL = 0.045, 0.012
 REACH = 0.2  # how far a tracked object extends from its centre, in frame heights
 FAINT = 32.0  # a pixel that differs from the background by this many levels belongs fully to an object
 SHRINK = 4  # downscaling factor of the `detail` control
 PATTERNED = 52  # max levels by which a background's pattern differs from its base colour
-CORNERS, ROUND = (3, 4, 5), 0.15  # rotation is detected for shapes with 3 to 5 corners; with all moments below ROUND, a shape is round
-# OpenPose's 18 joints, each as the middle of two of COCO's, and its limbs. LoRAs for poses have learned this order by its colours.
+# The rotation of a shape is measured for these numbers of corners. A shape whose moments (see `draw_pose_of`) are all
+# below `ROUND` counts as round, and has no rotation.
+CORNERS, ROUND = (3, 4, 5), 0.15
+# OpenPose's 18 joints, each as the midpoint of two of COCO's 17 keypoints. The order sets the colours, which pose
+# LoRAs have learned.
 JOINTS = ((0, 0), (5, 6), *((joint, joint) for joint in (6, 8, 10, 5, 7, 9, 12, 14, 16, 11, 13, 15, 2, 1, 4, 3)))
+# Sequences of indices into `JOINTS`; each two neighbours are the ends of a limb.
 CHAINS = ((1, 2), (1, 5), (2, 3, 4), (5, 6, 7), (1, 8, 9, 10), (1, 11, 12, 13), (1, 0, 14, 16), (0, 15, 17))
-LIMB, LIMB_BRIGHTNESS = 0.008, 0.6  # radius in frame heights; brightness relative to the joints
+LIMB, LIMB_BRIGHTNESS = 0.008, 0.6  # a limb's radius as a fraction of the frame height, and its brightness relative to the joints
 
 
 def position_at(track: Track, frame: int) -> tuple[float, float]:

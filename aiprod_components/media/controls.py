@@ -1,10 +1,10 @@
 """List the controls of `ic_lora`: the functions that turn reference frames into a control signal, such as edges.
 
-The control `video` leaves frames unchanged, for references that already are the control signal (such as a video to restore).
-`flow` brightens rendered optical flow. Three more controls are not in `CONTROLS`, because frames alone are not enough for them:
-`tracks` are drawn, `depth` and `pose` need a model.
+The control `video` leaves frames unchanged, for references that already are the control signal (such as a video to
+restore). `flow` brightens rendered optical flow. Three more controls are not in `CONTROLS`, because they cannot be computed
+from frames alone: `tracks` are drawn from coordinates, and `depth` and `pose` need a model.
 
-A function gets a few frames at a time, on the host, and must treat each frame by itself.
+Each function is called on the CPU with a few frames at a time, so it must process each frame independently.
 """
 
 from collections.abc import Callable
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def _lazily(module: str, function: str) -> Callable[[Any], Any]:
-    """Import a function at its first call: it loads torch, which planning must not import."""
+    """Return a wrapper that imports `function` at its first call. Its module loads torch, which planning must not import."""
 
     def see(frames: Any) -> Any:
         return getattr(import_module(f"aiprod_components.media.{module}"), function)(frames)
@@ -31,4 +31,4 @@ CONTROLS: "dict[str, Callable[[UInt8[Tensor, 'B T H W 3']], UInt8[Tensor, 'B T H
     "detail": _lazily("control_images", "without_detail"),
     "video": lambda frames: frames,
 }
-KNOWN = (*CONTROLS, "tracks", "depth", "pose")  # what a LoRA's header can name
+KNOWN = (*CONTROLS, "tracks", "depth", "pose")  # all controls that a LoRA file's header can name

@@ -28,20 +28,22 @@ from aiprod_components.media.masks import Mask, mask_arguments, read_mask, recei
 from aiprod_components.media.sandbox.client import Answers, Limits, Task, read_in_sandbox, unreadable
 from aiprod_components.values import InputImage, VideoShape, exact_rate
 
-REMEDY = "save it again as mp4"
-DAY = 24 * 3600
-PATIENT = Limits(cpu_seconds=DAY, wall_seconds=float(DAY))
+REMEDY = "save it again as mp4"  # the hint in errors about a file that cannot be read
+DAY = 24 * 3600  # seconds
+PATIENT = Limits(cpu_seconds=DAY, wall_seconds=float(DAY))  # the sandbox's time limits; a local file may be hours long
 MAX_SIDE = 65_536  # max width or height accepted from the sandbox
 IMAGE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif", ".heic", ".heif")
-# The first bytes of an image, and of a film. The first box of an mp4 names its brand, as does that of HEIC and AVIF.
+# Patterns of the first bytes of an image, and of a film (mp4 or Matroska). HEIC and AVIF images begin with an `ftyp`
+# box like mp4, and differ in the brand that follows.
 IMAGE_START = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF.{4}WEBP|.{4}ftyp(?:he[iv][cxms]|m[is]f1|avi[fs])", re.DOTALL)
 FILM_START = re.compile(rb".{4}ftyp|\x1aE\xdf\xa3", re.DOTALL)
-BEGINNING = 16  # bytes that are read to recognize a file's type
+SIGNATURE_BYTES = 16  # bytes that are read to recognize a file's type
 UNEVEN = 1.9  # the frame rate is variable if some frames last this many times longer than others
-SAMPLE_RATE = 48_000
+SAMPLE_RATE = 48_000  # audio samples per second
 MAX_TOGETHER = 256  # max files that one sandbox process reads
 
 T = TypeVar("T")
+# A callback that gets each frame's time in seconds and a thumbnail of the frame.
 See = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
 
 
@@ -49,7 +51,7 @@ See = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
 class Film:
     """A file's properties, measured from its frames and not its header: displayed size, duration, and mean frame rate.
 
-    An image lasts 0 seconds. `misstated_seconds` is the length that the header claims, where the file has another.
+    An image lasts 0 seconds. `misstated_seconds` is the duration that the header claims, if that is wrong; else None.
     """
 
     width: int
@@ -57,8 +59,8 @@ class Film:
     seconds: float
     num_frames: int
     rate: float = 0.0
-    has_even_rate: bool = True
-    is_turned: bool = False
+    has_even_rate: bool = True  # False for a variable frame rate
+    is_turned: bool = False  # whether its metadata rotates the frames by 90 degrees, which swaps width and height
     is_hdr: bool = False
     has_sound: bool = False
     misstated_seconds: float | None = None
@@ -78,9 +80,10 @@ def watch_film(path: Path, *, side: int, see: See = lambda at, image: None) -> F
 def watch_films(
     paths: Sequence[Path], *, side: int, look: Callable[[Path, Callable[[See], Film]], T], watch: Callable[[], None]
 ) -> list[T | InvalidMediaError]:
-    """Do what `watch_film` does with many files, in few processes. Returns what `look` makes of each, or why it cannot be read.
+    """Decode many files as `watch_film` does, in few processes. Return for each file the result of `look`, or the error.
 
-    `look` gets a path, and a function that decodes it for a `see`. It runs in several threads, as does `watch` after each file.
+    `look(path, decode)` is called for each file, and `decode(see)` does what `watch_film` does. `watch` is called
+    after each file. Both run in several threads.
     """
 
     def receive(path: Path, task: Task, answers: Answers) -> T:
@@ -143,7 +146,7 @@ def _holds_image(path: Path) -> bool:
 def _beginning_of(path: Path) -> bytes:
     try:
         with path.open("rb") as file:
-            return file.read(BEGINNING)
+            return file.read(SIGNATURE_BYTES)
     except OSError:  # whoever reads it says why
         return b""
 

@@ -8,11 +8,11 @@ import numpy as np
 from jaxtyping import Float
 
 LONGEST = 400_000  # max characters, since the text is stored with its job; enough for 32 x 32 x 32 vectors in float32
-FARTHEST = 10_000  # max displacement in pixels
+MAX_DISPLACEMENT = 10_000  # max displacement in pixels
 
 
 def read_flow(text: str) -> Float[np.ndarray, "T H W 2"]:
-    """Return the flow in float32. Raises ValueError saying what it must be."""
+    """Decode the flow to float32. Raises ValueError, whose message says what the text must be."""
     try:
         file = io.BytesIO(base64.b64decode(text))
         np.lib.format.read_magic(file)
@@ -23,6 +23,6 @@ def read_flow(text: str) -> Float[np.ndarray, "T H W 2"]:
         raise ValueError("must be a file of numpy.save in base64") from error
     if flow.ndim != 4 or flow.shape[3] != 2 or not flow.size or dtype.kind not in "fiu":
         raise ValueError(f"must be numbers in the shape (frames, rows, columns, 2), not {dtype.name} in {flow.shape}")
-    if not (np.abs(flow.astype(np.float64)) <= FARTHEST).all():
-        raise ValueError(f"must have finite numbers of at most {FARTHEST} pixels")
+    if not (np.abs(flow.astype(np.float64)) <= MAX_DISPLACEMENT).all():
+        raise ValueError(f"must have finite numbers of at most {MAX_DISPLACEMENT} pixels")
     return flow.astype(np.float32)

@@ -10,7 +10,7 @@ from torch.nn.functional import interpolate
 
 from aiprod_components.values import VideoShape
 
-FULL_SPEED = 2.0  # frame heights per second that are shown at full brightness, as is everything faster
+FULL_SPEED = 2.0  # the speed, in frame heights per second, from which on flow is drawn at full brightness
 GAIN = 2.5  # max factor by which `brighten` scales colours
 HUES = (0, 4, 2)  # where red, green and blue are on the circle of hues, in sixths of a turn
 
@@ -20,8 +20,8 @@ def draw_flow(
 ) -> UInt8[Tensor, "B T H W 3"]:
     """Draw the flow from each frame to the next: the hue is the direction, the brightness the square root of the speed.
 
-    Right is red, down yellow-green, left cyan, up violet; what stays still is black. The scale does not depend on the clip. `hidden` pixels
-    are white. `height` is that of the frames, if the flow is coarser.
+    Right is red, down yellow-green, left cyan, up violet, and no motion is black. The scale does not depend on the clip.
+    `hidden` (occluded) pixels are white. `height` is the video's height in pixels, if the flow has a lower resolution.
     """
     right, down = flow.float().unbind(dim=2)
     speed = torch.hypot(right, down) * frame_rate / (height or flow.shape[3])
@@ -35,7 +35,10 @@ def draw_flow(
 
 
 def draw_grids(grids: Float[Tensor, "F h w 2"], *, start: int, video: VideoShape) -> UInt8[Tensor, "1 T H W 3"]:
-    """Draw a coarse flow, whose cells share the frame evenly. The last frame moves as the one before."""
+    """Draw a coarse flow at the size of `video`, from frame `start` on. Each vector fills an equal cell of the frame.
+
+    There is one grid less than there are frames, so the last frame repeats the last grid.
+    """
     flow = rearrange(torch.cat([grids, grids[-1:]])[start : start + video.num_frames], "t h w xy -> t xy h w")
     cells = draw_flow(flow[None], frame_rate=video.frame_rate, height=video.height)
     cells = rearrange(cells, "1 t h w c -> t c h w")
@@ -44,7 +47,7 @@ def draw_grids(grids: Float[Tensor, "F h w 2"], *, start: int, video: VideoShape
 
 
 def brighten(images: UInt8[Tensor, "B T H W 3"]) -> UInt8[Tensor, "B T H W 3"]:
-    """Make images of flow up to `GAIN` times brighter, in the same hues: a VAE takes dark colours for black."""
+    """Make images of flow up to `GAIN` times brighter, in the same hues, because a VAE turns dark colours into black."""
     brightest = images.amax(dim=-1, keepdim=True).float()
     gain = (255 / brightest.clamp(min=1)).clamp(max=GAIN)
     return (images * gain).round().to(torch.uint8)

@@ -16,9 +16,10 @@ from aiprod_components.media.readers.video_probe import MAX_DECODED
 from aiprod_components.media.sandbox.client import CHECKING, READING, Answers, Limits, Task, read_in_sandbox, unreadable
 from aiprod_components.values import Footage, FootageShape, VideoShape, exact_rate
 
-FIELD = "reference_video"  # named in errors about footage that was already checked
-REMEDY = "make it smaller or shorter, or save it again as mp4"
-READ_PIXELS = 5e9  # the time limits of `READING` suffice for this many pixels, several times over
+FIELD = "reference_video"  # the request field that errors name when the caller gives none
+REMEDY = "make it smaller or shorter, or save it again as mp4"  # the hint in errors about a file that cannot be read
+# The sandbox gets the time limits of `READING` once for every this many pixels, which is several times what it needs.
+READ_PIXELS = 5e9
 
 
 def check_footage(data: bytes, *, field: str) -> Footage:
@@ -29,6 +30,7 @@ def check_footage(data: bytes, *, field: str) -> Footage:
 
 
 def footage_task(data: bytes, *, field: str) -> Task:
+    """Return the sandbox task that checks an uploaded video."""
     return Task("check_footage", field, data, REMEDY, {})
 
 
@@ -53,7 +55,9 @@ def footage_from_answer(task: Task, answers: Answers) -> Footage:
 
 
 def probe_footage(footage: Footage) -> FootageShape:
-    """Return the footage's shape as its packets have it, not its header. Footage that was not checked yet is checked here."""
+    """Return the footage's size, duration and rate, measured from its packets, not its header. Unchecked footage is
+    checked first.
+    """
     return footage.shape or cast(FootageShape, check_footage(footage.data, field=FIELD).shape)
 
 

@@ -12,28 +12,33 @@ from aiprod_components.values import NTSC, exact_rate
 
 ROUNDING = 0.002  # max seconds by which containers round a timestamp
 JITTER = 1 / 3  # a gap between two frames may be off by this fraction of a frame period
-REGULAR = 0.9  # the fraction of the gaps that must be whole periods
+REGULAR = 0.9  # frames have a regular rate if at least this fraction of their gaps are whole numbers of periods
 DRIFT = 0.005  # relative error allowed for the clock of a phone or a browser
 
 
 def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction | None:
-    """Return the nominal rate of frames at these rising times in seconds, which are multiples of `tick`. None means a single frame.
+    """Return the nominal frame rate, or None for a single frame. Frames without a regular rate get their mean rate.
 
-    `stated` is the header's rate. Frames that follow no rate get their mean.
+    `times` are the rising timestamps in seconds, `tick` is their resolution, and `stated` is the rate in the header.
     """
     gaps = [time - before for before, time in pairwise(_shown(times))]
     if not gaps:
         return None
+    # `span` is the seconds from the first frame to the last, `steps` the frame periods in each gap, and `periods`
+    # their sum.
     span, steps = sum(gaps), _count_periods(gaps)
     periods, rounding = sum(steps), min(tick, ROUNDING) + 1e-9
+    # The frames are even if nothing but the rounding of timestamps moves them off a constant rate.
     is_even = all(abs(gap - step * span / periods) <= rounding for gap, step in zip(gaps, steps, strict=True))
+    # A candidate rate predicts the span. Errors up to `unnoticed` seconds count as equal, and up to `allowed` the
+    # rate fits.
     unnoticed = rounding if is_even else span / periods / 2
     allowed = unnoticed if is_even else max(unnoticed, DRIFT * span)
 
     def miss(rate: float) -> float:
         return max(abs(periods / rate - span), unnoticed)
 
-    nearest = round(2 * periods / span) / 2  # half of 25 or 15 is usual too
+    nearest = round(2 * periods / span) / 2  # rounded to halves, because 12.5 and 7.5 are usual rates too
     usual = [nearest, nearest / 1.001] if nearest in NTSC else [nearest]
     usual.sort(key=lambda rate: abs(rate - stated) > 1e-3)  # the header decides between those that fit equally
     fitting = [rate for rate in (*usual, stated if is_even else 0.0) if rate and miss(rate) <= allowed]

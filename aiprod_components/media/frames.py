@@ -20,7 +20,10 @@ def split_frames(frames: UInt8[Tensor, "T H W C"], *, pixels: int) -> tuple[Tens
 
 
 def widen(pieces: Iterable[Tensor], *, into: Float[Tensor, "T H W C"]) -> None:
-    """Fill a tensor with values from -1 to 1. Each piece of frames travels to its device as bytes."""
+    """Write pieces of frames into the tensor `into`, converted from bytes to floats from -1 to 1.
+
+    Each piece is copied to the device as bytes, and converted there.
+    """
     done = 0
     for piece in pieces:
         unit = _as_fractions(piece.to(into.device))
@@ -30,7 +33,8 @@ def widen(pieces: Iterable[Tensor], *, into: Float[Tensor, "T H W C"]) -> None:
 
 def _as_fractions(pixels: Tensor) -> Tensor:
     wide = pixels.float()
-    # Given a plain number, CUDA multiplies by its reciprocal, which rounds unlike the host.
+    # Divide by a tensor. Given a Python number, CUDA multiplies by its reciprocal, which rounds differently than the
+    # CPU.
     return wide.div_(wide.new_full((), 255))
 
 
@@ -41,7 +45,8 @@ def to_unit(pixels: UInt8[Tensor, "B T H W 3"]) -> Float[Tensor, "B 3 T H W"]:
 
 def to_bytes(unit: Float[Tensor, "B 3 T H W"]) -> UInt8[Tensor, "B T H W 3"]:
     """Convert floats in [0, 1] to bytes, rounded in float32 and clipped."""
-    # In place, and under one name, so that each tensor is freed when the next is made: a device needs memory for one float32 copy.
+    # Work in place and reuse the name, so that each tensor is freed as the next is made. The device holds only one
+    # float32 copy.
     unit = unit.to(torch.float32, copy=True).mul_(255).round_().clamp_(0, 255)
     unit = unit.to(torch.uint8)
     return rearrange(unit, "b c t h w -> b t h w c").contiguous()

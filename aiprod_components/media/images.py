@@ -1,6 +1,6 @@
 """Validate uploaded images, and read them as frames of a given size.
 
-The sandbox decodes the bytes (`picture_decoder`); this process sees only pixels.
+The sandbox decodes the bytes (`readers/image_decoder.py`); this process sees only pixels.
 """
 
 from typing import cast
@@ -13,13 +13,13 @@ from aiprod_components.media.sandbox.client import CHECKING, Answers, Task, read
 from aiprod_components.plan import Input
 from aiprod_components.values import InputImage, Video
 
-FIELD = "image"  # named in errors about an image that was already checked
-REMEDY = "make it smaller, or save it again as PNG or JPEG"
+FIELD = "image"  # the request field that errors name when the caller gives none
+REMEDY = "make it smaller, or save it again as PNG or JPEG"  # the hint in errors about a file that cannot be read
 PIXELS_PER_BYTE = 4  # rough compression ratio of a photo
 
 
 def as_image(given: InputImage | Input[Video]) -> InputImage:
-    """Return a call's input image, which is an upload or another model's result."""
+    """Return a call's input image. It is an upload, or a `Video` that holds an image which an earlier step has generated."""
     image = cast(InputImage | Video, given)
     return image if isinstance(image, InputImage) else InputImage(image.data)
 
@@ -37,6 +37,7 @@ def check_image(data: bytes, *, field: str) -> InputImage:
 
 
 def image_task(data: bytes, *, field: str) -> Task:
+    """Return the sandbox task that checks an uploaded image."""
     return Task("check_image", field, data, REMEDY, {})
 
 

@@ -1,7 +1,8 @@
 """Decide which pixels a mask selects, from its histogram of level and alpha, and warn if the mask is ambiguous.
 
-People draw masks in three ways: white on black, strokes on a transparent layer, and a transparent hole in the image. One choice holds
-for all frames of a video. A level is the brightest channel of a pixel, so that a colour on black counts as white does.
+People draw masks in three ways: white on black, strokes on a transparent layer, and a transparent hole in the image.
+The same interpretation is used for all frames of a video. A pixel's "level" is its brightest channel, so that a colour on
+black selects as white does. A pixel's "weight" says how strongly it is selected, from 0 to 255.
 """
 
 from dataclasses import dataclass
@@ -10,20 +11,24 @@ import numpy as np
 from jaxtyping import Int, UInt8
 
 LEVELS = np.arange(256)
-HALF = 128  # from this weight on a pixel is selected
-DARK, BRIGHT = 32, 224  # levels below and above these are black and white, with the noise of compression
+HALF = 128  # a pixel with at least this weight counts as selected
+DARK, BRIGHT = 32, 224  # levels below DARK count as black and from BRIGHT on as white, which allows for compression noise
 FEW_LEVELS = 8  # a drawing has at most this many levels, unlike a photo
 NOISE = 10  # levels by which compression changes a flat colour
-PLAIN = "to be sure, send white on black, without transparency"
+PLAIN = "to be sure, send white on black, without transparency"  # the advice at the end of a warning
 
-Counts = Int[np.ndarray, "256 256"]  # by alpha and level
+Counts = Int[np.ndarray, "256 256"]  # the number of pixels, by alpha and level
 Histogram = Int[np.ndarray, "256"]
 Weights = UInt8[np.ndarray, "256 256"]  # by alpha and level
 
 
 @dataclass(frozen=True)
 class Meaning:
-    """A mask's interpretation: a weight from 0 to 255 for each alpha and level. `doubt` is a warning, to follow the mask's name."""
+    """A mask's interpretation: a weight from 0 to 255 for each alpha and level.
+
+    `doubt` is a warning without its subject, such as "selects nothing ..."; the caller puts the field's name before it.
+    `is_empty` is true if no pixel is selected.
+    """
 
     weights: Weights
     doubt: str | None = None
@@ -32,6 +37,7 @@ class Meaning:
 
 def find_meaning(counts: Counts) -> Meaning:
     """Choose a mask's interpretation from its histogram."""
+    # The min and max alpha. A mask whose alpha varies is read by its transparency, and any other by its levels.
     lowest, highest = _ends(counts.sum(axis=1))
     if highest - lowest >= DARK:
         meaning = _by_transparency(counts, lowest=lowest, highest=highest)
@@ -48,6 +54,7 @@ def find_meaning(counts: Counts) -> Meaning:
 
 
 def _by_levels(levels: Histogram) -> Meaning:
+    """Interpret an opaque mask: bright pixels are selected."""
     darkest, brightest = _ends(levels)
     if darkest == 0 < brightest < DARK:  # labels, as programs for segmentation save them
         doubt = None if brightest == 1 else f"is almost black, and all of it above 0 is selected; {PLAIN}"
@@ -61,6 +68,7 @@ def _by_levels(levels: Histogram) -> Meaning:
 
 
 def _by_transparency(counts: Counts, *, lowest: int, highest: int) -> Meaning:
+    """Interpret a mask with transparency: decide whether its opaque part or its transparent part is the selection."""
     opacity = np.clip((LEVELS[:, None] - lowest) / (highest - lowest), 0, 1)
     strokes, hole = _table(255 * opacity), _table(255 * (1 - opacity))
     is_small = counts[strokes >= HALF].sum() < counts.sum() / 2

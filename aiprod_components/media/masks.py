@@ -1,6 +1,7 @@
 """Read an image or a video as a mask, which selects pixels in each frame.
 
-The sandbox sends level and alpha as they are stored, without colour management. `mask_meaning` decides what they select.
+The sandbox sends each pixel's level (its brightest channel) and alpha as they are stored, without colour management.
+`mask_meaning.py` decides which pixels are selected.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -17,13 +18,16 @@ from aiprod_components.values import Footage, InputImage, Loss, VideoShape, exac
 
 JUDGING = Limits(cpu_seconds=60, wall_seconds=180.0)  # limits for validating a mask video while its client waits
 
-Layers = UInt16[np.ndarray, "H W"]  # 256 times alpha, plus the level
-Shown = tuple[Layers, int]  # with the number of consecutive frames that show it
+Layers = UInt16[np.ndarray, "H W"]  # a frame with both values packed into one number per pixel: 256 * alpha + level
+Shown = tuple[Layers, int]  # a frame, and the number of consecutive output frames that repeat it
 
 
 @dataclass(frozen=True)
 class Mask:
-    """How much each pixel of each frame is selected, from 0 to 255. Equal frames may be one array. `warnings` name the mask."""
+    """How strongly each pixel of each frame is selected, from 0 to 255, and the warnings for the client.
+
+    Equal frames may share one array.
+    """
 
     frames: list[UInt8[np.ndarray, "H W"]]
     warnings: list[str]

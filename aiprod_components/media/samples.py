@@ -16,7 +16,7 @@ from aiprod_components.values import Footage, InputImage
 SIDE = 512  # max width and height of a sampled frame
 
 T = TypeVar("T")
-Sampled = Iterator[tuple[float, Image.Image]]  # each with its time in seconds
+Sampled = Iterator[tuple[float, Image.Image]]  # images, each with its time in seconds
 
 
 def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: float) -> Sampled:
@@ -25,6 +25,8 @@ def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: f
         yield 0.0, _shrink(Image.fromarray(read_whole_image(upload)))
         return
     shape = probe_footage(upload)
+    # Spread the samples evenly from the first frame to the last: `span` is the seconds between these two, and `gaps`
+    # is one less than the number of samples.
     span = max(min(seconds, shape.seconds - 1 / shape.frame_rate), 0.0)
     gaps = ceil(span * min(per_second, shape.frame_rate))
     rate, scale = gaps / span if gaps else 1.0, min(SIDE / max(shape.height, shape.width), 1.0)
@@ -34,7 +36,7 @@ def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: f
 
 
 def sample_made(data: bytes, media_type: str, *, per_second: float) -> Sampled:
-    """Sample a generated video, still or an animated preview. Never use it for uploads."""
+    """Sample a generated video, image or animated preview. Never use this for uploads: it decodes outside the sandbox."""
     if media_type != "video/mp4":
         yield from ((at, _shrink(image)) for at, image in _spaced(_images(data), per_second))
         return
@@ -43,7 +45,7 @@ def sample_made(data: bytes, media_type: str, *, per_second: float) -> Sampled:
 
 
 def _decode_for(data: bytes, per_second: float) -> Iterator[tuple[float, av.VideoFrame]]:
-    """Yield a video's frames with their times. Of H.264, those are skipped that no sample and no other frame needs."""
+    """Yield a video's frames with their times. For H.264, frames are not decoded if they are neither sampled nor referenced."""
     with av.open(io.BytesIO(data), "r") as container:
         stream = container.streams.video[0]
         packets = list(container.demux(stream))

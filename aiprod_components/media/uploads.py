@@ -14,6 +14,8 @@ from aiprod_components.values import Footage, InputAudio, InputImage
 
 @runtime_checkable
 class MakeTask(Protocol):
+    """A function that builds the sandbox task which checks one upload."""
+
     def __call__(self, data: bytes, *, field: str) -> Task: ...
 
 
@@ -29,18 +31,21 @@ class Media:
 def check_media(
     *, pictures: Mapping[str, bytes], footage: Mapping[str, bytes], sounds: Mapping[str, bytes] = MappingProxyType({})
 ) -> Media:
-    """Check all uploads, equal ones once. Raises InvalidMediaError when one is refused, or all together are too large."""
-    still, moving, heard = _tasks(pictures, image_task), _tasks(footage, footage_task), _tasks(sounds, audio_task)
-    if not still and not moving and not heard:
+    """Check all uploads, given by field name. Uploads with equal bytes are checked only once.
+
+    Raises InvalidMediaError if one is refused, or if the images together are too large.
+    """
+    image_tasks, video_tasks, audio_tasks = _tasks(pictures, image_task), _tasks(footage, footage_task), _tasks(sounds, audio_task)
+    if not image_tasks and not video_tasks and not audio_tasks:
         return Media({}, {}, {})
-    with read_in_sandbox([*still.values(), *moving.values(), *heard.values()], limits=CHECKING) as answers:
-        seen = {data: image_from_answer(task, answers) for data, task in still.items()}
-        watched = {data: footage_from_answer(task, answers) for data, task in moving.items()}
-        listened = {data: audio_from_answer(task, answers) for data, task in heard.items()}
+    with read_in_sandbox([*image_tasks.values(), *video_tasks.values(), *audio_tasks.values()], limits=CHECKING) as answers:
+        checked_images = {data: image_from_answer(task, answers) for data, task in image_tasks.items()}
+        checked_videos = {data: footage_from_answer(task, answers) for data, task in video_tasks.items()}
+        checked_audio = {data: audio_from_answer(task, answers) for data, task in audio_tasks.items()}
     return Media(
-        {field: seen[data] for field, data in pictures.items()},
-        {field: watched[data] for field, data in footage.items()},
-        {field: listened[data] for field, data in sounds.items()},
+        {field: checked_images[data] for field, data in pictures.items()},
+        {field: checked_videos[data] for field, data in footage.items()},
+        {field: checked_audio[data] for field, data in sounds.items()},
     )
 
 

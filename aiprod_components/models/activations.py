@@ -1,7 +1,7 @@
 """Estimate the GPU memory that AIPROD's backbone saves for the backward pass, in bytes per token and per channel of its width.
 
-The figures are counted on the meta device, and a test compares them with the real steps. bfloat16 saves only a third, since the sum of the
-blocks and their norms stay in float32.
+The figures were counted on the meta device, and a test compares them with real training steps. bfloat16 needs only about
+a third less than float32, because the residual stream and the norms stay in float32.
 """
 
 from collections.abc import Mapping
@@ -9,19 +9,20 @@ from typing import NamedTuple
 
 from aiprod_components.models.configs import BackboneConfig
 
-BLOCK_INPUT = 4  # bytes of a block's input, which is all that it saves with gradient checkpointing
+BLOCK_INPUT = 4  # bytes of a block's input (float32), which is all that the block saves with gradient checkpointing
 
 
 class Activations(NamedTuple):
-    """Saved bytes: per attention block, per convolution block, and outside the blocks at the peak, without and with checkpointing."""
+    """The bytes saved for the backward pass, per token and channel."""
 
-    attention: float
-    convolution: float
-    beside: float
-    beside_recomputed: float
+    attention: float  # by one attention block
+    convolution: float  # by one convolution block
+    beside: float  # outside the blocks, at the peak of memory
+    beside_recomputed: float  # the same with gradient checkpointing
 
 
-# For tokens that share a noise level, by precision and by whether the weights are trained: a frozen layer does not save its input.
+# The figures if all tokens share one noise level, keyed by precision and by whether the weights are trained. A frozen
+# layer does not save its input.
 SHARED_LEVELS: Mapping[tuple[str, bool], Activations] = {
     ("float32", True): Activations(136, 84, 32, 13),
     ("float32", False): Activations(110, 69, 28, 24),
@@ -38,7 +39,10 @@ OWN_LEVELS: Mapping[tuple[str, bool], Activations] = {
 
 
 def activation_bytes(config: BackboneConfig, precision: str, *, is_trained: bool, checkpointing: bool, levels: float) -> float:
-    """Return the peak bytes of a whole pass. `levels` is the number of distinct noise levels per token, from 0 to 1."""
+    """Return the peak bytes of a whole pass, per token and channel.
+
+    `levels` is the number of distinct noise levels divided by the number of tokens. It interpolates between the two tables.
+    """
     pairs = zip(SHARED_LEVELS[precision, is_trained], OWN_LEVELS[precision, is_trained], strict=True)
     saved = Activations(*(shared + levels * (own - shared) for shared, own in pairs))
     if checkpointing:

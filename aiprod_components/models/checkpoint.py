@@ -20,7 +20,7 @@ from aiprod_components.models.configs import read_config
 from aiprod_components.models.tensor_file import TensorFile
 
 M = TypeVar("M", bound=nn.Module)
-Layers = Callable[[Any], Iterable[nn.Module]]  # picks some layers of a network
+Layers = Callable[[Any], Iterable[nn.Module]]  # a function that returns some of a network's layers
 
 
 def save_model(model: nn.Module, path: Path, *, dtype: torch.dtype = torch.float32) -> None:
@@ -45,15 +45,15 @@ def read_state_dict(source: Path) -> dict[str, Tensor]:
     except (RuntimeError, EOFError, OSError, struct.error) as error:
         reason = " ".join(str(error).split())[:200] or "it ends early"
         raise CheckpointError(f"{source} is not a whole file of weights ({reason})", hint=repair_hint(source)) from error
-    except (pickle.UnpicklingError, LookupError, ValueError, TypeError):  # the first one's text tells how to run the file's code
+    except (pickle.UnpicklingError, LookupError, ValueError, TypeError):  # not quoted: torch's text advises running the file's code
         weights = None
     if not isinstance(weights, dict) or not all(isinstance(value, Tensor) for value in weights.values()):
         raise CheckpointError(f"{source} holds something other than weights by their names; save the network's state_dict() alone")
     return weights
 
 
-class _WithoutDraws(TorchFunctionMode):
-    """Leaves new weights as they are: those of a file replace them, and random ones take longer, and as much memory again."""
+class _SkipRandomInit(TorchFunctionMode):
+    """Skips the random initialization of new weights. The file's weights replace them, and it would cost time and memory."""
 
     DRAWS: frozenset[Any] = frozenset({Tensor.normal_, Tensor.uniform_, nn.init.normal_, nn.init.uniform_, nn.init.kaiming_uniform_})
 
@@ -72,7 +72,7 @@ def load_model(model_class: type[M], config_class: type, path: Path, *, narrowed
         if not file.is_file():
             raise CheckpointError(f"{file} does not exist; train it with `python -m aiprod.training.miniature` or name another folder")
     config = read_config(config_class, description)
-    with _WithoutDraws():
+    with _SkipRandomInit():
         model = model_class(config)
     tensors = TensorFile(weights)
     for weight in nn.ModuleList(narrowed(model) if narrowed else ()).parameters():

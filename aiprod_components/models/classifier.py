@@ -13,13 +13,16 @@ from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.models.pretrained import load_pretrained
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
-WINDOW, SHARED_TOKENS = 512, 32  # max tokens in a window; tokens by which the windows of a longer text overlap
+# A long text is classified in overlapping windows: the max tokens in a window, and the tokens by which windows
+# overlap.
+WINDOW_TOKENS, SHARED_TOKENS = 512, 32
 
 
 class Classifier:
-    """A text or image classifier. Loading raises CheckpointError or UnsupportedOptionError, which name the `option`.
+    """A text or image classifier.
 
-    `is_exclusive`: exactly one of the labels holds, so their scores add up to 1.
+    Loading raises CheckpointError or UnsupportedOptionError, whose messages name `option`, the setting that chose the
+    folder. `is_exclusive` is true if exactly one label applies to an input, so that the scores add up to 1.
     """
 
     def __init__(self, folder: Path, *, reads_text: bool, option: str, device: torch.device) -> None:
@@ -54,7 +57,7 @@ class Classifier:
         if not isinstance(item, str):
             side = max(item.size)  # most processors would cut off the sides of a wide frame
             return [dict(self._read(images=item.resize((side, side)), return_tensors="pt"))]
-        length = min(self._read.model_max_length, WINDOW)
+        length = min(self._read.model_max_length, WINDOW_TOKENS)
         cut = self._read(item, truncation=True, max_length=length, stride=min(SHARED_TOKENS, length // 4), return_overflowing_tokens=True)
         names = [name for name in self._read.model_input_names if name in cut]
         return [{name: torch.tensor([cut[name][number]]) for name in names} for number in range(len(cut["input_ids"]))]

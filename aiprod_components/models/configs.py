@@ -14,26 +14,27 @@ from pydantic import TypeAdapter, ValidationError
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.models.tensor_file import TensorFile
 
-Stride = tuple[int, int, int]
+Stride = tuple[int, int, int]  # in time, height and width
 
 
 @dataclass(frozen=True)
 class BackboneConfig:
-    """Sizes of a backbone.
+    """The sizes of a backbone.
 
-    A token covers `patch` x `patch` latents. With `passes_latents`, a skip connection leads from the noisy latents to the output.
-    Each block weights its input by `skip`. With `cross_gate`, cross-attention has a learnt gate too, which begins at zero.
-    Tokens enter the first block times `input_scale`. All blocks are pre-norm, so that divides every update by it.
+    A token covers `patch` neighbouring latents of one row. With `passes_latents`, a skip connection leads from the noisy
+    latents to the output. Each block multiplies its input by `skip` before it adds its update. With `cross_gate`,
+    cross-attention has a learnt gate too, which starts at zero. Tokens are multiplied by `input_scale` before the first
+    block; since all blocks are pre-norm, that has the effect of dividing every block's update by it.
     """
 
-    network: ClassVar[str] = "HybridBackbone"
+    network: ClassVar[str] = "HybridBackbone"  # the network's class, as a key of `NETWORKS` in `aiprod_v2/builder.py`
     latent_channels: int
     width: int
     heads: int
     attention_blocks: int
     convolution_blocks: int
-    text_width: int = 256
-    feed_forward: int = 4  # times the width
+    text_width: int = 256  # the width of the prompt embeddings
+    feed_forward: int = 4  # the feed-forward's inner width, as a multiple of `width`
     skip: float = 0.9
     # Shortest and longest wavelength of the rotary embedding, in seconds and in pixels.
     periods: tuple[float, float] = (0.25, 20.0)
@@ -48,7 +49,8 @@ class BackboneConfig:
 class AudioStreamConfig:
     """Sizes of the audio stream: its backbone (no convolution blocks), and the widths of the video backbone and of the bridge to it.
 
-    The audio's noise odds, sigma / (1 - sigma), are `lag` times the video's: audio is decided after the video, so that it fits.
+    The audio's noise odds, sigma / (1 - sigma), are `lag` times the video's. So the audio is denoised later than the video,
+    and can adapt to it.
     """
 
     network: ClassVar[str] = "SoundStream"

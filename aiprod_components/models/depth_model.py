@@ -12,9 +12,11 @@ from torch import Tensor
 from aiprod_components.files.digests import check_as_hashed
 from aiprod_components.models.pretrained import load_pretrained
 
-# Model types that predict distance. The others predict inverse depth, unless their config says that they are metric.
+# Model types that predict distance. The others predict inverse distance ("nearness"), unless their config says that
+# they are metric.
 METRIC = ("depth_pro", "glpn", "prompt_depth_anything", "zoedepth")
-# DPT's first fusion layer has no residual input, so published checkpoints lack these weights.
+# A part of the names of weights that may be missing. DPT's first fusion layer has no residual input, so published
+# checkpoints lack them.
 UNUSED = "fusion_stage.layers.0.residual_layer1."
 
 
@@ -28,7 +30,10 @@ class DepthModel:
 
     @torch.inference_mode()
     def nearness(self, frames: UInt8[Tensor, "1 T H W 3"], *, watch: Callable[[], None]) -> Float[Tensor, "1 T H W"]:
-        """Estimate each frame by itself. `watch` is called at every frame; what it raises stops the work."""
+        """Return each pixel's inverse depth, estimated for each frame separately.
+
+        `watch` is called before every frame, and may raise an error to stop the work.
+        """
         found: list[Tensor] = []
         for frame in frames[0]:
             watch()

@@ -10,7 +10,7 @@ from torch import Tensor
 from aiprod_components.errors import CheckpointError
 from aiprod_components.models.pretrained import load_pretrained
 
-KINDS = ("dinov2", "dinov2_with_registers")
+MODEL_TYPES = ("dinov2", "dinov2_with_registers")  # the accepted values of `model_type` in the model's config
 MEAN, DEVIATION = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)  # ImageNet's normalization, with which DINOv2 was trained
 
 
@@ -21,7 +21,7 @@ class DINOv2:
         from transformers import AutoConfig, AutoModel
 
         config, network = load_pretrained(folder, reader=AutoConfig.from_pretrained, network=AutoModel, what="a DINOv2", option="--dinov2")
-        if config.model_type not in KINDS:
+        if config.model_type not in MODEL_TYPES:
             raise CheckpointError(f"--dinov2 {folder} is a {config.model_type}; name a DINOv2, such as facebook/dinov2-small")
         self._network, self._device = network.to(device, torch.float32), device
 

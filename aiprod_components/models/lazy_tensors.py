@@ -14,7 +14,8 @@ from aiprod_components.models.tensor_file import TensorFile
 class LazyTensor(Tensor):
     """A tensor whose values are computed only when `read` is called. Operations on it are recorded, and return lazy tensors.
 
-    `outline` is a meta tensor of its shape and dtype. `is_stored` is true if it comes straight from the file, not from an operation.
+    `outline` is a meta tensor of the same shape and dtype. `is_stored` is true if the values come straight from the file,
+    and false if they are the result of an operation.
     """
 
     outline: Tensor
@@ -27,6 +28,8 @@ class LazyTensor(Tensor):
         if name == "__setitem__" or (name.endswith("_") and not name.endswith("__")):
             raise RuntimeError(f"{name} would change a lazy tensor in place")
 
+        # Runs the operation with each lazy argument replaced by `take(argument)`: its meta tensor now, and its values
+        # later.
         def call(take: Callable[[LazyTensor], Tensor]) -> Any:
             named = {key: _replaced(value, take) for key, value in (kwargs or {}).items()}
             return func(*_replaced(args, take), **named)

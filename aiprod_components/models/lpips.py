@@ -16,7 +16,7 @@ from aiprod_components.files.unfinished_downloads import check_download
 # The layers of torchvision's `alexnet.features` whose activations are compared, and their numbers of channels.
 COMPARED = (1, 4, 7, 9, 11)
 CHANNELS = (64, 192, 384, 256, 256)
-WAY_OUT = "fetch https://download.pytorch.org/models/alexnet-owt-7be5be79.pth"
+WAY_OUT = "fetch https://download.pytorch.org/models/alexnet-owt-7be5be79.pth"  # the hint in errors about AlexNet's file
 MEAN, DEVIATION = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)  # ImageNet's normalization
 
 
@@ -37,7 +37,7 @@ class LPIPS(nn.Module):
         self.register_buffer("deviation", torch.tensor(DEVIATION)[:, None, None], persistent=False)
 
     def forward(self, one: Float[Tensor, "B 3 H W"], other: Float[Tensor, "B 3 H W"]) -> Float[Tensor, " B"]:
-        """Return the distance of each pair; values are from 0 to 1."""
+        """Return the distance between each pair of images, whose pixels are from 0 to 1."""
         distance = torch.zeros(len(one), device=one.device)
         seen = [(images - self.get_buffer("mean")) / self.get_buffer("deviation") for images in (one, other)]
         for place, layer in enumerate(self.features):

@@ -14,7 +14,7 @@ from aiprod_components.files.digests import check_as_hashed
 from aiprod_components.models.pretrained import load_pretrained
 
 JOINTS = 17  # COCO's keypoints
-SEEN = 0.3  # min score at which a joint counts as found
+MIN_SCORE = 0.3  # min score at which a joint counts as found
 
 
 class PoseModel:
@@ -25,17 +25,20 @@ class PoseModel:
 
     @torch.inference_mode()
     def joints(self, frames: UInt8[Tensor, "1 T H W 3"], *, watch: Callable[[], None]) -> Float[Tensor, "T 17 2"]:
-        """Return x and y of each joint, or nan where it is not found. `watch` is called at every frame; what it raises stops the work."""
+        """Return x and y of each joint in pixels, or nan where it is not found.
+
+        `watch` is called before every frame, and may raise an error to stop the work.
+        """
         found, device = list[Tensor](), self._network.device
-        whole = [[[0, 0, frames.shape[3], frames.shape[2]]]]
-        coco = torch.zeros(1, dtype=torch.long, device=device)  # which expert of ViTPose++ answers
+        boxes = [[[0, 0, frames.shape[3], frames.shape[2]]]]  # the person's bounding box is the whole frame
+        coco = torch.zeros(1, dtype=torch.long, device=device)  # selects the expert for COCO in ViTPose++
         for frame in frames[0]:
             watch()
-            inputs = self._processor(images=[frame.numpy()], boxes=whole, return_tensors="pt").to(device, self._network.dtype)
+            inputs = self._processor(images=[frame.numpy()], boxes=boxes, return_tensors="pt").to(device, self._network.dtype)
             answer = self._network(**inputs, dataset_index=coco)
             answer.heatmaps = answer.heatmaps.float()
-            ((person,),) = self._processor.post_process_pose_estimation(answer, boxes=whole)
-            found.append(person["keypoints"].where(person["scores"][:, None] >= SEEN, torch.nan))
+            ((person,),) = self._processor.post_process_pose_estimation(answer, boxes=boxes)
+            found.append(person["keypoints"].where(person["scores"][:, None] >= MIN_SCORE, torch.nan))
         return torch.stack(found)
 
 

@@ -14,7 +14,8 @@ from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.models.tensor_file import TensorFile
 
 Load = Callable[..., Any]  # a class's `from_pretrained`
-# What `transformers` raises for a damaged folder. Pickles are read for their tensors alone; one with more is refused.
+# The errors that `transformers` raises for a damaged folder. UnpicklingError means that a pickle holds more than
+# tensors, and is refused.
 LOAD_ERRORS = (
     OSError,
     ValueError,
@@ -27,14 +28,17 @@ LOAD_ERRORS = (
     UnpicklingError,
     EOFError,
 )
+# Options for `from_pretrained`: download nothing, and run no code from the folder.
 LOCAL: dict[str, Any] = {"local_files_only": True, "trust_remote_code": False}
-WEIGHTS = ("model.safetensors", "pytorch_model.bin")  # in the order in which the library looks for them, or for their index
+# Weight files, in the order in which `transformers` looks for them or for their index of shards.
+WEIGHTS = ("model.safetensors", "pytorch_model.bin")
 
 
 def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, option: str, unused: str = "") -> tuple[Any, Any]:
-    """Return what `reader` loads, and the model of class `network` in eval mode. Weights whose names contain `unused` may be missing.
+    """Load a folder's tokenizer, processor or config with `reader`, and its model with the class `network`. Return both.
 
-    Raises CheckpointError: the family's `option` must name a folder of `what`.
+    The model is in eval mode. Weights whose names contain `unused` may be missing. Raises CheckpointError, whose
+    message says that the setting `option` must name a folder of `what`, such as "a text encoder".
     """
 
     def refuse(why: str, kind: type[CheckpointError] = CheckpointError) -> CheckpointError:
@@ -57,7 +61,10 @@ def load_pretrained(folder: Path, *, reader: Load, network: Any, what: str, opti
 
 
 def load_unmapped(network: Any, folder: Path, **options: Any) -> tuple[Any, Any]:
-    """Return a network whose weights are not memory-mapped, and the library's report. Raises CheckpointError and `LOAD_ERRORS`."""
+    """Load a model without memory-mapping its weights. Return it, and `transformers`' report of missing and unexpected keys.
+
+    Raises CheckpointError, and any of `LOAD_ERRORS`.
+    """
     import torch
     from transformers import AutoConfig, GenerationConfig
 
@@ -67,7 +74,7 @@ def load_unmapped(network: Any, folder: Path, **options: Any) -> tuple[Any, Any]
         check_download(file)
     with SeenFiles(files).reading():
         if not files or (folder / "adapter_config.json").is_file():
-            return network.from_pretrained(folder, disable_mmap=True, **options)  # which holds each file twice for a moment
+            return network.from_pretrained(folder, disable_mmap=True, **options)  # this holds each file in RAM twice for a moment
         config = AutoConfig.from_pretrained(folder, **LOCAL)
         weights = {key: tensor for file in files for key, tensor in _read_weights(file).items()}
     if hasattr(network, "from_config"):  # an Auto class, which takes no tensors, but knows the class that does

@@ -9,7 +9,7 @@ from aiprod_components.models.configs import PreviewConfig
 
 
 class LatentPreview(nn.Module):
-    """Predicts each patch of pixels from the 2 x 2 latents around it, which is 1.2 dB better than from a single latent.
+    """Predicts each patch of pixels from the 2 x 2 latents around it. That gives 1.2 dB more PSNR than a single latent does.
 
     Each latent frame gives one preview frame.
     """
@@ -20,7 +20,7 @@ class LatentPreview(nn.Module):
         self.corners = nn.Conv2d(config.latent_channels, 3 * config.patch**2, 2)
 
     def forward(self, latents: Float[Tensor, "B C T h w"]) -> Float[Tensor, "B 3 T H W"]:
-        """Return frames of about [0, 1]."""
+        """Return frames whose values are roughly in [0, 1]."""
         patch, half = self.config.patch, self.config.patch // 2
         patches = self.corners(with_border(latents))
         pixels = rearrange(patches, "(b t) (c p q) h w -> b c t (h p) (w q)", b=len(latents), p=patch, q=patch)
@@ -28,5 +28,5 @@ class LatentPreview(nn.Module):
 
 
 def with_border(latents: Float[Tensor, "B C T h w"]) -> Float[Tensor, "N C H W"]:
-    """Repeat the border of each latent frame once, so that every pixel lies between four positions."""
+    """Pad each latent frame by one repeated row and column on each side, so that every pixel lies between four latents."""
     return F.pad(rearrange(latents, "b c t h w -> (b t) c h w"), (1, 1, 1, 1), mode="replicate")

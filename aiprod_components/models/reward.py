@@ -1,4 +1,7 @@
-"""Define the reward model of `miniature`, the small test model: it finds each frame's object and defects, and scores the clip."""
+"""Define the reward model of the demo model `miniature`, whose videos show simple shapes on a plain background.
+
+The network finds each frame's object and how badly it is drawn (its "faults"), and scores the clip from statistics of both.
+"""
 
 from itertools import pairwise
 from typing import NamedTuple
@@ -13,17 +16,17 @@ from aiprod_components.models.configs import RewardConfig
 from aiprod_components.values import VideoShape
 
 CELL = 4  # side in pixels of a cell of `cover`, the map of where the object is
-MIN_CONTRAST = 0.2  # so that the noise of an empty frame is not amplified
-WORST = 6  # the worst sixth of the frames has statistics of its own
+MIN_CONTRAST = 0.2  # frames are normalized by at least this contrast, so that the noise of an empty frame is not amplified
+WORST = 6  # `summarize` also averages the faults over the worst 1/6 of the frames
 STATISTICS = 8  # number of statistics that `summarize` returns
 
 
 class FrameReading(NamedTuple):
-    """The network's outputs for frames. Defects are log-scaled: the outline's, stray colours, then the distance from each shape."""
+    """The network's outputs for N frames."""
 
-    features: Float[Tensor, "N D"]
-    cover: Float[Tensor, "N h w"]
-    faults: Float[Tensor, "N F"]
+    features: Float[Tensor, "N D"]  # the pooled features from which the faults are predicted
+    cover: Float[Tensor, "N h w"]  # a coarse map of where the object is
+    faults: Float[Tensor, "N F"]  # log-scaled: the outline's error, stray colours, then the distance from each known shape
 
 
 class RewardHead(nn.Module):
@@ -40,7 +43,10 @@ class RewardHead(nn.Module):
         self.verdict = nn.Linear(STATISTICS, 1)
 
     def prepare(self, frames: UInt8[Tensor, "N H W 3"]) -> Float[Tensor, "N 4 h w"]:
-        """Resize frames, and return each pixel's difference from the background with its length, relative to the frame's largest."""
+        """Resize frames, and return each pixel's RGB difference from the background colour, with its norm as a fourth channel.
+
+        All four are divided by the frame's largest norm.
+        """
         rows = self.config.rows
         size = rows, max(round(rows * frames.shape[2] / frames.shape[1]), 2 * CELL)
         pixels = F.adaptive_avg_pool2d(rearrange(frames.to(self.verdict.weight.device), "n h w c -> n c h w") / 255, size)
@@ -52,7 +58,8 @@ class RewardHead(nn.Module):
         maps = list[Tensor]()
         for level in self.levels:
             maps.append(x := level(x.contiguous(memory_format=torch.channels_last)))
-        # Neither pooling depends on how much background there is, so crops teach what holds for whole frames.
+        # Neither attention pooling nor max pooling depends on the amount of background, so training on crops carries
+        # over to whole frames.
         attended = einsum(x.flatten(2), self.attention(x).flatten(1).softmax(dim=1), "n c p, n p -> n c")
         features = torch.cat([attended, x.amax(dim=(2, 3))], dim=1)
         return FrameReading(features, self.cover(maps[1])[:, 0], self.faults(features))
@@ -64,9 +71,10 @@ class RewardHead(nn.Module):
         return list(range(video.num_frames))
 
     def score(self, frames: UInt8[Tensor, "T H W 3"], prompt: str) -> float:
-        """Return the expected fraction of attributes that the judge finds right.
+        """Predict the score that the rule-based judge of training would give: the fraction of the prompt's attributes
+        that are right.
 
-        The prompt is not read: a clean clip nearly always shows what was asked for.
+        The prompt is not read, because a cleanly drawn clip nearly always shows what was asked for.
         """
         return self.verdict(summarize(self.read(frames))).sigmoid().item()
 
@@ -93,6 +101,6 @@ def summarize(clip: FrameReading) -> Float[Tensor, " S"]:
 
 
 def _unevenness(values: Tensor, *, gap: int, floor: float) -> Float[Tensor, ""]:
-    """Return the logarithm of the root mean square acceleration between frames `gap` apart; of `least` for a clip that is too short."""
+    """Return the log of the root mean square acceleration between frames `gap` apart, or of `floor` for too short a clip."""
     bends = values[2 * gap :] - 2 * values[gap:-gap] + values[: -2 * gap]
     return (bends.square().sum() / max(bends.numel(), 1) + floor**2).log() / 2

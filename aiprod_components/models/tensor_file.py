@@ -1,8 +1,10 @@
 """Read a safetensors file without memory-mapping it. torch is imported only to read tensors, since planning reads just headers.
 
-`safetensors.safe_open` is not used, even with `backend="pread"`. It maps the file to parse the header, and a process dies of SIGBUS
-when it touches a mapped page that has been cut off. It is also no faster, keeps dropped tensors on the heap, and fills RAM for the holes
+`safetensors.safe_open` is not used, even with `backend="pread"`. It maps the file to parse the header, and if the file is
+then truncated, the process dies of SIGBUS. It is also no faster, keeps freed tensors on the heap, and fills RAM for the holes
 of a sparse file.
+
+Reading also detects the gaps of zeros that an unfinished download leaves in a file of full size.
 """
 
 import errno
@@ -29,8 +31,8 @@ if TYPE_CHECKING:
 
 LONGEST_HEADER = 100_000_000  # max header size in bytes, as in safetensors
 OWN_PAGES = 1 << 20  # tensors from this size in bytes get their own pages, which return to the system when they are freed
-PROBE = 64  # this many zero bytes in a row do not occur in trained weights by chance
-ROW_END = 8  # bytes at the end of a row, enough to hold its last value
+PROBE_BYTES = 64  # bytes that are tested at each end of a tensor to find a gap; so many zeros do not occur in trained weights by chance
+ROW_END_BYTES = 8  # bytes that are tested at the end of a matrix's row, enough to hold its last value
 
 
 class Dtype(NamedTuple):
@@ -67,23 +69,25 @@ class Entry(BaseModel, frozen=True, strict=True):
 
 
 class _Header(BaseModel, extra="allow"):
+    """The JSON header of a safetensors file: optional metadata, and an `Entry` under every other key."""
+
     __pydantic_extra__: dict[str, Entry]  # pyright: ignore[reportIncompatibleVariableOverride]  # pydantic's way to type other keys
 
     about: dict[str, str] | None = Field(default=None, alias="__metadata__")
 
 
 class TensorFile:
-    """A safetensors file with a validated header. Error messages begin with its path, followed by `fault`.
+    """A safetensors file with a validated header. Error messages begin with its path, followed by the text `fault`.
 
-    Opening and reading raise CheckpointError. That is a FileChangingError if the file may still be
-    being copied, or has changed since it was opened.
+    Opening and reading raise CheckpointError. The error is a FileChangingError if the file may still be being copied,
+    or has changed since it was opened.
     """
 
     def __init__(self, path: Path, *, fault: str = "is not a whole safetensors file") -> None:
         self.path = path
         self._error = fault
         self._seen = SeenFiles([path])
-        self._followed: set[str] = set()  # tensors in runs of zeros that have been looked at
+        self._followed: set[str] = set()  # the all-zero tensors that `_check_zeros` has already accepted
         check_download(path)
         with self._reading():
             self.metadata, self.entries, self._first = self._read_header()
@@ -137,7 +141,7 @@ class TensorFile:
                 return os.pread(content.fileno(), len(span), span.start)
 
             def is_zero(name: str) -> bool:
-                return not any(read(name, 0, PROBE) + read(name, -PROBE, sys.maxsize))
+                return not any(read(name, 0, PROBE_BYTES) + read(name, -PROBE_BYTES, sys.maxsize))
 
             if not is_zero(key):
                 return
@@ -201,28 +205,28 @@ class TensorFile:
 
 
 def _is_matrix(entry: Entry) -> bool:
-    return len(entry.shape) > 1 and entry.data_offsets[1] - entry.data_offsets[0] >= 2 * PROBE
+    return len(entry.shape) > 1 and entry.data_offsets[1] - entry.data_offsets[0] >= 2 * PROBE_BYTES
 
 
 def _has_zero_ends(tensor: "torch.Tensor") -> bool:
     import torch
 
     content = tensor.view(-1).view(torch.uint8).numpy()
-    return not (content[:PROBE].any() or content[-PROBE:].any())
+    return not (content[:PROBE_BYTES].any() or content[-PROBE_BYTES:].any())
 
 
 def _breaks_off(entry: Entry, read: Callable[[int, int], bytes]) -> bool:
     """Return whether a tensor ends in zeros that are no padding: they begin inside a row, and the row before has none."""
     size = entry.data_offsets[1] - entry.data_offsets[0]
-    if size < PROBE or any(read(-PROBE, size)):
+    if size < PROBE_BYTES or any(read(-PROBE_BYTES, size)):
         return False
     if len(entry.shape) < 2:
         return True
-    filled = bisect_left(range(size - PROBE), True, key=lambda place: not any(read(place, place + PROBE)))
+    filled = bisect_left(range(size - PROBE_BYTES), True, key=lambda place: not any(read(place, place + PROBE_BYTES)))
     row = size // entry.shape[0]
     row_begin = filled // row * row
-    is_inside_row = 0 < filled - row_begin <= row - ROW_END
-    return is_inside_row and row_begin > 0 and any(read(row_begin - ROW_END, row_begin))
+    is_inside_row = 0 < filled - row_begin <= row - ROW_END_BYTES
+    return is_inside_row and row_begin > 0 and any(read(row_begin - ROW_END_BYTES, row_begin))
 
 
 def read_tensor(file: Path, start: int, shape: Sequence[int], dtype: "torch.dtype") -> "torch.Tensor":

@@ -18,8 +18,9 @@ FRAME_BYTES = 12  # bytes per pixel of the buffer that tiles are blended into
 class Footprint:
     """A VAE's peak number of activation values per pixel of a frame, counted on the meta device at its published widths.
 
-    It is `first` for one latent frame, plus `later` for each further one, up to `at_once` frames. `pairs` is the number of values
-    for each pair of latents, for VAEs whose attention mask can outgrow the rest.
+    The peak is `first` for one latent frame, plus `later` for each further frame, up to the `at_once` frames that the VAE
+    processes together (None: all). `pairs` is the number of values for each pair of latents, for VAEs whose attention mask
+    can be larger than all else.
     """
 
     first: int
@@ -35,14 +36,17 @@ class Footprint:
 
 
 class Cut(NamedTuple):
-    """Into how many tiles one axis is cut, and their size."""
+    """One way to cut an axis: the number of tiles, and their size in latents."""
 
     tiles: int
     size: int
 
 
 def find_cuts(length: int, *, small: int, overlap: int) -> list[Cut]:
-    """Return the cuts of an axis, from a single tile to the first whose tiles are at most `small`, which exceeds `overlap`."""
+    """Return the ways to cut an axis of `length` latents into 1, 2, 3, ... overlapping tiles, until a tile is at most `small`.
+
+    `small` must exceed `overlap`.
+    """
     cuts = [Cut(1, length)]
     while cuts[-1].size > small:
         count = len(cuts) + 1
@@ -55,12 +59,15 @@ def choose_size(
 ) -> Size:
     """Return the fastest tile size that fits the budget, or else the smallest. `need` returns the bytes for a size.
 
-    `cuts` are those of time, height and width; the ranks divide a frame's tiles among them. A video that `is_modest` may exceed
-    its stage's planned budget to stay in one tile, since configs leave enough memory for that.
+    `cuts` lists the possible cuts of time, height and width. A frame's tiles are divided among `ranks` GPUs. `is_modest` marks
+    a video of ordinary size: it may exceed the stage's planned budget to stay in one tile, since configs leave enough memory
+    for that.
     """
+    # For each tile size, the number of tiles that one GPU computes.
     work = {
         (time.size, rows.size, columns.size): time.tiles * math.ceil(rows.tiles * columns.tiles / ranks)
-        for time, rows, columns in product(*map(reversed, cuts))  # of two cuts with one size, that with fewer tiles counts
+        # Reversed, so that the cut with fewer tiles wins if two have the same size.
+        for time, rows, columns in product(*map(reversed, cuts))
     }
     whole = WORKSPACE * need(max(work))
     limit = max(budget.planned, whole) if is_modest and whole <= budget.limit else budget.planned

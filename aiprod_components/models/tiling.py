@@ -1,7 +1,8 @@
 """Decode and encode large or long clips in tiles and chunks, so that memory does not grow with their length.
 
-Chunks are exact: the VAE looks only back in time, so each tile is a stream with its own `History`. Tiles are not: a tile knows nothing
-beyond its border, so neighbours overlap and are blended with linear ramps.
+A chunk is a span of time, and a tile a rectangle of the frame. Chunking is exact, because the VAE looks only back in time,
+and each tile keeps its own `History` between chunks. Tiling is not exact: a tile sees nothing beyond its border, so
+neighbouring tiles overlap and are blended with linear ramps.
 """
 
 import math
@@ -20,10 +21,11 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.models.aiprod_v2.video_vae import History, VideoVAE
 from aiprod_components.models.tile_choice import WORKSPACE, Size
 
-# Limits memory to a million pixels at a time. The default video of 33 x 128 x 128 is smaller, so it is decoded in one piece.
+# The latents that one chunk of a tile should have, which is about a million pixels. The miniature model's default
+# video (33 x 128 x 128) has fewer, so it is decoded in one piece.
 POSITIONS_AT_ONCE = 1024
-SMALL_TILE = 32  # latent positions: 512 pixels
-OVERLAP = 4
+SMALL_TILE = 32  # the side of the smallest tile, in latents; 512 pixels
+OVERLAP = 4  # of neighbouring tiles, in latents
 # Bytes per pixel of a tile and per channel of the VAE's first level, counted on the meta device. Every tile caches this much
 # between two chunks, and the tile that is being computed takes as much again.
 TILE_BYTES = 25
@@ -45,7 +47,7 @@ class Tiling:
 
 
 def fit_tiling(height: int, width: int, *, largest: int = SMALL_TILE) -> Tiling:
-    """Choose few and large pieces: a single tile up to a side of `largest`, and a single piece for small clips."""
+    """Return the tiling for latents of this height and width: tiles of at most `largest`, and chunks of `POSITIONS_AT_ONCE`."""
     tile = min(max(height, width, 2 * OVERLAP), largest)
     return Tiling(tile, OVERLAP, max(POSITIONS_AT_ONCE // (min(height, tile) * min(width, tile)), 1))
 

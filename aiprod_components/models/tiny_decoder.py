@@ -1,8 +1,9 @@
 """Define the tiny decoder: a fast approximation of a VAE's decoder, with three levels of plain convolutions.
 
 It maps normalized latents to frames in [0, 1].
-The network is the decoder of Ollin Boer Bohan's TAEHV. Each block sees a frame and the one before, so a video is decoded one latent frame
-at a time, in memory that does not depend on its length. Inside, frames are the batch: time first, with their channels last in memory.
+The network is the decoder of Ollin Boer Bohan's TAEHV, in its three forms `base`, `wide` and `super`. Each block sees a frame
+and the one before, so a video is decoded one latent frame at a time, in memory that does not depend on its length.
+Internally, all frames form the batch dimension (ordered by time, then by clip), in channels-last memory format.
 """
 
 from collections.abc import Iterator
@@ -21,10 +22,10 @@ from aiprod_components.models.tensor_file import TensorFile
 from aiprod_components.models.tiny_decoder_file import BLOCKS, LEVELS, SAFETENSORS, Form, TinyDecoderConfig, TinyLatents, layer_names
 
 Planes = Float[Tensor, "_frames _channels _height _width"]
-Past = dict[nn.Module, Tensor]  # the last frame that each block has read
+Past = dict[nn.Module, Tensor]  # the last input frame of each block, carried over to the next latent frame
 
-LATENT_LIMIT = 3.0  # the variants `base` and `wide` squash latents to plus or minus this
-GROUP_WIDTH = 64  # channels per group in the grouped convolutions of the variant `wide`
+LATENT_LIMIT = 3.0  # the forms `base` and `wide` squash latents to plus or minus this
+GROUP_WIDTH = 64  # channels per group in the grouped convolutions of the form `wide`
 
 
 def _convolution(given: int, made: int, side: int = 3, *, groups: int = 1, bias: bool = True) -> nn.Conv2d:
@@ -32,7 +33,7 @@ def _convolution(given: int, made: int, side: int = 3, *, groups: int = 1, bias:
 
 
 def _block(form: Form, width: int) -> nn.Sequential:
-    """Build the layers that read a frame beside the one before, and return what is added to it."""
+    """Build one residual block. Its input is a frame concatenated with the previous frame; its output is added to the frame."""
     both, relu = 2 * width, nn.ReLU(inplace=True)
     if form == "super":
         alone = _convolution(both, both, 7, groups=both, bias=False)
@@ -44,7 +45,10 @@ def _block(form: Form, width: int) -> nn.Sequential:
 
 
 class _Level(nn.Module):
-    """Blocks, then `grow` makes more frames and `widen` more pixels. The form `super` widens first."""
+    """One level of the decoder: residual blocks, then upsampling in time (`grow`) and in space (`widen`).
+
+    The form `super` upsamples in space first.
+    """
 
     def __init__(self, form: Form, width: int, next_width: int, *, time_factor: int) -> None:
         super().__init__()
@@ -56,7 +60,10 @@ class _Level(nn.Module):
         self.grow = _convolution(grown, time_factor * grown, 1, bias=False)
 
     def forward(self, x: Planes, past: Past, *, clips: int) -> Planes:
-        """Compute all that depends on earlier frames. `finish` takes the result, or any frames of it."""
+        """Run all of the level that depends on earlier frames. `clips` is the batch size.
+
+        `finish` does the rest, and can be given any subset of the resulting frames.
+        """
         for block in self.blocks:
             before = past[block] if block in past else torch.zeros_like(x[:clips])
             past[block] = x[-clips:]
@@ -72,6 +79,8 @@ class _Level(nn.Module):
 
 
 class TinyDecoder(nn.Module):
+    """The decoder. `forward` decodes whole clips; `features` and `draw` decode one latent frame at a time."""
+
     def __init__(self, config: TinyDecoderConfig) -> None:
         super().__init__()
         self.config = config

@@ -13,11 +13,11 @@ from typing import Literal, NamedTuple
 from aiprod_components.errors import CheckpointError
 from aiprod_components.values import LatentGrid
 
-Form = Literal["base", "wide", "super"]
+Form = Literal["base", "wide", "super"]  # the three variants of TAEHV's network
 
 SAFETENSORS, PICKLE = ENDINGS = (".safetensors", ".pth")
-OWN_FILE = f"tiny_decoder{SAFETENSORS}"  # in the folder of a model that was trained here
-LEVELS, BLOCKS = 3, 3  # each level doubles height and width
+OWN_FILE = f"tiny_decoder{SAFETENSORS}"  # the file's name in the folder of a model that was trained with AIPROD
+LEVELS, BLOCKS = 3, 3  # the number of levels, each of which doubles height and width, and the number of blocks per level
 # The published files for each latent space, by TAEHV's name for it. Many have equal shapes, so only their names tell them apart.
 PUBLISHED: Mapping[str, tuple[str, ...]] = {
     "taew2_1": ("taew2_1",),
@@ -28,11 +28,16 @@ PUBLISHED: Mapping[str, tuple[str, ...]] = {
 }
 # Files for other models, and LightX2V's files, some of which expect latents that are not normalized.
 UNSUPPORTED = ("taehv", "taehv1_5", "taehv1_5_super", "taecvx", "taeos1_3", "lighttaew2_1", "lighttaew2_2", "lighttaehy1_5")
-COPY_SUFFIX = re.compile(r"([ ._-]+(b?fp?\d+|float\d+|comfy(ui)?|copy|v\d+|\(\d+\)))+$")  # what converters and browsers add to a name
+# What converters and browsers add to a file's name, such as "_fp16" or " (1)".
+COPY_SUFFIX = re.compile(r"([ ._-]+(b?fp?\d+|float\d+|comfy(ui)?|copy|v\d+|\(\d+\)))+$")
 
 
 class _LayerIndices(NamedTuple):
-    """The indices of layers in a file's keys. `widen` and `grow` count from a level's first block."""
+    """Where the layers are in a file, whose keys are `decoder.INDEX...`. The fields are named like `TinyDecoder`'s layers.
+
+    `enter` and `leave` are the first and last convolution. `per_level` is the number of indices that a level takes.
+    `widen` (spatial upsampling) and `grow` (temporal upsampling) are offsets from a level's first block.
+    """
 
     enter: int
     first_block: int
@@ -54,7 +59,8 @@ LAYER_INDICES: Mapping[Form, _LayerIndices] = {
 class TinyDecoderConfig:
     """Sizes of a tiny decoder: the latents' `grid`, and the `widths` of the three levels and of the last layer's input.
 
-    A clip's first latent frame stands for one frame. Each has `clip_latents`; None: the video is one clip.
+    Some VAEs encode a video as separate clips of `clip_latents` latent frames each (None: the video is one clip). A clip's
+    first latent frame stands for a single frame.
     """
 
     form: Form

@@ -56,14 +56,14 @@ PIPELINE_BY_FIELD: dict[str, str] = {
     "flow": "ic_lora",
     "keyframes": "keyframe_interpolation",
 }
-# The pipelines that need more than a prompt, and what they need.
+# The pipelines that need media besides a prompt, with the words by which error messages name that media.
 WITH_MEDIA = {
     "keyframe_interpolation": "pictures",
     "audio_to_video": "a sound",
     **dict.fromkeys(("ic_lora", "retake", "optical_flow"), "a video"),
 }
 SCHEDULE = {"num_inference_steps", "scheduler", "flow_shift"}  # the fields that `sigmas` replaces
-# Each default is dropped when a LoRA or the request sets one of the fields listed for it.
+# A default for one of these keys is dropped if a LoRA or the request sets any of the fields listed for that key.
 YIELDS_TO: dict[str, set[str]] = {"sigmas": SCHEDULE, "guidance_scale_2": {"guidance_scale"}}
 
 
@@ -84,8 +84,10 @@ def fields_of(pipeline: str, family: Family | None = None) -> dict[str, FieldInf
 
 
 def defaults_of(family: Family, pipeline: str | None = None, given: Mapping[str, Any] | None = None) -> dict[str, Any]:
-    """Return the defaults of a pipeline's fields (None: the default pipeline): the family's, and those that follow from
-    `given` fields.
+    """Return the default values of a pipeline's fields. `pipeline` None means the family's default pipeline.
+
+    These are the family's defaults, overridden by those that follow from the fields that the client has `given`, such
+    as a LoRA's settings.
     """
     pipeline = pipeline or default_pipeline(family)
     request, known, guidance = PIPELINES[pipeline], fields_of(pipeline, family), family.sampling.guidance

@@ -1,6 +1,7 @@
 """Define the pipeline `audio_to_video`, which generates a video for given audio.
 
-The audio's latents are pinned in both stages, and the result carries the original audio unchanged.
+In both stages, the audio's latents are held fixed ("pinned") while the video is denoised. The result carries the original
+audio unchanged.
 """
 
 import math
@@ -37,7 +38,7 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
 
     @classmethod
     def derived_defaults(cls, given: Mapping[str, Any], family: Family) -> dict[str, Any]:
-        """Default to the shortest video that covers the audio, within the family's limits. Silence fills the rest.
+        """Default to the shortest video that lasts as long as the audio, within the family's limits. Silence fills any remainder.
 
         The video has at least two latent frames; `check` refuses audio that is too short for them.
         """
@@ -61,6 +62,8 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         return {"sound": self.sound.sound}
 
     def given_frames(self, family: Family) -> tuple[int, float]:
+        # The video may last until one frame after the audio's end, or until the next length that the latent grid
+        # allows.
         seconds = probe_audio(self.sound.sound)
         return 1, max(int(seconds * self.frame_rate + 1e-6) + 1, _covering(seconds, self.frame_rate, family.grid))
 

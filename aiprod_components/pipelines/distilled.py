@@ -16,6 +16,7 @@ class Distilled(Upscaled, frozen=True):
     pipeline: Literal["distilled"] = "distilled"
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
+        """Add the calls of both stages to the plan. The request's image, if any, conditions both."""
         condition = first_frame(self)
         stage1 = distilled_stage1(self, family, condition=condition)
         ChunkRecorder(self, steps, family).two_stages(stage1, upscale=self.upscale, condition_refiner=condition)

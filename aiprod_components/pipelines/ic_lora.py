@@ -33,7 +33,7 @@ from aiprod_components.values import Footage, FootageShape, InputAudio, VideoSha
 if TYPE_CHECKING:
     from aiprod_components.tensors import Latents
 
-HAVE_EDGES = ("flow", "depth")  # controls whose images show the outlines of objects
+HAVE_EDGES = ("flow", "depth")  # controls whose images show the outlines of objects, so that a LoRA for edges can follow them
 SMALLEST_FLOW = 128  # min side in pixels at which optical flow is estimated
 
 
@@ -78,10 +78,12 @@ class ICLora(Upscaled, frozen=True):
         return {"keep_sound": True, **control, **shape}
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
+        """Turn `keep_sound` off unless there is a reference video with audio."""
         shape = self.reference_video and probe_footage(self.reference_video.footage)
         return self if shape and (shape.sound_tracks or shape.sound_seconds) else self.model_copy(update={"keep_sound": False})
 
     def sides(self, family: Family) -> range:
+        """Return the possible heights and widths. The control signal, which the LoRA may downscale, must fit the latent grid too."""
         possible, control = super().sides(family), self._find_lora(family)
         if control is None:
             return possible

@@ -36,14 +36,17 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
     )
 
     def framed_media(self) -> MediaByField:
+        """Return the images that are cropped to the video's frame: the first frame, then the keyframes in order."""
         in_order = sorted(enumerate(self.keyframes), key=lambda each: each[1].frame)
         keyframes = {f"keyframes.{index}": keyframe.picture for index, keyframe in in_order}
         return {**super().framed_media(), **keyframes}
 
     def given_frames(self, family: Family) -> tuple[int, float]:
+        """Return the min and max number of frames: the video must reach its last keyframe."""
         return max(keyframe.frame for keyframe in self.keyframes) + 1, math.inf
 
     def check(self, family: Family) -> None:
+        """Raise InvalidRequestError for a keyframe beyond the video's end, or for two images for one frame."""
         super().check(family)
         numbers = [keyframe.frame for keyframe in self.keyframes] + ([0] if self.image is not None else [])
         for number in numbers:
@@ -61,10 +64,9 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
         ChunkRecorder(self, steps, family).two_stages(stage1, upscale=self.upscale, condition_refiner=condition)
 
     def _condition(self, steps: PlanBuilder, target: StageChunk, *, antialias: bool) -> Conditioning:
-        """Pin the image for the first frame, and add the others as guides.
+        """Pin the image for the first frame (hold its latents fixed), and add the others as guides (extra conditioning tokens).
 
-        A video's first latent frame stands for a single frame, which an image can replace. Later ones stand for several
-        frames each.
+        Only the video's first latent frame stands for a single frame, so only that one can be replaced by an image.
         """
         chunk, video, given = target.chunk, target.video, Conditioning()
         encoded: dict[InputImage, Ref[Latents]] = {}

@@ -37,6 +37,7 @@ from aiprod_components.values import Footage, InputAudio, Loss
 
 SMALLEST_STEP = 1e-5  # min difference between two sigmas: diffusers' samplers divide by it in float32
 MAX_REFERENCES = {"reference_images": 9, "reference_videos": 3, "reference_sounds": 3}  # upper limits for all models
+# The fields that have no effect without guidance.
 NEED_GUIDANCE = ("negative_prompt", "guidance_interval", "guidance_reuse_after")
 
 
@@ -165,20 +166,20 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
     def warnings_for(self, family: Family) -> list[str]:
         """Decode the mask, too. Raises InvalidMediaError if it is damaged."""
         trained = family.published_settings(self.height * self.width).get("sigmas")
-        said = [
+        warnings = [
             *super().warnings_for(family),
             *warn_of_untrained_levels(self.sigmas, trained=trained, family=family),
             *self._schedule_warnings(family),
             *family.warn_of_images(self._images),
         ]
         for index, footage in enumerate(self.reference_videos):
-            said += audio_warnings(footage, field=f"reference_videos.{index}")
+            warnings += audio_warnings(footage, field=f"reference_videos.{index}")
         if self.reference_video is None:
-            return said
+            return warnings
         for field, mask in (("mask", self.mask), ("mask_video", self.mask_video)):
-            said += [] if mask is None else judge_mask(mask, self.video, field=field)
+            warnings += [] if mask is None else judge_mask(mask, self.video, field=field)
         footage = self.reference_video.footage
-        return said + self._mask_rate_warnings(footage) + (audio_warnings(footage) if self.has_audio_track else [])
+        return warnings + self._mask_rate_warnings(footage) + (audio_warnings(footage) if self.has_audio_track else [])
 
     def effect_of_rate(self, trained: float) -> str:
         """The model does not know the frame rate, so another rate only plays its frames faster or slower."""

@@ -22,7 +22,7 @@ from aiprod_components.values import Footage, InputAudio, VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components import tensors
 
-PIXELS_AT_ONCE = 2**25  # max pixels in the frames of one step, which limits its result to 128 MB
+PIXELS_AT_ONCE = 2**25  # max total pixels in the frames of one plan step, which limits the step's result to 128 MB
 
 
 class OpticalFlow(AsMp4, frozen=True):
@@ -44,7 +44,7 @@ class OpticalFlow(AsMp4, frozen=True):
 
     @classmethod
     def absent_fields(cls, family: Family) -> Mapping[str, str]:
-        return {}  # a model that follows no video can still show its motion
+        return {}  # no field is refused: even a model that takes no reference video can estimate its flow
 
     @classmethod
     def family_error(cls, family: Family) -> InvalidRequestError | None:
@@ -102,6 +102,9 @@ def estimate_flow(
 
 
 def _parts_of(video: VideoShape) -> list[tuple[int, int]]:
-    """Each part begins with the last frame of the one before, since motion leads from frame to frame."""
+    """Split a video into parts of at most about `PIXELS_AT_ONCE`, as (first frame, frame after the last).
+
+    Each part begins with the last frame of the previous one, since flow is computed between neighbouring frames.
+    """
     pairs = max(PIXELS_AT_ONCE // (video.height * video.width), 1)
     return [(first, min(first + pairs + 1, video.num_frames)) for first in range(0, video.num_frames - 1, pairs)]

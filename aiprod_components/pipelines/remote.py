@@ -36,6 +36,7 @@ class Remote(AsMp4, FromImage, Prompted, frozen=True):
         return {"negative_prompt": None, "num_inference_steps": None, "guidance_scale": None}
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
+        """Tell an empty negative prompt (stored as `BLANK`) from an omitted one (stored as "", for the server's default)."""
         is_emptied = "negative_prompt" in given and self.negative_prompt == ""
         return self.model_copy(update={"negative_prompt": BLANK if is_emptied else self.negative_prompt or ""})
 
@@ -44,7 +45,10 @@ class Remote(AsMp4, FromImage, Prompted, frozen=True):
         return self.negative_prompt
 
     def check_shape(self, family: Family) -> None:
-        """Check the nearest supported shape, since a stored job may have been accepted under a smaller `size_multiple`."""
+        """Check the nearest supported shape instead of the request's own.
+
+        A stored job may have been accepted when the model's `size_multiple` was smaller.
+        """
         super(Remote, self.fitted(family)).check_shape(family)
 
     def check(self, family: Family) -> None:

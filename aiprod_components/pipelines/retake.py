@@ -1,6 +1,7 @@
 """Define the pipeline `retake`, which regenerates a time span of an uploaded video.
 
-Outside the span, the latents are pinned to the source's, and its frames and audio are copied into the result.
+Outside the span, the latents are held fixed ("pinned") at the source's, and the source's frames and audio are copied into
+the result.
 """
 
 import math
@@ -42,7 +43,7 @@ class Retake(GuidedVideo, frozen=True):
 
     @property
     def source_frames(self) -> int:
-        """The number of frames that come from the source video. Later ones belong to an extension."""
+        """The number of frames that come from the source video. Any later frames are added by an extension of the video."""
         return self.extends[0] if self.extends else self.num_frames
 
     @property
@@ -52,6 +53,7 @@ class Retake(GuidedVideo, frozen=True):
         return math.floor(begin + 1e-6), min(math.ceil(end - 1e-6), self.source_frames)
 
     def framed_media(self) -> MediaByField:
+        """Return the uploads that are cropped to the video's frame, with the source video first."""
         return {"reference_video": self.reference_video.footage, **super().framed_media()}
 
     def size_for_media(self, family: Family) -> Size | None:
@@ -59,9 +61,11 @@ class Retake(GuidedVideo, frozen=True):
         return None
 
     def timed_media(self) -> dict[str, Footage | InputAudio]:
+        """Return the uploads that are read only as far as the video lasts."""
         return {"reference_video": self.reference_video.footage}
 
     def given_frames(self, family: Family) -> tuple[int, float]:
+        """Return the min and max number of frames: the video can be no longer than its source."""
         return 1, longest_for(self.reference_video.footage, frame_rate=self.frame_rate, grid=family.grid)
 
     def check(self, family: Family) -> None:

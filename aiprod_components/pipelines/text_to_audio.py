@@ -37,10 +37,11 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
 
     @property
     def video(self) -> VideoShape:
+        """A video shape without pixels, which only carries the audio's length."""
         return VideoShape(self.num_frames, 0, 0, self.frame_rate)
 
     def lengths(self, family: Family) -> range:
-        """Return the frame counts that last at least one audio latent, and at most one chunk."""
+        """Return the valid frame counts: from the duration of one audio latent to that of one chunk of a long video."""
         longest = min(family.limits.max_seconds, family.chaining.seconds)
         maximum = min(family.limits.max_frames, int(longest * self.frame_rate + 1e-6))
         return range(math.ceil(self.frame_rate / family.grid.audio_rate), maximum + 1)
@@ -58,7 +59,8 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
         (prompt,) = self.encode_texts(steps, self.texts(steps, family))
-        # The noise levels of audio-video drafts fit any length, so audio alone uses them too.
+        # Use the noise schedule of stage 1 drafts, which fits any length. The request's guidance applies to the
+        # audio, so no separate audio guidance is needed.
         sampling = replace(self.sampling_of(family, is_draft=True)(self.video, self.seed), audio_guidance=Guidance())
         draft = steps.add("draft", DenoiseAudio(prompt, self.video, sampling, self.loras_of("denoiser", family)))
         steps.add("sound", DecodeAudioFile(draft, self.video, self.output_format))

@@ -17,5 +17,6 @@ class TI2VidOneStage(GuidedVideo, frozen=True):
     pipeline: Literal["ti2vid_one_stage"] = "ti2vid_one_stage"
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
+        """Add the calls of stage 1 at full size, and the decoding, to the plan."""
         stage1 = Stage1(self.sampling_of(family, is_draft=False), self.loras_of("denoiser", family), first_frame(self))
         ChunkRecorder(self, steps, family).one_stage(stage1)

@@ -18,6 +18,7 @@ class TI2VidTwoStages(Upscaled, GuidedVideo, frozen=True):
     pipeline: Literal["ti2vid_two_stages"] = "ti2vid_two_stages"
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
+        """Add the calls of both stages to the plan. The request's image, if any, conditions both."""
         condition = first_frame(self)
         stage1 = Stage1(self.sampling_of(family, is_draft=True), self.loras_of("denoiser", family), condition)
         ChunkRecorder(self, steps, family).two_stages(stage1, upscale=self.upscale, condition_refiner=condition)

@@ -30,7 +30,7 @@ def stages_of(family: Family) -> tuple[str, ...]:
 
 
 def stages_on_ranks(family: Family, stages: Iterable[str]) -> list[str]:
-    """Return the stages of a shared process that run on all of its ranks. The others run on rank 0."""
+    """Return those of a process's `stages` that can divide their work among its ranks (GPUs). The others run on rank 0 only."""
     return [stage for stage in stages if family.sharing_error(stage) is None]
 
 
@@ -46,11 +46,10 @@ class IdleStage:
 
 
 def make_stage(name: str, family: Family, *, device: "torch.device", ranks: "Ranks | None" = None) -> Any:
-    """Load a stage of a family into this process, or with `ranks` into several that share its work.
+    """Load the stage `name` of a family into this process, or with `ranks` into several processes that share its work.
 
-    A stage that the family can do without is an `IdleStage` where its weights are missing.
-
-    Raises CheckpointError when weights cannot be loaded, ConfigError when the work cannot be shared.
+    If the weights of an optional stage are missing, the result is an `IdleStage`. Raises CheckpointError if weights
+    cannot be loaded, and ConfigError if the stage cannot run on several ranks.
     """
     if missing := family.missing_weights.get(name):
         return IdleStage(missing)

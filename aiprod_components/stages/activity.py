@@ -17,7 +17,10 @@ STORE_TIMEOUT = timedelta(seconds=30)
 
 
 class Activity(NamedTuple):
-    """A thread's CPU time, and a counter that grows while its device receives work (None if the device has no such counter)."""
+    """A reading of one thread's activity. The thread makes progress if a later reading is higher.
+
+    `operations` counts the allocations on its GPU (None if the device has no such counter).
+    """
 
     cpu_seconds: float = 0.0
     operations: int | None = None
@@ -25,7 +28,10 @@ class Activity(NamedTuple):
 
 
 def watch_this_thread(count_operations: Callable[[], int | None]) -> Callable[[], Activity]:
-    """Return a function by which other threads read this one's activity. On macOS the CPU time is the process's."""
+    """Return a function that other threads can call to read the calling thread's activity.
+
+    On macOS the CPU time is that of the whole process.
+    """
     clock: Callable[[], float] = time.process_time
     if hasattr(time, "pthread_getcpuclockid"):
         clock = partial(time.clock_gettime, time.pthread_getcpuclockid(threading.get_ident()))
@@ -40,7 +46,10 @@ def count_allocations(memory: Any, device: torch.device) -> int | None:
 
 
 class ActivityBoard:
-    """Exchanges the ranks' activity through their TCPStore. It has its own connection, because the group's blocks on slow ranks."""
+    """Exchanges the ranks' activity through their TCPStore.
+
+    It opens its own connection, because the rank group's connection blocks while it waits for a slow rank.
+    """
 
     def __init__(self, host: str, port: int) -> None:
         self._store = dist.TCPStore(host, port, timeout=STORE_TIMEOUT)  # pyright: ignore[reportPrivateImportUsage]

@@ -29,7 +29,7 @@ class BaseAudioDecoder:
 
     @torch.inference_mode()
     def compute(self, call: DecodeAudio | DecodeAudioFile, progress: Progress) -> Waveform | Unfinished[Video]:
-        """Decode the audio. For an audio-only request, the result is unfinished: it must still be encoded as a file."""
+        """Decode the audio. An audio-only request gets an `Unfinished` result, which a CPU thread then encodes as a file."""
         audio = self._decode(_audio_of(call))
         progress.advance(1, 1)
         if not isinstance(call, DecodeAudioFile):
@@ -42,13 +42,14 @@ class BaseAudioDecoder:
 
 
 def _audio_of(call: DecodeAudio | DecodeAudioFile) -> Float[Tensor, "1 A L F"]:
-    """Return the latents to decode. Consecutive clips are concatenated without their overlaps.
+    """Return the latents to decode. The chunks of a long video are concatenated, without the latents that each repeats.
 
-    Decoded separately, each clip would begin and end as if in silence, which is heard as clicks.
+    If the chunks were decoded separately, each would begin and end as if in silence, which is heard as clicks.
     """
     if isinstance(call, DecodeAudioFile):
         return cast(AudioLatents, call.audio).audio
     clips = [cast(Tensor, cast(Latents, clip).audio) for clip in call.clips]
+    # `call.heard` has, for each chunk, the number of latents that the previous chunk has already covered.
     return torch.cat([clip[:, :, repeated:] for clip, repeated in zip(clips, call.heard, strict=True)], dim=2)
 
 

@@ -34,11 +34,11 @@ class BaseAudioEncoder:
         self._rate = int(self._vae.config.sample_rate)
 
     def prepared_bytes(self, call: EncodeAudio | ReadAudio) -> int:
-        """Estimate the RAM for the samples and for the file, which the sandbox copies."""
+        """Estimate the RAM that a prepared call needs: for its samples, and for the uploaded file, which the sandbox copies."""
         return int(call.video.seconds * AUDIO_BYTES) + len(call.sound.data)
 
     def prepare(self, call: EncodeAudio | ReadAudio, progress: Progress) -> PreparedAudio:
-        """Read the audio, and pad it with silence if it is too short. A cancelled call ends at the next block."""
+        """Decode the upload on the CPU, and pad it with silence if it is too short. Cancellation is checked after each block."""
         read = partial(read_audio, call.sound, watch=lambda: progress.advance(0, 1))
         if isinstance(call, ReadAudio):
             samples = read(sample_rate=PLAYED_RATE, start=0.0, seconds=call.video.seconds)
@@ -48,6 +48,7 @@ class BaseAudioEncoder:
 
     @torch.inference_mode()
     def run(self, call: EncodeAudio | ReadAudio | PreparedAudio, progress: Progress) -> AudioLatents | Waveform:
+        """Return the latents for `EncodeAudio`, or the samples themselves for `ReadAudio`."""
         audio = call if isinstance(call, PreparedAudio) else self.prepare(call, progress)
         if isinstance(audio.call, ReadAudio):
             made = Waveform(audio.samples[None], PLAYED_RATE)

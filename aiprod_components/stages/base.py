@@ -16,8 +16,8 @@ from aiprod_components.calls import Pause
 from aiprod_components.plan import Call
 from aiprod_components.tensors import TensorTree
 
-C = TypeVar("C", bound=Call[Any], contravariant=True)
-R = TypeVar("R", covariant=True)
+C = TypeVar("C", bound=Call[Any], contravariant=True)  # the type of a stage's calls
+R = TypeVar("R", covariant=True)  # the type of its results
 
 
 @runtime_checkable
@@ -60,20 +60,20 @@ class SizedStage(Protocol):
     """A stage whose memory grows with its calls, so that GPU memory must be freed before a call runs."""
 
     def working_bytes(self, call: Any) -> float | None:
-        """Estimate the peak bytes that a call takes on the device beside the weights, workspaces included, or return None.
+        """Estimate the peak bytes that a call takes on the device in addition to the weights, or return None if unknown.
 
-        This is called before each step, so it must be quick.
+        That includes the workspaces of kernels. This is called before each step, so it must be quick.
         """
         ...
 
 
 @dataclass(frozen=True)
 class Unfinished(Generic[R]):
-    """An answer that the host must finish, such as frames that are not encoded yet.
+    """A result that still needs work on the CPU, such as frames that are not encoded yet.
 
-    pieces  tensors in RAM that do not change later; taking the next may compute on the device
-    finish  makes the answer of these pieces, in any thread, and does not touch the device
-    nbytes  about how much RAM the pieces take together
+    - `pieces`: tensors in RAM that do not change later. Taking the next one may compute on the device.
+    - `finish`: makes the result from the pieces. It may run in any thread, and does not touch the device.
+    - `nbytes`: the approximate RAM of all pieces together.
     """
 
     pieces: Iterable[Tensor]
@@ -81,7 +81,9 @@ class Unfinished(Generic[R]):
     nbytes: int
 
     def close(self) -> None:
-        """End the device's work. The garbage collector might do so during another call."""
+        """Stop the generator of pieces now. Left to the garbage collector, its cleanup might run on the device during
+        another call.
+        """
         if isinstance(self.pieces, Generator):
             self.pieces.close()
 

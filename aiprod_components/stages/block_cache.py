@@ -1,8 +1,11 @@
 """Skip a transformer's blocks by reusing the residual that they added in an earlier forward pass.
 
-Either the plan names the steps that skip all blocks (`calls/skips.py`), or the block cache decides: it computes the first block, and
-skips the others if its residual is close to that of the last full pass. The residuals are stored in the request's state, for each
-guidance pass. diffusers' own caches store them in the transformer, where interleaved requests would read each other's.
+There are two ways to decide. With MagCache, the plan names the sampler steps that skip all blocks (`calls/skips.py`). With
+the option `cache`, each pass computes the first block, and skips the others if that block's residual is close to the one in
+the last full pass.
+
+A "row" is one guidance pass of one request in a batch. The residuals are stored in the request's state, for each row.
+diffusers' own caches store them in the transformer, where interleaved requests would read each other's.
 """
 
 from collections.abc import Sequence
@@ -12,14 +15,14 @@ from typing import Protocol
 import torch
 from torch import Tensor
 
-Streams = tuple[Tensor, ...]  # the tokens of video, audio or both, as blocks see them
+Streams = tuple[Tensor, ...]  # the hidden states between blocks: one tensor for the video's tokens, the audio's, or each
 
 
 @dataclass(frozen=True)
 class Computed:
-    """The residuals of a row's last full pass: the first block's (`changed`) and the others' (`added`).
+    """The residuals of a row's last full pass: that of the first block (`changed`), and that of all other blocks (`added`).
 
-    For planned skips, `added` covers all blocks.
+    With MagCache, `added` covers all blocks.
     """
 
     changed: Streams
@@ -35,12 +38,16 @@ class TokenShards(Protocol):
 
 
 class BlockRunner:
-    """Runs one forward pass of a batch. Call `choose_rows`, compute the remaining blocks for these rows, and call `finish`.
+    """Decides which rows of one forward pass skip their blocks, and fills in the results of those rows.
 
-    computed   each row's last full pass; after `finish` that is this one, unless the row has skipped. The rows divide the batch evenly
-    threshold  the option `cache`. With 0 the plan has decided, and each row with `computed` skips
-    remembers  whether a later step needs this pass
-    shares     set if the blocks see only this rank's tokens. A request stores all tokens, so that it can resume on other ranks
+    Call `choose_rows`, compute the remaining blocks for the rows that it returns, and call `finish`.
+
+    - `computed`: the residuals of each row's last full pass, or None. `finish` updates them for the rows that did not skip.
+      All rows have an equal part of the batch.
+    - `threshold`: the option `cache`. 0 means that the plan has decided: each row that has residuals skips.
+    - `remembers`: whether a later step needs this pass's residuals.
+    - `shares`: set if the blocks see only this rank's tokens. The residuals are stored for all tokens, so that a request
+      can resume on other ranks.
     """
 
     def __init__(
@@ -48,14 +55,14 @@ class BlockRunner:
     ) -> None:
         self.computed = list(computed)
         self.threshold = threshold
-        self.is_skipped = not threshold and all(computed)
-        self.is_plain = not (threshold or remembers or any(computed))
+        self.is_skipped = not threshold and all(computed)  # all rows skip, so no block needs to run
+        self.is_plain = not (threshold or remembers or any(computed))  # nothing is skipped or stored
         self._shares = shares
 
     def choose_rows(self, entered: Streams, start: Streams, *, together: bool = True) -> list[int]:
-        """Return the rows that cannot skip. If they go `together`, that is all or none.
+        """Return the rows that cannot skip. With `together`, all rows are computed if any must be.
 
-        `start` is what the first block has made of the tokens that `entered` it. Without a threshold no block has run, so both are equal.
+        `entered` is the first block's input and `start` its output. Without a threshold no block has run yet, so both are equal.
         """
         count = len(self.computed)
         self._start = start

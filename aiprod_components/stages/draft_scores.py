@@ -25,6 +25,7 @@ def choose_draft(stage: SteppedStage[Refine, S, Latents | AudioLatents], call: C
     drafts = cast(tuple[Latents, ...], call.drafts)
     judged, new = ([draft for draft in drafts if (draft.score is None) == is_new] for is_new in (False, True))
     passes, total = count(1), len(new) * len(JUDGING_LEVELS)
+    # Average the error over several noise levels.
     for draft in new:
         errors = list[Tensor]()
         for level in JUDGING_LEVELS:

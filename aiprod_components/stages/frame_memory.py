@@ -12,8 +12,8 @@ from jaxtyping import UInt8
 from numpy.typing import NDArray
 from torch import Tensor
 
-MAX_SPARE_BYTES = 800_000_000  # five seconds of 1080p
-SMALL_BYTES = 1_000_000  # smaller buffers are not pooled: the allocator reuses them anyway
+MAX_SPARE_BYTES = 800_000_000  # max total size of the free buffers; five seconds of 1080p
+SMALL_BYTES = 1_000_000  # smaller buffers are not pooled, because the allocator reuses them anyway
 
 # Free buffers by id, the oldest first. No lock: the garbage collector may return a block at any time, in any thread.
 _spare: dict[int, NDArray[np.uint8]] = {}

@@ -11,8 +11,8 @@ from aiprod_components.stage_table import SAMPLING
 def check_gpu(family: Family, stage: str, device: torch.device) -> None:
     """Raise UnsupportedOptionError for a sampling stage in BF16 on a GPU without BF16 support.
 
-    Its warm-up would pass, and a video's attention would then ask for tens of gigabytes. The other
-    stages attend over few tokens, so a pool of such GPUs can serve them.
+    Such a stage would pass its warm-up, but attention over a real video would then need tens of gigabytes. The other stages
+    attend over few tokens, so such GPUs can serve them.
     """
     if stage not in SAMPLING or not lacks_bfloat16(device):
         return

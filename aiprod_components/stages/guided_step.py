@@ -17,21 +17,24 @@ from aiprod_components.diffusion.guiders import combine
 from aiprod_components.diffusion.samplers import Point, Query, Step
 from aiprod_components.stages.block_cache import Computed
 
-Velocities = Mapping[Pass, Tensor]
+Velocities = Mapping[Pass, Tensor]  # the network's prediction for each guidance pass
 
 
 class Predicted(NamedTuple):
-    """The network's video and audio velocities for one batch row, and its block residuals if step skipping caches them."""
+    """The network's output for one batch row."""
 
-    pictures: Tensor | None
-    sound: Tensor | None
-    computed: Computed | None = None
+    pictures: Tensor | None  # the velocity of the video
+    sound: Tensor | None  # the velocity of the audio
+    computed: Computed | None = None  # the blocks' residuals, if step skipping caches them
 
 
 class StreamStep:
-    """One sampler step of the video or the audio. `query` is the sampler's latest query, and `point` its result once it has ended.
+    """One sampler step of one stream: the video or the audio.
 
-    `stream` is a family's dataclass with `x`, `memory` and `momentum`. `guide` returns the one velocity that the sampler gets.
+    `stream` is that stream's state, a dataclass of the architecture with the fields `x` (the latents), `memory` (what the
+    sampler keeps between steps) and `momentum` (of projected guidance). `guide` combines the velocities of all guidance
+    passes into the one that is sent to the sampler. `query` is the sampler's latest query, and `point` is the sampler's
+    result, or None until the step has ended.
     """
 
     def __init__(self, stream: Any, sampler: Step, guidance: Guidance, guide: Callable[["StreamStep", Velocities], Tensor]) -> None:
@@ -45,7 +48,7 @@ class StreamStep:
         self.point: Point | None = None
 
     def estimate(self, velocities: Velocities, *, free: Tensor | None = None) -> Tensor:
-        """Return the guided estimate of the clean latents."""
+        """Return the guided estimate of the clean latents. `free` marks the positions that are not pinned (None: all)."""
         x, sigma = self.query
         denoised: Velocities = {kind: x - sigma * velocity for kind, velocity in velocities.items()}
         # Always use the previous step's momentum: it accumulates over steps, not over the queries within a step.
@@ -54,6 +57,7 @@ class StreamStep:
         return guided.denoised
 
     def answer(self, velocities: Velocities) -> None:
+        """Send the sampler the guided velocity for its query, and store its next query or its result."""
         self.answers.append(self._guide(self, velocities))
         try:
             self.query = self._sampler.send(self.answers[-1])
@@ -61,12 +65,16 @@ class StreamStep:
             self.point = end.value
 
     def result(self, **more: Tensor) -> Any:
+        """Return the stream's state after the step, with the fields in `more` replaced too."""
         assert self.point is not None, "the step has not ended"
         return replace(self.stream, x=self.point.x, memory=self.point.memory, momentum=self._momentum, **more)
 
 
 class GuidedStep(ABC):
-    """One request's step. Video and audio have the same sampler, so they ask together. With `is_cached`, every pass is remembered."""
+    """One sampler step of one request. Its video and audio use the same sampler, so their queries go through the network together.
+
+    `is_cached` means that the option `cache` is on, so the residuals of every pass are stored in `block_cache`.
+    """
 
     def __init__(
         self, streams: Sequence[StreamStep | None], sampling: Sampling, step: int, block_cache: Mapping[Pass, Computed], *, is_cached: bool

@@ -18,16 +18,16 @@ Key = tuple[str, str]  # name and digest
 class LoraCache:
     """Caches a family's LoRAs in RAM. It is thread-safe.
 
-    An evicted LoRA is still found for as long as a call holds it.
-    The distilled LoRA does not count towards the budget, since LTX-2's alone would exceed it.
+    A LoRA that was evicted is still found for as long as a call holds a reference to it. The LoRA named `distilled` does not
+    count towards the budget, since LTX-2's alone would exceed it.
     """
 
     def __init__(self, family: Family) -> None:
         self._family = family
         self._cached = ByteCache[Key, Lora](family.lora_host_bytes)
         self._distilled = ByteCache[Key, Lora](math.inf)
-        self._alive = WeakValueDictionary[Key, Lora]()
-        self._latest_bytes = USUAL_BYTES
+        self._alive = WeakValueDictionary[Key, Lora]()  # every LoRA that is still in RAM, cached or not
+        self._latest_bytes = USUAL_BYTES  # size of the last LoRA read, as an estimate for unread ones
 
     def unread_bytes(self, uses: Sequence[LoraUse]) -> int:
         """Estimate the bytes of the LoRAs that are not cached, without looking at a file."""
@@ -40,7 +40,7 @@ class LoraCache:
         return sum(self._latest_bytes if lora is None else lora.nbytes for lora in loras)
 
     def read_ahead(self, uses: Sequence[LoraUse]) -> tuple[Lora, ...]:
-        """Read a call's LoRAs. They are not read again while the result is held."""
+        """Read a call's LoRAs. As long as the caller holds the result, they are not read again."""
         return tuple(map(self.get, uses))
 
     def get(self, use: LoraUse) -> Lora:

@@ -13,13 +13,13 @@ from torch import Tensor
 class OffloadedState:
     """A sampler state whose tensors are in RAM. CPU tensors are not copied.
 
-    Any rank can restore it: each sees only its own GPU, so the device has the same name on all.
+    Any rank can restore it: each rank sees only its own GPU, so the device has the same name on all ranks.
     With `has_values=False` only the tensors' shapes are stored. Such a state shows a request's progress, but cannot be restored.
     """
 
     def __init__(self, state: Any, *, has_values: bool = True) -> None:
         self.has_values = has_values
-        self._devices: list[torch.device] = []
+        self._devices: list[torch.device] = []  # the original device of each tensor, in the order of traversal
         self.state = _with_tensors(state, self._take)
 
     def _take(self, tensor: Tensor) -> Tensor:

@@ -1,8 +1,8 @@
 """Estimate optical flow with RAFT, and render it as frames. Long clips are processed a few frame pairs at a time.
 
-RAFT compares every position with every other one, so large frames do not fit in memory. torchvision's networks get overlapping tiles,
-and their flow is not refined. Our own small network gets downscaled frames, which brings fast motion within its reach; its flow is then
-refined at each scale up to the full resolution.
+RAFT compares every position with every other one, so large frames do not fit in memory. With torchvision's weights, frames
+are cut into overlapping tiles, and the flow is not refined. With AIPROD's own small network, frames are downscaled instead,
+which also shortens fast motion enough for that network; its flow is then refined at each scale up to the full resolution.
 """
 
 import hashlib
@@ -35,15 +35,17 @@ from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import OpticalFlow
 from aiprod_components.values import Video
 
-LARGEST_TILE, OVERLAP = 64, 16  # in feature-map positions, each `STRIDE` pixels wide
-MATCHES_AT_ONCE = LARGEST_TILE**4  # every position is compared with every other one
-MATCHED_PIXELS = 384**2  # frames are downscaled to this many pixels for our own network
-OWN_UPDATES = 6  # RAFT iterations of our own network; more add nothing that refinement does not
+LARGEST_TILE, OVERLAP = 64, 16  # a tile's max side and its overlap, in feature-map positions of `STRIDE` pixels each
+MATCHES_AT_ONCE = LARGEST_TILE**4  # max entries of the correlation volumes in one batch; this is what one largest tile needs
+MATCHED_PIXELS = 384**2  # frames are downscaled to at most this many pixels for AIPROD's own network
+OWN_UPDATES = 6  # RAFT iterations of AIPROD's own network; more gain nothing over the refinement
 HALVINGS = 3  # refinement begins at frames that are halved this many times
-PAIRS_AT_ONCE = 16
-WAYS = ((slice(None, -1), slice(1, None)), (slice(1, None), slice(None, -1)))  # source and target frames of forward and of backward flow
-DRAWN_AT_ONCE = 16
-# A pixel is occluded if forward plus backward flow misses its start by more than these tolerances (Sundaram et al. 2010).
+PAIRS_AT_ONCE = 16  # max pairs of frames in one batch
+# The slices of a clip that are the source and the target frames: for forward flow, then for backward flow.
+WAYS = ((slice(None, -1), slice(1, None)), (slice(1, None), slice(None, -1)))
+DRAWN_AT_ONCE = 16  # frames that are rendered at a time
+# A pixel is occluded if forward plus backward flow misses its starting point by more than an absolute and a relative
+# tolerance (Sundaram et al. 2010).
 SLACK, RELATIVE_SLACK = 0.5, 0.01
 
 
@@ -52,7 +54,7 @@ class PreparedClip:
     """An `EstimateFlow` whose frames have been read."""
 
     frames: UInt8[Tensor, "1 T H W 3"]
-    both_ways: bool
+    both_ways: bool  # whether backward flow is estimated too
 
 
 @dataclass(frozen=True)

@@ -15,12 +15,15 @@ from aiprod_components.stages.base import Progress
 from aiprod_components.stages.lora_cache import lora_cache_of
 
 FLOAT = 4  # bytes of a float32
-WIDEST_AT_ONCE = 4  # peak memory of a block, in multiples of its widest tensor: two copies, and several narrower tensors
+WIDEST_AT_ONCE = 4  # a block's peak memory, in multiples of its widest tensor: two copies of that, and several narrower tensors
 
 
 @dataclass(frozen=True)
 class PreparedSampling:
-    """A call with its initial noise (`drawn`, or None) and its `loras`, which stay in RAM while this object lives."""
+    """A call with its initial noise (`drawn`; None if it was not drawn ahead) and its `loras`.
+
+    The LoRAs stay in RAM while this object lives.
+    """
 
     call: Any
     drawn: Any = None
@@ -33,13 +36,14 @@ class PreparedSampling:
 
 
 class PreparesSampling:
-    """The base of denoisers and refiners. It makes them a `PreparingStage` and a `SizedStage`."""
+    """The base class of denoisers and refiners. It implements `PreparingStage` and `SizedStage` (`base.py`) for them."""
 
     _family: Any
-    _token_bytes: int  # see `count_token_bytes`
+    _token_bytes: int  # GPU memory that one token needs in a forward pass, from `count_token_bytes`
     _arriving_bytes = 0.0  # GPU memory for offloaded weights while they are copied in
 
     def working_bytes(self, call: Any) -> float:
+        """Estimate a call's peak GPU memory in addition to the weights: activations, LoRAs, and weights being copied in."""
         sampled = call.call if isinstance(call, Pause) else call
         family: Family = self._family
         loras = lora_cache_of(family).placed_bytes(sampled.loras) if sampled.loras else 0
@@ -52,6 +56,7 @@ class PreparesSampling:
         return call.passes if isinstance(call, Sample) else 1
 
     def prepared_bytes(self, call: Any) -> int:
+        """Estimate the RAM of a prepared call: its noise, and the LoRAs that are not cached yet."""
         family: Family = self._family
         noise = FLOAT * math.prod(family.grid.shape_of(call.video)) if _starts_video(call) else 0
         return noise + (lora_cache_of(family).unread_bytes(call.loras) if call.loras else 0)

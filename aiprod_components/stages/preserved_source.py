@@ -18,13 +18,16 @@ from aiprod_components.values import InputImage, VideoShape
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
 READ_BYTES = 500_000_000  # max bytes of source frames in RAM at a time
-FADE = 0.01  # seconds of crossfade between generated and source audio, since a hard cut clicks
+FADE_SECONDS = 0.01  # seconds of crossfade between generated and source audio, since a hard cut clicks
 
 
 def with_preserved_frames(
     chunks: Iterator[Pixels], preserved: PreservedFrames | None, video: VideoShape, *, start: int = 0
 ) -> Iterator[Pixels]:
-    """Yield the chunks of `video` with the source's pixels where they are preserved. `start` is the number of its first frame."""
+    """Yield the decoded chunks of `video`, with the source's pixels copied into the preserved frames.
+
+    `start` is the index of the first chunk's first frame. With a mask, only the pixels that it does not select are copied.
+    """
     if preserved is None:
         yield from chunks
         return
@@ -43,7 +46,9 @@ def with_preserved_frames(
 
 
 def _read_preserved(preserved: PreservedFrames, video: VideoShape, *, start: int) -> Iterator[UInt8[Tensor, "H W 3"]]:
-    """Yield the preserved frames of `video` from `start` on. No reader stays open between pieces, because readers time out."""
+    """Yield the source's preserved frames from `start` on. The sandbox is started anew for each piece, because it has
+    a time limit.
+    """
     at_once = max(READ_BYTES // (3 * video.height * video.width), 1)
     for first, end in preserved.spans:
         numbers = range(max(first, start), min(end, start + video.num_frames))
@@ -53,10 +58,13 @@ def _read_preserved(preserved: PreservedFrames, video: VideoShape, *, start: int
 
 
 def with_preserved_audio(made: Waveform, preserved: PreservedAudio, *, start: float, end: float) -> Waveform:
-    """Return the audio from second `start`, at which `made` begins, to `end`: the source's audio where it is preserved."""
+    """Return the audio between the seconds `start` and `end`: the source's where it is preserved, and elsewhere the generated.
+
+    `made` is the generated audio, and begins at `start`.
+    """
     source = read_audio(preserved.source, sample_rate=PLAYED_RATE, start=start, seconds=end - start)
     generated = to_played(made.samples[0].float().numpy(), rate=made.sample_rate, count=source.shape[1])
     times = start + np.arange(source.shape[1]) / PLAYED_RATE
-    weights = [np.interp(times, (first - FADE, first, last, last + FADE), (0, 1, 1, 0)) for first, last in preserved.spans]
+    weights = [np.interp(times, (first - FADE_SECONDS, first, last, last + FADE_SECONDS), (0, 1, 1, 0)) for first, last in preserved.spans]
     weight = np.max(weights, axis=0).astype(np.float32)
     return Waveform(torch.from_numpy(weight * source + (1 - weight) * generated)[None], PLAYED_RATE)

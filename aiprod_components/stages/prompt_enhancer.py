@@ -30,10 +30,12 @@ class PromptEnhancer:
         folder = family.language_model()
         self._model = load_once(HelperModel(folder), lambda: load_language_model(folder).to(device), device=device)
         self._family, self._max_bytes = family, family.limits.max_prompt_bytes
+        # The sections that this model's prompts must have, or None for plain sentences.
         self._form = None if family.prompt_form is None else FORMS[family.prompt_form]
 
     def run(self, call: EnhancePrompt, progress: Progress) -> str:
         """Return the enhanced prompt, or the original one when the model fails, so that the video is still generated."""
+        # `before`: the prompts of a long video's earlier chunks
         prompt, before = cast(str, call.prompt), cast(tuple[str, ...], call.before)
         try:
             enhanced, problem = self._enhance(prompt, before, progress)

@@ -41,7 +41,7 @@ Pixels = UInt8[Tensor, "1 T H W 3"]
 
 @dataclass(frozen=True)
 class PreparedFrames:
-    """Frames in RAM. `controls` are still to be applied, since the first of them needs a network."""
+    """Frames in RAM, and the `controls` that must still be applied to them, in order. The first of these needs a network."""
 
     pixels: Pixels
     controls: tuple[str, ...] = ()
@@ -55,15 +55,16 @@ def count_frame_bytes(call: FramesCall | EstimateFlow) -> int:
 
 
 def video_of(call: Any) -> VideoShape:
-    """Return the size of what a VAE encoder takes for a call: a video, or a single frame."""
+    """Return the shape that a call gives to the VAE encoder: that of its video, or a single frame for an image."""
     return call.video if hasattr(call, "video") else VideoShape(1, call.height, call.width, 1.0)
 
 
 def prepare_frames(call: FramesCall, progress: Progress, *, family: Family) -> PreparedFrames:
-    """Read or draw the frames, and apply the controls that need no device. A cancelled call ends at the next frame."""
+    """Read or draw the frames, and apply the controls that need no network. Cancellation is checked at each frame."""
     frames = _read_or_draw(call, progress)
     if not isinstance(call, EncodeFootage | EncodeFlow) or not call.control:
         return PreparedFrames(frames)
+    # A call may chain several controls. Those before the first that needs a network are applied here.
     controls = tuple(call.control.split(SEVERAL))
     on_host = list(takewhile(lambda name: not _needs_estimator(name, family), controls))
     for name in on_host:
@@ -91,7 +92,7 @@ def _needs_estimator(control: str, family: Family) -> bool:
 
 
 def _apply_on_host(control: str, frames: Pixels, progress: Progress) -> Pixels:
-    """Return what a control sees. It may overwrite the frames, so that the clip is held once."""
+    """Apply a control that needs no network. It may overwrite `frames`, so that the clip is in RAM only once."""
     if control == "pose":
         return draw_pose_of(find_main_thing(frames))
     if control == "depth":

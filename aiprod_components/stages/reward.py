@@ -45,6 +45,7 @@ class Reward:
         )
 
     def working_bytes(self, call: ChooseByReward) -> float | None:
+        # The GPU memory that a call needs is that of decoding one draft.
         return self._decoder.working_bytes(DecodeVideo(call.drafts[:1], call.video))
 
     @torch.inference_mode()
@@ -67,7 +68,7 @@ class Reward:
 
 @dataclass(frozen=True)
 class _DraftProgress:
-    """Reports the decoding of one draft as a part of that of all."""
+    """Reports the progress of decoding draft number `index` as a part of the progress of all `drafts`."""
 
     progress: Progress
     index: int

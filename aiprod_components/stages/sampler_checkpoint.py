@@ -8,7 +8,9 @@ import torch
 from aiprod_components.diffusion.samplers import Memory
 from aiprod_components.tensors import TensorTree
 
-CHANGED = ("x", "momentum", "velocity")  # the fields of a video or audio stream that steps change, besides the sampler's `memory`
+# The fields of a stream's state that sampler steps change, besides `memory`. A stream is the video (`state.pictures`)
+# or the audio (`state.sound`).
+CHANGED_FIELDS = ("x", "momentum", "velocity")
 
 
 def make_checkpoint(state: Any, **more: Any) -> TensorTree:
@@ -27,7 +29,7 @@ def _changed(stream: Any) -> dict[str, Any] | None:
     if stream is None:
         return None
     memory: Memory | None = stream.memory
-    changed = {name: getattr(stream, name) for name in CHANGED if hasattr(stream, name)}
+    changed = {name: getattr(stream, name) for name in CHANGED_FIELDS if hasattr(stream, name)}
     return {**changed, "memory": None if memory is None else [memory.prediction, memory.sigma]}
 
 

@@ -1,7 +1,7 @@
 """Load identical networks only once for all stages and models of a process.
 
-Networks are shared only inside `SharedNetworks.loading`. Training and weight swaps load
-outside it, and get networks of their own, which they may change or drop.
+Networks are shared only among stages that load inside `SharedNetworks.loading`. Training and weight swaps load outside
+it, so they get networks of their own, which they may change or drop.
 """
 
 import weakref
@@ -27,24 +27,25 @@ class HelperModel:
     folder: Path
 
     def equals(self, other: object, *, is_exact: bool) -> bool:
+        """Return whether both name the same folder. `is_exact` exists only to match `StageNetwork.equals`."""
         return isinstance(other, HelperModel) and self.folder.resolve() == other.folder.resolve()
 
     def resident_bytes(self) -> float:
         return sum(file.stat().st_size for file in self.folder.glob("*.safetensors"))
 
 
-Source = StageNetwork | HelperModel
+Source = StageNetwork | HelperModel  # what identifies a network that is to be loaded
 
 
 class Holder(Protocol):
-    """Manages the device on which a stage is being loaded."""
+    """Manages the memory of the device on which a stage is being loaded, by offloading other stages' weights if needed."""
 
     def expect(self, source: Source) -> None:
         """Free device memory for the network that is loaded next."""
         ...
 
     def hold(self, network: object) -> None:
-        """Pin a network to the device until the stage is loaded."""
+        """Keep a network on the device, without offloading it, until the stage has finished loading."""
         ...
 
 
@@ -66,7 +67,7 @@ class SharedNetworks:
 
     @contextmanager
     def loading(self, holder: Holder) -> Iterator[None]:
-        """Let the stage that this thread makes inside share its networks."""
+        """Share the networks of a stage that the calling thread builds inside this `with` block."""
         token = _loading.set((self, holder))
         try:
             yield
@@ -74,7 +75,7 @@ class SharedNetworks:
             _loading.reset(token)
 
     def get(self, source: Source, make: Callable[[], T], holder: Holder) -> T:
-        """Return an equal network that is loaded, or else make this one."""
+        """Return an equal network if one is loaded already, or else call `make` to load it."""
         equal = (network() for known, network in self._loaded if source.equals(known, is_exact=True))
         network = next((each for each in equal if each is not None), None)
         if network is None:

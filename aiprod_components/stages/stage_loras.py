@@ -11,15 +11,16 @@ from aiprod_components.stages.lora_cache import lora_cache_of
 
 
 class StageLoras:
-    """The LoRAs of one network. Methods raise InvalidRequestError for one that is unknown or damaged."""
+    """Applies LoRAs to one network. Its methods raise InvalidRequestError for a LoRA that is unknown or damaged."""
 
     def __init__(self, family: Family, fuser: LoraFuser) -> None:
         self._fuser = fuser
         self._cache = lora_cache_of(family)
-        self._in_use: dict[tuple[str, str], Lora] = {}  # a batch may use more LoRAs than the cache holds
+        # By name and digest; held here, since a batch may use more LoRAs than the cache holds.
+        self._in_use: dict[tuple[str, str], Lora] = {}
 
     def load(self, uses: Sequence[LoraUse]) -> None:
-        """Hold the LoRAs of the next passes, and read those that were not read ahead."""
+        """Keep the LoRAs for the next forward passes in RAM, and read those that are not there yet."""
         self._in_use = {(use.name, use.digest): self.get(use) for use in uses}
 
     def get(self, use: LoraUse) -> Lora:
@@ -27,10 +28,14 @@ class StageLoras:
         return self._in_use.get((use.name, use.digest)) or self._cache.get(use)
 
     def fuse(self, uses: Sequence[LoraUse]) -> None:
+        """Merge these LoRAs, with their scales, into the network's weights."""
         self._fuser.fuse([(self.get(use), use.scale) for use in uses])
 
     def beside(self, rows: Sequence[Sequence[LoraUse]]) -> AbstractContextManager[None]:
-        """Give each row of a batch its own LoRAs and scales. A single row applies to the whole batch."""
+        """Return a context in which each row of a batch has its own LoRAs and scales, applied without fusing them.
+
+        If `rows` has a single entry, it applies to the whole batch.
+        """
         scales: dict[Lora, list[float]] = {}
         for number, row in enumerate(rows):
             for use in row:

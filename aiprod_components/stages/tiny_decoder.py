@@ -20,7 +20,7 @@ from aiprod_components.stages.frame_memory import to_host
 from aiprod_components.stages.video_file import Pixels
 from aiprod_components.values import VideoShape
 
-Clip = Float[Tensor, "1 C T h w"]
+Clip = Float[Tensor, "1 C T h w"]  # the latents of one chunk of a video
 
 PREVIEW_FRAMES, PREVIEW_SIDE = 9, 384  # a preview's max number of frames, and its max side in pixels
 # Peak memory of a block in multiples of its input, for each variant of the network.
@@ -32,7 +32,7 @@ class TinyDecoderRunner:
     """A tiny decoder on a device. On a GPU it computes in float16, as its author does."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
-        """Raises CheckpointError."""
+        """Load the family's tiny decoder. Raises CheckpointError."""
         assert family.tiny_latents is not None, "other families refuse the arg"
         network = read_tiny_decoder(family.fetch_tiny_decoder(), family.tiny_latents)
         self._dtype = torch.float32 if device.type == "cpu" else torch.float16
@@ -41,13 +41,16 @@ class TinyDecoderRunner:
 
     @torch.inference_mode()
     def frames(self, clips: Sequence[Clip], progress: Progress, *, overlap: int) -> Iterator[Pixels]:
-        """Yield the frames of each latent frame. The first `overlap` frames of each later clip are left out."""
+        """Decode a video's chunks, and yield the frames of one latent frame at a time.
+
+        Each chunk after the first repeats `overlap` frames of the previous one, which are left out.
+        """
         done, total = 0, sum(clip.shape[2] for clip in clips)
         for number, clip in enumerate(clips):
             repeated = overlap if number else 0
             for features in self._network.features(clip):
                 if repeated < len(features):
-                    # One by one: the last layers have the largest tensors.
+                    # Draw one frame at a time, since the last layers have the largest tensors.
                     yield to_host(_in_bytes([self._network.draw(frame) for frame in features[repeated:].split(1)]))
                 repeated = max(repeated - len(features), 0)
                 done += 1

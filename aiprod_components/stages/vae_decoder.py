@@ -1,4 +1,4 @@
-"""Decode the latents of a video's clips, join them, and encode the video piece by piece, so that raw frames never fill the memory."""
+"""Decode a video's latents, chunk after chunk, and encode its file piece by piece, so that raw frames never fill the memory."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -40,7 +40,10 @@ class VideoDecoder:
     def run(self, call: EncodePart, progress: Progress) -> StreamPart: ...
 
     def run(self, call: DecodeVideo | EncodePart, progress: Progress) -> Video | StreamPart:
-        """Decode and encode. A long video can be cancelled after every chunk."""
+        """Decode latents, and encode them as a whole file (`DecodeVideo`) or as one part of a stream (`EncodePart`).
+
+        A long video can be cancelled after every chunk.
+        """
         return finish_here(self.compute(call, progress))
 
     def compute(self, call: DecodeVideo | EncodePart, progress: Progress) -> Unfinished[Video | StreamPart]:

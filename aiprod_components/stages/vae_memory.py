@@ -10,12 +10,17 @@ from aiprod_components.families.weight_sizes import added_fractions, resident_by
 from aiprod_components.stage_table import SAMPLING
 from aiprod_components.stages import stages_of, stages_on_ranks
 
-DRY_RUN_MEMORY = 80e9  # GPU memory in bytes that a dry run on the meta device assumes, unless a GPU is named
-RAM_FRACTION = 0.25  # budget on a CPU, as a fraction of RAM; the rest is for weights, other processes and convolutions' copies
+DRY_RUN_MEMORY = 80e9  # GPU memory in bytes that is assumed for a run on the meta device, unless a GPU is named
+# The budget on a CPU, as a fraction of RAM; the rest is for weights, other processes and the copies that convolutions
+# make.
+RAM_FRACTION = 0.25
 
 
 def memory_budget_of(family: Family, device: torch.device) -> MemoryBudget:
-    """Return the family's assigned budget. Without one, assume that all its stages share the device; in a dry run, that none does."""
+    """Return the budget that the server has assigned to the family, or else a default for the device.
+
+    The default for a GPU assumes that all of the family's stages share it. On the meta device, the VAE has a GPU to itself.
+    """
     if family.vae_budget is not None:
         return family.vae_budget
     if device.type == "cpu":
@@ -39,7 +44,10 @@ def budget_on_own_gpu(family: Family, memory: float) -> MemoryBudget:
 
 
 def budget_among_pools(family: Family, stage: str, *, memory: float, share: float, beside: Sequence[str]) -> MemoryBudget:
-    """Return a stage's budget beside others of its family. If their weights exceed the GPU, assume that the largest are elsewhere."""
+    """Return the budget of a stage that has the fraction `share` of a GPU with `memory` bytes.
+
+    The family's stages `beside` may be on the same GPU. If all their weights do not fit, the largest are assumed to be elsewhere.
+    """
     sizes = sorted(size for other in beside if other != stage and (size := resident_bytes(family, other)))
     own = resident_bytes(family, stage)
     while sizes and own + sum(sizes) > memory:
@@ -48,7 +56,10 @@ def budget_among_pools(family: Family, stage: str, *, memory: float, share: floa
 
 
 def budget_in_group(process: Sequence[tuple[Family, str]], *, memory: float, ranks: int) -> MemoryBudget:
-    """Return the budget of a decoder that shares its ranks with the samplers, whose weights stay on all ranks but the first."""
+    """Return the budget of a VAE decoder that shares `ranks` GPUs with the sampling stages of its `process`.
+
+    The weights of the stages that run on all ranks are counted as fixed, since only rank 0 offloads weights.
+    """
     on_ranks = [(family, stage) for family, stage in process if stages_on_ranks(family, [stage])]
     return budget_in_shared_process(memory - exchange_bytes(ranks), weights=_weights_of(process), own=_weights_of(on_ranks))
 
@@ -60,10 +71,10 @@ def _weights_of(process: Sequence[tuple[Family, str]]) -> float:
 def budget_of_replica(
     family: Family, stage: str, *, process: Sequence[tuple[Family, str]], memory: float, share: float = 1.0, gpus: float = 1.0
 ) -> MemoryBudget:
-    """Return the budget of one stage of a `process`, which has the fraction `share` of one of its machine's GPUs.
+    """Return the budget of one stage of a `process`, which has the fraction `share` of a GPU with `memory` bytes.
 
-    Ray does not say who has the rest of a GPU. That is taken to be the family's other pools, of which those that sample
-    have GPUs of their own where there are several.
+    Ray does not say who has the rest of that GPU, so the family's other stages are assumed to have it. If the machine
+    has several `gpus`, the sampling stages are assumed to have their own.
     """
     if len(process) > 1 or share >= 1:
         return budget_in_shared_process(min(share, 1) * memory, weights=_weights_of(process), own=resident_bytes(family, stage))

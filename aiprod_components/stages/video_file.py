@@ -26,16 +26,19 @@ from aiprod_components.watermarks import Watermark
 
 Pixels = UInt8[Tensor, "1 t H W 3"]
 CHUNK = 16  # frames that are copied from the device at a time
-PIECE_BYTES = 100_000_000  # bytes of frames that the threads process at a time: one chunk of 1080p
+PIECE_BYTES = 100_000_000  # max bytes of frames that are processed at a time: about 16 frames of 1080p
 CACHED_BYTES = 4_000_000  # bytes that are watermarked at a time, few enough to stay in the CPU's cache
 
 
 def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Watermark | None, encoder: Encoder) -> Video:
-    """Encode chunks of frames as they come. The digest is that of all watermarked frames."""
+    """Encode chunks of frames as they arrive, and return the finished video. Its digest is the SHA-256 of the
+    watermarked frames.
+    """
     digest = hashlib.sha256()
     check = TechnicalCheck(call.video.frame_rate)
     thumbnails = Thumbnails(call.video.num_frames)
     threads = threads_for(height=call.video.height, width=call.video.width)
+    # These read each chunk in parallel, while the encoder encodes it.
     readers: tuple[Callable[[Pixels], None], ...] = (
         lambda frames: digest.update(frames.contiguous().numpy().data),
         lambda frames: thumbnails.see(frames[0].numpy()),
@@ -56,6 +59,8 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
     data = _encode(finished(), call, encoder, sound=audio)
     image = cast(Latents | None, call.picture)
     findings = check.findings(sound=audio, picture=None if image is None else image.picture)
+    # A video's quality is the lowest score among its chunks' drafts. `call.enough` is the request's quality
+    # threshold.
     quality = min((score for draft in call.drafts if (score := cast(Latents, draft).score) is not None), default=None)
     if quality is not None and quality < call.enough:
         findings += (Finding("low_quality", 0.0, f"no draft scored {call.enough:g}; the best has {quality:.2f}"),)
@@ -64,7 +69,7 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
 
 
 def make_part(chunks: Iterator[Pixels], call: EncodePart, *, watermark: Watermark | None, encoder: Encoder) -> StreamPart:
-    """Encode the frames that one clip adds to the video, watermarked as they are there."""
+    """Encode the frames that one chunk adds to a stream, with the same watermark as they get in the whole video."""
 
     def added() -> Iterator[Pixels]:
         at = call.start - call.repeated

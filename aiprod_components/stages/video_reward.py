@@ -23,10 +23,13 @@ from aiprod_components.models.pretrained import LOAD_ERRORS, first_sentence
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.values import VideoShape
 
-ASPECTS = ("VQ", "MQ", "TA")
+ASPECTS = ("VQ", "MQ", "TA")  # visual quality, motion quality, text alignment
 TOKENS = [f"<|{aspect}_reward|>" for aspect in ASPECTS]
-INSTRUCTION, PROMPT = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN", "{text_prompt}"  # its name in prompt_template.py, and its placeholder
-# Qwen2-VL's chat up to the end of the instruction. Attention is causal, so what would follow changes no score.
+# The name of the variable in prompt_template.py that holds the instruction, and the instruction's placeholder for the
+# prompt.
+INSTRUCTION, PROMPT = "DETAILED_PROMPT_WITH_SPECIAL_TOKEN", "{text_prompt}"
+# Qwen2-VL's chat template, up to the end of the instruction. Attention is causal, so what would follow changes no
+# score.
 CHAT = "<|im_start|>system\nYou are a helpful assistant.<|im_end|>\n<|im_start|>user\n<|vision_start|>{video}<|vision_end|>{instruction}"
 MIN_FRAMES, MIN_FRAME_PIXELS = 4, 128 * 28 * 28  # Qwen2-VL's minimum: frames of a video, and pixels of a frame
 
@@ -42,6 +45,7 @@ class Settings(BaseModel, frozen=True):
     outputs: Literal[1] = Field(validation_alias=AliasPath("model_config", "output_dim"))
     lora_alpha: float = Field(validation_alias=AliasPath("peft_lora_config", "lora_alpha"))
     rslora: Literal[False] = Field(default=False, validation_alias=AliasPath("peft_lora_config", "use_rslora"))
+    # Each aspect's mean and standard deviation.
     statistics: dict[str, float] = Field(default={}, validation_alias="inference_config")
 
 

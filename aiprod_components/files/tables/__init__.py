@@ -10,13 +10,14 @@ from aiprod_components.files.text_files import read_user_text
 
 
 def read_table(path: str | Path, *, columns: Columns = (), encoding: str | None = None) -> Table:
-    """Read a table in JSON, JSON lines or CSV, including its invalid rows. Raises InvalidRequestError if it is no
-    table, or is ambiguous.
+    """Read a table in JSON, JSON lines or CSV. The format is detected from the content, not from the file's name.
 
-    The format is detected from the content, not from the file's name. `columns` lists the accepted names of each known
-    column; the first column is required. These names distinguish the header from title rows above it. They also name
-    the keys and values of a JSON object such as {"a.mp4": "a caption"}. Unnamed columns and empty cells are left out;
-    columns with the same name give a list.
+    `columns` lists the accepted names of each column that the caller knows; the first column is required. The header is
+    recognized by these names, so title rows above it are skipped. In a JSON object such as {"a.mp4": "a caption"}, the
+    keys become the first column and the values the second.
+
+    Unnamed columns and empty cells are left out, and columns with the same name give a list. An invalid row is returned
+    as a record with an error. Raises InvalidRequestError if the file is no table, or is ambiguous.
     """
     text = read_user_text(path, encoding=encoding)
     if skip_to_value(text, 0) == len(text):

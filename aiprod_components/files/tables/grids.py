@@ -15,8 +15,8 @@ Sheet = list[tuple[int, dict[int, str]]]  # non-empty rows as (row number, cells
 
 # Lines that hold no data: comments, a Markdown fence or rule, and Excel's `sep=` line.
 REMARK = re.compile(r"""\s*((#+|//)(\s|$)|```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
-ROW_NAME = re.compile(r'"\d+"')  # R writes a number before each row, but no header cell for it
-QUOTED_CELL = re.compile(r'\s*"([^"]|"")*+"\s*(,|$)')
+ROW_NAME = re.compile(r'"\d+"')  # a row number as R writes it before each row, without a header cell for it
+QUOTED_CELL = re.compile(r'\s*"([^"]|"")*+"\s*(,|$)')  # a line that begins with a whole cell in quotes
 SEPARATORS = ",;\t|"
 HEAD = 100  # the header is searched for in this many first lines
 NUMBER = re.compile(r"-?\d+([.,]\d+)?")
@@ -24,7 +24,9 @@ FILE_ENDING = re.compile(r"\.[A-Za-z]\w{1,3}$")
 
 
 def read_csv(lines: Sequence[str], path: str | Path, columns: Columns) -> Table:
-    """Read a table with any of the `SEPARATORS`. Raises InvalidRequestError if it has no header, or data rows above it."""
+    """Read CSV with any of the `SEPARATORS`. Raises InvalidRequestError if it has no header, or has data rows above the header."""
+    # `at` is the index of the header line, and `names` are its cells. `titles` are the lines above it, by line
+    # number.
     at, separator, names = _find_csv_header(lines, path, columns)
     records = list(_csv_records(lines, at, separator, names))
     titles = {number: line for number, line in enumerate(lines[:at], 1) if line.strip(f"{SEPARATORS} ") and not REMARK.match(line)}
@@ -35,7 +37,10 @@ def read_csv(lines: Sequence[str], path: str | Path, columns: Columns) -> Table:
 
 
 def read_sheet(rows: Sheet, path: str | Path, columns: Columns) -> Table:
-    """Read a sheet as its CSV would be read. Without a header it has no records. Raises InvalidRequestError for rows above the header."""
+    """Read a spreadsheet's sheet by the same rules as CSV. A sheet without a header has no records.
+
+    Raises InvalidRequestError if there are data rows above the header.
+    """
     head = [[cells.get(column, "") for column in range(1, max(cells) + 1)] for _, cells in rows[:HEAD]]
     at = _find_header([list(filter(None, cells)) for cells in head], columns)
     if at is None:
@@ -57,7 +62,10 @@ def _is_remark(cells: Iterable[str]) -> bool:
 
 
 def _split_title(line: str, separator: str, needed: Names) -> list[str]:
-    """Return the cells of a line above the header. The header of a file that was joined to this one may have another separator."""
+    """Return the cells of a line above the header.
+
+    All separators are tried, because the line may be the header of another file that was concatenated with this one.
+    """
     splits = [split_line(line, each) for each in (separator, *SEPARATORS)]
     return next((cells for cells in splits if find_column(cells, needed)), splits[0])
 
@@ -65,7 +73,10 @@ def _split_title(line: str, separator: str, needed: Names) -> list[str]:
 def _check_titles(
     titles: Mapping[int, Sequence[str]], line: int, names: Sequence[str], records: Sequence[Record], *, needed: Names, path: str | Path
 ) -> None:
-    """Raise InvalidRequestError if what stands above the header at this line may be rows, as in joined or sorted files."""
+    """Raise InvalidRequestError if the `titles` above the header may be data rows, as in concatenated or sorted files.
+
+    `line` is the header's line number and `names` its cells. `needed` holds the names of the required column.
+    """
     rivals = needed[:1] if find_column(names, needed[:1]) else needed
     for number in list(titles)[:-1]:
         if find_column(titles[number], rivals):
@@ -78,7 +89,11 @@ def _check_titles(
 
 
 def _resembles(title: Mapping[str, Any], row: Mapping[str, Any]) -> bool:
-    """Return whether a title has a file of the same type where a row has one, or fills the same columns and has a number where it has."""
+    """Return whether a title line looks like the data `row`.
+
+    It does if both have a file name with the same suffix in one column, or if both fill the same columns and have a
+    number in one of them.
+    """
     pairs = [(str(title[name]), str(row[name])) for name in title.keys() & row.keys()]
     has_file = any((ending := FILE_ENDING.search(theirs)) and own.endswith(ending[0]) for own, theirs in pairs)
     has_number = any(NUMBER.fullmatch(own) and NUMBER.fullmatch(theirs) for own, theirs in pairs)

@@ -11,6 +11,7 @@ from aiprod_components.files.tables.records import Columns, Record, Table, find_
 
 # What may separate values: spaces, commas, comments, Markdown fences.
 BETWEEN_VALUES = re.compile(r"([\s,]+|(#|//|```).*)*+")
+# The start of an object or a list; a CSV line such as `[intro] a cat` does not match.
 JSON_START = re.compile(r"""{|\[\s*([][{"\d]|//|#)""")
 JSON_LINES_START = re.compile(r"{.*\S")  # a pretty-printed object, by contrast, has its first brace alone on a line
 
@@ -22,6 +23,7 @@ class _RepeatedNameError(ValueError):
 
 
 def _as_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a dict from a JSON object's pairs. Raises _RepeatedNameError if a key has two different values."""
     found: dict[str, Any] = {}
     for name, value in pairs:
         if found.setdefault(name, value) is not value and found[name] != value:
@@ -37,14 +39,15 @@ def is_json(text: str) -> bool:
 
 
 def skip_to_value(text: str, at: int) -> int:
-    """Return where the next value begins, or the length of the text."""
+    """Return the index at which the next JSON value begins, from index `at` on, or the text's length if none follows."""
     between = BETWEEN_VALUES.match(text, at)
     return at if between is None else between.end()
 
 
 def read_json_table(text: str, path: str | Path, columns: Columns) -> Table:
-    """Read a table. A broken line of JSON lines becomes a record with an error; other broken JSON raises
-    InvalidRequestError.
+    """Read a table from JSON text.
+
+    In JSON lines, a broken line becomes a record with an error. Other broken JSON raises InvalidRequestError.
     """
     begin = skip_to_value(text, 0)
     try:

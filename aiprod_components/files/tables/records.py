@@ -9,15 +9,15 @@ from aiprod_components.errors import shown
 from aiprod_components.files.text_files import bare_name
 
 Names = Sequence[str | re.Pattern[str]]  # the accepted names of one column; the first is the usual one
-Columns = Sequence[Names]
-MAX_SHOWN_KEYS = 12
+Columns = Sequence[Names]  # the columns that a reader knows; the first is required
+MAX_SHOWN_KEYS = 12  # max number of unread keys that `Table.note` lists
 
 
 @dataclass(frozen=True)
 class Record:
     """A row of a table, with the line where it begins and the reason why it cannot be read, if any.
 
-    `key` is its key if the rows are the values of a JSON object.
+    `fields` holds the cells by column name. `key` is the row's key if the rows are the values of a JSON object.
     """
 
     line: int
@@ -47,7 +47,10 @@ class Table:
 
 
 def find_column(names: Iterable[str], known: Names) -> str | None:
-    """Return the first of the known names of a column that is among these, as it is spelled there."""
+    """Return the entry of `names` (a header's cells) that matches one of a column's `known` names, or None.
+
+    Earlier `known` names win. Letter case and punctuation are ignored.
+    """
     names = list(names)
     spelled = {bare_name(name): name for name in names}
     for each in known:

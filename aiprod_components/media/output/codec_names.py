@@ -3,19 +3,23 @@
 
 def media_type_of(header: bytes) -> str:
     """Return the media type of one of our streams."""
+    # "mp4a.40.2" is AAC-LC.
     video = _name_h264(header) if b"avcC" in header else _name_h265(header)
     audio = ", mp4a.40.2" if b"mp4a" in header else ""
     return f'video/mp4; codecs="{video}{audio}"'
 
 
 def _name_h264(header: bytes) -> str:
-    """Read profile, constraints and level, which follow the version in the box `avcC`."""
+    """Return the codec string of H.264: the profile, constraints and level that follow the version in the box `avcC`."""
     record = header.partition(b"avcC")[2]
     return f"avc1.{record[1:4].hex()}"
 
 
 def _name_h265(header: bytes) -> str:
-    """Read profile, tier and level from the box `hvcC`. The name has the bits of the compatible profiles in reverse."""
+    """Return the codec string of H.265, from the profile, tier, level and constraints in the box `hvcC`.
+
+    The string has the 32 flags of the compatible profiles in reverse bit order.
+    """
     record = header.partition(b"hvcC")[2]
     profile = record[1] & 0x1F
     tier = "H" if record[1] & 0x20 else "L"

@@ -22,7 +22,8 @@ from aiprod_components.media.output.options import Encoding
 from aiprod_components.tensors import Frames, Waveform
 from aiprod_components.values import exact_rate
 
-# For videos that a model reads again, such as controls: no config changes them.
+# The encoding of videos that a model reads again, such as control videos. It is fixed, so that no config changes
+# them.
 FOR_MODELS = Encoding(video_preset="medium")
 
 # FFmpeg's default AAC coder is used. Its `fast` coder takes a third less time, but distorts loud tones.
@@ -32,6 +33,7 @@ LAYOUTS: dict[int, str] = {1: "mono", 2: "stereo"}
 
 # The media type of each still-image format.
 STILL_TYPES: dict[str, str] = {"png": "image/png", "webp": "image/webp", "jpeg": "image/jpeg"}
+# Pillow's options for each format: lossless WebP, and JPEG without chroma subsampling.
 STILL_OPTIONS: dict[str, dict[str, int]] = {"webp": {"lossless": True}, "jpeg": {"quality": 95, "subsampling": 0}}
 
 
@@ -74,7 +76,7 @@ def encode_chunks(
 
 
 def write_planes(frames: Iterator[Sequence[np.ndarray]], file: Path, *, rate: Fraction, sound: Waveform | None) -> None:
-    """Write an mp4 of frames that are BT.709 in 4:2:0 already, each as its three planes."""
+    """Write an mp4 from frames that are already YUV 4:2:0 in BT.709. Each frame is given as its three planes."""
     first = next(frames)
     height, width = first[0].shape
     encoder = Encoder(Encoding())
@@ -98,7 +100,7 @@ def peek_size(chunks: Iterable[Tensor]) -> tuple[Iterable[Tensor], int, int]:
     first = next(rest, None)
     if first is None:
         raise ValueError("the video has no frames")
-    # `chain` would keep a list, and so the chunk, until the video's end.
+    # `iter`, because `chain` would hold on to a list, and so to the first chunk, until the video's end.
     return chain(iter([first]), rest), first.shape[2], first.shape[3]
 
 

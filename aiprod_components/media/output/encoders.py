@@ -23,32 +23,36 @@ from aiprod_components.media.output.options import AUTO, PRESETS, Encoding
 log = logging.getLogger(__name__)
 
 BT709_MATRIX = 1  # FFmpeg's AVCOL_SPC_BT709
-# The number of threads changes a file's bytes, so it follows from the frame and not from the
-# machine. Threads beyond the cores sleep.
+# The CPU encoder gets one thread for this many rows of a frame. The thread count changes a file's bytes, so it must
+# not depend on the machine. Threads beyond the number of cores just sleep.
 LINES_PER_THREAD = 64
 MAX_THREADS = 8
 MAX_SESSIONS = 2  # concurrent NVENC sessions: each has a CUDA context, and so takes GPU memory
 
-CRF = 14.0  # visually lossless
+CRF = 14.0  # the default constant rate factor (lower is better); visually lossless
 SMALL_PIXELS = 256 * 256  # up to this frame size the preset `auto` means `medium`, which costs little for such frames
-# Without cpu-independent, x264's result depends on what its memory held before.
+# Parameters for x264. Without `cpu-independent`, its output depends on what its memory held before.
 X264 = "cpu-independent=1"
-# Chosen on real footage (benchmarks/server.md). At this quality, a finer search for motion gains less
-# than half a step of CRF does.
+# x264's options for large frames with the preset `auto`, chosen on real footage (benchmarks/server.md). At this
+# quality, a finer motion search gains less than lowering the CRF by 0.5 does.
 X264_AUTO = {
     "preset": "veryfast",
     "crf": "13.5",
     "x264-params": f"{X264}:partitions=i8x8:me=dia:weightp=0",
     "thread_type": "frame",
 }
-# `info` would write the processor's features into the header.
+# Parameters for x265. `info=0` keeps the processor's features out of the file's header.
 X265 = f"info=0:log-level=error:frame-threads=2:pools={MAX_THREADS}"
 X265_DELAY = 2  # a video of at most this many frames gets arbitrary decoding times from x265
 
 
 @dataclass(frozen=True)
 class Codec:
-    """FFmpeg's encoders of a codec, its name in an mp4, and the CPU's options: for all videos, and for large ones with `auto`."""
+    """How to encode one codec.
+
+    `on_cpu` and `on_gpu` are FFmpeg's encoders, `tag` is the codec's name in an mp4, and `profile` is for NVENC. The
+    CPU encoder gets `cpu_options` for all videos, and also `auto_options` for large frames with the preset `auto`.
+    """
 
     on_cpu: str
     on_gpu: str
@@ -81,7 +85,7 @@ Opened = tuple[OutputContainer, VideoStream]
 
 
 class Encoder:
-    """Encodes videos in any number of threads: by NVENC after `try_gpu` has passed, else on the CPU."""
+    """Encodes videos with NVENC once `try_gpu` has succeeded, and otherwise on the CPU. Several threads may use it at once."""
 
     def __init__(self, encoding: Encoding) -> None:
         self.encoding = encoding
@@ -108,9 +112,9 @@ class Encoder:
 
     @contextmanager
     def open(self, target: Target) -> Iterator[Opened]:
-        """Open an mp4. A video that NVENC refuses, for its size or for lack of sessions or memory, is the CPU's.
+        """Open an mp4 for writing. If NVENC refuses a video, for its size or for lack of sessions or memory, the CPU encodes it.
 
-        So is every fragment: the parts of a stream share one header, whichever replicas encode them.
+        Fragments are always encoded on the CPU, because all parts of a stream share one header, whichever replicas encode them.
         """
         gpu = None if target.is_fragment else self._gpu
         with ExitStack() as stack:

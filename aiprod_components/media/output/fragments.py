@@ -18,10 +18,11 @@ from aiprod_components.media.output.frame_threads import threads_for
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import exact_rate
 
-# A header without samples, then one fragment that keeps the times that its packets have.
+# FFmpeg's muxer options to write a header without samples, then one fragment whose packets keep their timestamps.
 MUXING = {"movflags": "empty_moov+frag_custom+frag_discont+default_base_moof+skip_trailer", "avoid_negative_ts": "disabled"}
-BLOCK, OVERLAP = 1024, 2  # samples in a packet of AAC; packets before and after it that it depends on
-# The last audio of a span is held back and encoded with the next span, which knows how it continues.
+# The samples in one AAC packet, and the number of packets before and after a packet that its encoding depends on.
+PACKET_SAMPLES, OVERLAP_PACKETS = 1024, 2
+# This many seconds of audio at the end of a span are encoded with the next span, which knows how the audio continues.
 HELD_SECONDS = 0.25
 
 
@@ -36,7 +37,10 @@ def encode_fragment(
     audio_start: float,
     encoder: Encoder,
 ) -> bytes:
-    """Return a header and the fragment `number`, whose frames are the video's from `start` on. `sound` begins at second `audio_start`."""
+    """Encode a span of frames, and return an mp4 header followed by the fragment with the index `number`.
+
+    `start` is the index of the span's first frame in the whole video. `sound` begins at second `audio_start` of the whole video.
+    """
     file, rate, end = io.BytesIO(), exact_rate(frame_rate), start
     chunks, height, width = peek_size(chunks)
     threads = threads_for(height=height, width=width)
@@ -53,7 +57,9 @@ def encode_fragment(
         for packet in packets:
             packet.duration = 1
         if track is not None and sound is not None:
-            per_second = sound.sample_rate / BLOCK
+            # The fragment's audio is a range of AAC packets that lags `HELD_SECONDS` behind its frames. The last
+            # fragment has all the rest.
+            per_second = sound.sample_rate / PACKET_SAMPLES
             first, held = (max(floor((frame / rate - HELD_SECONDS) * per_second), 0) for frame in (start, end))
             packets += _audio_packets(track, sound, range(first, ceil(end / rate * per_second) if is_last else held), begin=audio_start)
         container.mux(packets)
@@ -63,7 +69,7 @@ def encode_fragment(
 def _audio_packets(track: AudioStream, audio: Waveform, blocks: range, *, begin: float) -> Iterator[Any]:
     """Yield these packets of the whole video's audio. Their neighbours are encoded too, so that no packet is the encoder's first."""
     samples = audio.samples[0].clamp(-1, 1).numpy()
-    origin, count = (blocks.start - OVERLAP) * BLOCK, (len(blocks) + 2 * OVERLAP) * BLOCK
+    origin, count = (blocks.start - OVERLAP_PACKETS) * PACKET_SAMPLES, (len(blocks) + 2 * OVERLAP_PACKETS) * PACKET_SAMPLES
     places = np.arange(count) + origin - round(begin * audio.sample_rate)
     span = np.where((places >= 0) & (places < samples.shape[1]), samples.take(places, axis=1, mode="clip"), 0).astype(np.float32)
     track.layout = LAYOUTS[len(samples)]
@@ -71,7 +77,7 @@ def _audio_packets(track: AudioStream, audio: Waveform, blocks: range, *, begin:
     frame.sample_rate, frame.pts, frame.time_base = audio.sample_rate, 0, Fraction(1, audio.sample_rate)
     for packet in (*track.encode(frame), *track.encode(None)):
         packet.pts = packet.dts = at = origin + (packet.pts or 0)
-        if at // BLOCK in blocks:
+        if at // PACKET_SAMPLES in blocks:
             yield packet
 
 

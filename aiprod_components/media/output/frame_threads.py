@@ -23,7 +23,7 @@ class ThisThread(Executor):
 
 
 def threads_for(*, height: int, width: int) -> Executor:
-    """Return the executor for frames of this size. Handing over a small frame would take longer than the work on it."""
+    """Return the executor for frames of this size. Small frames stay in the calling thread: a handover would take longer."""
     return _shared_threads() if height * width > SMALL_PIXELS and usable_cores() > 1 else ThisThread()
 
 

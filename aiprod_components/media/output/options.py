@@ -19,7 +19,8 @@ PRESETS = {
     "slower": "p7",
     "veryslow": "p7",
 }
-# At 0 x264 writes a lossless profile that few players know, and NVENC chooses the quality itself.
+# The range of the constant rate factor. 0 is excluded: x264 would write a lossless profile that few players support,
+# and NVENC would choose the quality itself.
 BEST_CRF = 1
 WORST_CRF = 51
 

@@ -15,17 +15,21 @@ from torch import Tensor
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import Finding
 
-# A frame is reduced to CELLS x CELLS mean colours. Of frames larger than SAMPLED_SIDE only every second, third, … row and column is read.
+# A frame is divided into CELLS x CELLS cells, and only each cell's mean colour is checked. A frame whose longer side
+# exceeds SAMPLED_SIDE pixels is subsampled first.
 CELLS = 32
 SAMPLED_SIDE = 256
 
 # The thresholds, each with its reason. Levels are from 0 to 255; a difference is the root mean square over all cells.
 BLACK_LEVEL = 24.0  # a frame is black if no cell is brighter; in a lit room a display shows nothing of it
 BLACK_SECONDS = 0.25  # shorter black spans count as flicker
-STILL_LEVEL = 1.5  # max drift of a frozen span: a VAE changes an unmoved scene by up to 1, slow motion by 3.5 within a second
-STILL_SECONDS = 1.0  # a thrown object pauses for less at the top of its path
+# Max change during a frozen span; a VAE changes a still scene by up to 1, and slow motion by 3.5 within a second.
+STILL_LEVEL = 1.5
+STILL_SECONDS = 1.0  # min length of a frozen span; a thrown object pauses for less at the top of its path
 FLICKER_LEVEL = 4.0  # the whole frame's brightness jumps by this much and back; eyes notice 1.5 % at 10 Hz
-CUT_LEVEL, CUT_RATIO = 4.0, 4.0  # a cut is a change this large, and this many times its neighbours; motion would go on
+# A cut is a change between two frames of at least CUT_LEVEL, and at least CUT_RATIO times the changes just before and
+# after it. Fast motion, by contrast, goes on over several frames.
+CUT_LEVEL, CUT_RATIO = 4.0, 4.0
 SILENCE_LEVEL = 0.001  # root mean square of the samples, from 0 to 1: -60 dB, below the noise of a quiet room
 OTHER_IMAGE_LEVEL = 25.0  # difference between image and first frame: encoding and decoding alone cause less than 10
 
@@ -35,7 +39,10 @@ Span = tuple[int, int]  # the first frame, and the one after the last
 
 @dataclass(frozen=True)
 class FrameStats:
-    """A frame's statistics: its brightest cell, mean colour, difference from the previous frame, and since when nothing has moved."""
+    """One frame's statistics: the level of its brightest cell, its mean colour, and its difference from the previous frame.
+
+    `still_since` is the index of the frame since which nothing has moved.
+    """
 
     brightest: float
     colour: tuple[float, ...]

@@ -1,6 +1,6 @@
 """Make thumbnails and sprite sheets of finished videos and stills.
 
-Never use it for uploads: these are decoded in the sandbox (`footage.py`).
+Never use this module for uploads, which must be decoded in the sandbox (`footage.py`).
 """
 
 import io
@@ -16,15 +16,15 @@ from aiprod_components.media.readers.colours import as_rgb
 
 THUMBNAIL_WIDTH = 640
 FRAMES_ACROSS = 5  # max columns and rows of a sprite sheet
-FRAME_WIDTH, SHEET_SIDE = 160, 2048
-QUALITY = 80
+FRAME_WIDTH, SHEET_SIDE = 160, 2048  # in pixels: the max width of one frame on the sheet, and the max height of the sheet
+QUALITY = 80  # of WebP and JPEG, from 0 to 100
 
 
 class Thumbnails:
     """Builds the thumbnail and sprite sheet of a video of `count` frames as they stream past, without storing the frames."""
 
     def __init__(self, count: int) -> None:
-        self.wanted = _evenly_spaced(count)
+        self.wanted = _evenly_spaced(count)  # indices of the frames that the sheet shows
         self._seen = 0
         self._thumbnail = b""
         self._sheet: Image.Image | None = None
@@ -37,7 +37,9 @@ class Thumbnails:
         self._seen += len(frames)
 
     def add(self, index: int, frame: Image.Image) -> None:
-        """Put the frame `wanted[index]` on the sheet."""
+        """Put `frame`, which is the video's frame number `wanted[index]`, on the sheet. The first one also becomes
+        the thumbnail.
+        """
         across = ceil(sqrt(len(self.wanted)))
         down = ceil(len(self.wanted) / across)
         small = _shrink(frame, width=FRAME_WIDTH, height=SHEET_SIDE // FRAMES_ACROSS)

@@ -30,7 +30,7 @@ from aiprod_components.media.readers.frame_picker import as_image
 from aiprod_components.media.readers.video_probe import check_whole, damaged, decoder_of, display_matrix
 from aiprod_components.media.sandbox.image_tasks import Answer
 
-JUMP = 0.5  # seconds; timestamps that jump back by more than this mark where two recordings were joined
+JUMP_SECONDS = 0.5  # seconds; timestamps that jump back by more than this mark where two recordings were joined
 USUAL_RATE = 25  # frames a second, assumed if the file states no rate
 
 F = TypeVar("F", VideoFrame, AudioFrame)
@@ -51,16 +51,17 @@ class TimedAudio(NamedTuple):
 
 
 class Trouble(NamedTuple):
-    """Reports damage that begins here: in the `video` track up to its next keyframe, or in the audio track."""
+    """A report that the `video` or `sound` track is damaged at this point. Video damage lasts until the next keyframe."""
 
     track: str
     reason: str
 
 
 def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer | TimedAudio]:
-    """Yield the video's properties, then its frames, audio and damage reports in file order, then an end marker.
+    """Yield the properties of the video in the open file `descriptor`, then its frames, audio and damage, then an end marker.
 
-    A frame's shorter side has at most `side` pixels. Rotation is not applied. Raises InvalidMediaError if no frame can be decoded.
+    All come in file order. Frames are shrunk to a shorter side of at most `side` pixels, and are not rotated. `field`
+    names the file in errors. Raises InvalidMediaError if no frame can be decoded.
     """
     with open_film(descriptor, field=field, with_audio=True) as (container, stream):
         converter: _Converter | None = None
@@ -82,9 +83,9 @@ def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer |
 
 
 class _Clock(Generic[F]):
-    """Gives a track's frames rising seconds. Timestamps may be missing, as in AVI, start again, or be damaged.
+    """Assigns increasing times in seconds to a track's frames, whose timestamps may be missing (AVI), restart, or be damaged.
 
-    It holds one frame back, since only the next one tells a wrong timestamp from a pause.
+    Each frame is held back until the next one arrives, because only the next timestamp tells a wrong one from a real pause.
     """
 
     def __init__(self, start: float) -> None:
@@ -111,9 +112,9 @@ class _Clock(Generic[F]):
         if stamp is None:
             return following
         at = stamp + self._offset
-        if abs(at - following) > JUMP and coming is not None and abs(coming + self._offset - following) < abs(coming - stamp):
+        if abs(at - following) > JUMP_SECONDS and coming is not None and abs(coming + self._offset - following) < abs(coming - stamp):
             return following
-        if at < self._last - JUMP:
+        if at < self._last - JUMP_SECONDS:
             self._offset += following - at
         return at if at > self._last else following
 

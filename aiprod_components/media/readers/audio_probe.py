@@ -27,8 +27,10 @@ from aiprod_components.media.readers.video_probe import (
     open_container,
 )
 
+# The accepted formats, as error messages list them.
 ACCEPTED_AUDIO = "a wav, mp3, aac, flac, m4a, ogg, aiff, caf, mp4, mov or webm"
-# Accepted codecs. Uncompressed audio has many names.
+# The accepted codecs: as error messages list them, then by FFmpeg's names, which are many for uncompressed audio
+# (PCM).
 CODEC_NAMES = "AAC, MP3, MP2, Opus, Vorbis, FLAC, ALAC, AC-3, E-AC-3, DTS, AMR or PCM"
 AUDIO_CODECS = (
     *("aac", "mp3", "mp3float", "mp2", "mp2float", "opus", "libopus", "vorbis", "flac", "alac"),
@@ -59,7 +61,10 @@ SAMPLE_BYTES: dict[str, int] = {"u8": 1, "s16": 2, "s32": 4, "flt": 4, "dbl": 8}
 
 
 def measure_audio(data: bytes, *, field: str) -> tuple[float, int]:
-    """Return the seconds of audio by its packets, and the number of tracks. Decodes the first packet. Raises InvalidMediaError."""
+    """Return the duration in seconds, measured from the packets, and the number of audio tracks.
+
+    Only the beginning is decoded. Raises InvalidMediaError.
+    """
     with _open_audio(data, field=field) as (container, stream):
         seconds = _measure_seconds(container, stream, field=field)
         if seconds > MAX_SECONDS:
@@ -72,7 +77,7 @@ def measure_audio(data: bytes, *, field: str) -> tuple[float, int]:
 def measure_audio_of_video(data: bytes, *, field: str) -> tuple[float, int, int]:
     """Return the seconds of a video's audio, the number of its tracks, and the channels of the one that is read.
 
-    The seconds are 0 when it has none that can be read, since a video needs no audio.
+    The seconds are 0 if the video has no readable audio. That is no error, since a video needs no audio.
     """
     tracks = 0
     with suppress(InvalidMediaError), _open_file(data, field=field) as container:

@@ -9,11 +9,16 @@ File = io.BytesIO | io.FileIO
 
 
 def walk_boxes(file: File, begin: int, end: int) -> Iterator[tuple[bytes, int, int]]:
-    """Yield the type of each box in this part of a file, and where its content begins and ends. Stops after `MAX_BOXES`."""
+    """Yield each box between the byte offsets `begin` and `end`: its type, and the offsets of its content's start and end.
+
+    Stops after `MAX_BOXES`.
+    """
     for _ in range(MAX_BOXES):
         if begin + 8 > end:
             return
         file.seek(begin)
+        # A box begins with 4 bytes of size and 4 of type. Size 1 means that a 64-bit size follows, and 0 that the box
+        # extends to the end.
         header = file.read(16)
         size, content = int.from_bytes(header[:4]), begin + 8
         if size == 1:

@@ -7,20 +7,24 @@ from typing import Any, cast
 
 from PIL import Image, ImageChops, ImageCms
 
-Xyz = tuple[float, float, float]
-Primaries = tuple[Xyz, Xyz, Xyz]
+Xyz = tuple[float, float, float]  # a colour in CIE XYZ
+Primaries = tuple[Xyz, Xyz, Xyz]  # red, green and blue
 
 SRGB = ImageCms.ImageCmsProfile(ImageCms.createProfile("sRGB"))
 # The Pillow mode that each ICC colour space applies to. Viewers ignore a profile that does not match the image's mode.
 MODES = {"GRAY": "L", "RGB": "RGB", "CMYK": "CMYK"}
-D50: Xyz = (0.9642, 1.0, 0.8249)
-CURVE_POINTS = 1024
-# 6 levels of each channel: a profile that changes none of these colours is sRGB by another name.
+D50: Xyz = (0.9642, 1.0, 0.8249)  # the white point of ICC profiles
+CURVE_POINTS = 1024  # samples of the tone curve in a profile that `make_profile` writes
+# A test image with all 216 combinations of 6 levels per channel. A profile that changes none of these colours is
+# equivalent to sRGB.
 SAMPLES = Image.frombytes("RGB", (216, 1), bytes(51 * (index // step % 6) for index in range(216) for step in (36, 6, 1)))
 
 
 def to_srgb(image: Image.Image, icc: bytes) -> Image.Image:
-    """Convert an image of mode L, RGB or CMYK. It stays as it is when its profile is sRGB, damaged, or for another mode."""
+    """Convert an image of mode L, RGB or CMYK from its profile `icc` to sRGB.
+
+    The image is returned unchanged if the profile is sRGB, damaged, or for another mode.
+    """
     try:
         profile = ImageCms.ImageCmsProfile(io.BytesIO(icc))
         if MODES.get(cast(Any, profile.profile).xcolor_space.strip()) != image.mode:
@@ -45,6 +49,7 @@ def make_profile(primaries: Primaries, light_of: Callable[[float], float]) -> by
     tags = {b"wtpt": _xyz(D50)}
     for name, primary in zip((b"r", b"g", b"b"), primaries, strict=True):
         tags |= {name + b"XYZ": _xyz(primary), name + b"TRC": curve}
+    # The tags' data follows a header of 128 bytes, the tag count (4 bytes), and a table with 12 bytes for each tag.
     at = 128 + 4 + 12 * len(tags)
     index = struct.pack(">I", len(tags))
     for name, data in tags.items():

@@ -10,16 +10,17 @@ from math import exp
 from aiprod_components.media.readers.colour_profiles import Primaries, make_profile
 
 UNSPECIFIED = 2  # the tag for an unspecified matrix, primaries or transfer curve
-BT709, PAL, NTSC, SMPTE_240, BT2020, DCI_P3, DISPLAY_P3 = 1, 5, 6, 7, 9, 11, 12  # primaries
+BT709, PAL, NTSC, SMPTE_240, BT2020, DCI_P3, DISPLAY_P3 = 1, 5, 6, 7, 9, 11, 12  # H.273's codes for colour primaries
 WIDE = (BT2020, DCI_P3, DISPLAY_P3)  # wide gamuts; the other primaries are close to sRGB
-LINEAR, PQ, HLG = 8, 16, 18  # transfer curves
+LINEAR, PQ, HLG = 8, 16, 18  # H.273's codes for transfer curves
 
 # HDR reference white, which is mapped to SDR white (ITU-R BT.2408).
 PQ_WHITE_NITS = 203.0
-HLG_WHITE = 0.265  # as a fraction of the scene's peak light; a signal of 75 %
+HLG_WHITE = 0.265  # as a fraction of the scene's peak light; this corresponds to an HLG signal of 75 %
 KNEE = 0.8  # as a fraction of reference white: light above it is compressed, so that skies and lamps keep their shape
 
-# Red, green and blue as ICC profiles have them: XYZ adapted to D50.
+# The red, green and blue of each set of primaries, as ICC profiles state them: in XYZ, adapted to the white point
+# D50.
 PRIMARIES: dict[int, Primaries] = {
     BT709: ((0.43607, 0.22249, 0.01392), (0.38515, 0.71687, 0.09708), (0.14307, 0.06061, 0.71410)),
     PAL: ((0.45525, 0.23228, 0.01453), (0.3676, 0.70782, 0.10487), (0.14136, 0.0599, 0.70549)),
@@ -41,19 +42,19 @@ def profile_of(primaries: int, transfer: int) -> bytes | None:
 
 
 def _compress(light: float) -> float:
-    """Keep light up to the knee, and approach 1 above it."""
+    """Tone-map linear light (1 is reference white): leave it unchanged up to `KNEE`, and let it approach 1 above."""
     above = max(light - KNEE, 0.0)
     return min(light, KNEE) + above / (1 + above / (1 - KNEE))
 
 
 def _hlg_light(signal: float) -> float:
-    """Hybrid log-gamma (ITU-R BT.2100) as an ordinary display shows it, of 334 nits: its system gamma is 1."""
+    """Convert a hybrid log-gamma signal (ITU-R BT.2100) to linear light, for a display of 334 nits, whose system gamma is 1."""
     a, b, c = 0.17883277, 0.28466892, 0.55991073
     return _compress((signal**2 / 3 if signal <= 0.5 else (exp((signal - c) / a) + b) / 12) / HLG_WHITE)
 
 
 def _pq_light(signal: float) -> float:
-    """Perceptual quantizer (SMPTE ST 2084)."""
+    """Convert a perceptual quantizer signal (SMPTE ST 2084) to linear light. The numbers are the standard's constants."""
     root = signal ** (1 / 78.84375)
     nits = 10_000 * (max(root - 0.8359375, 0.0) / (18.8515625 - 18.6875 * root)) ** (1 / 0.1593017578125)
     return _compress(nits / PQ_WHITE_NITS)

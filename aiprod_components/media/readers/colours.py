@@ -1,6 +1,7 @@
 """Convert decoded video frames to the sRGB pixels that a player shows. The sandbox runs this too, so it imports neither torch nor NumPy.
 
-swscale converts the matrix and the range; a colour profile does the rest for HDR and for wide primaries, also of images.
+FFmpeg's swscale converts YUV to RGB, by the colour matrix and range. HDR and wide-gamut colours are then converted by an
+ICC profile, as those of images are.
 """
 
 from av.video.frame import VideoFrame
@@ -17,14 +18,15 @@ EXACT = Interpolation.BILINEAR | Interpolation.ACCURATE_RND | Interpolation.FULL
 
 
 def matrix_of(frame: VideoFrame) -> Colorspace | None:
-    """Return the matrix that players assume for a frame without tags. None means the frame's own."""
+    """Return the YUV matrix that players assume for an untagged HD frame. For other frames return None: use FFmpeg's choice."""
     return Colorspace.ITU709 if frame.colorspace == UNSPECIFIED and frame.height >= HD_LINES else None
 
 
 def as_rgb(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, None), format: str = "rgb24") -> VideoFrame:
     """Convert a frame to 8-bit RGB by its tagged matrix and range, or by what players assume without tags. `size` is width and height."""
     width, height = size
-    # PyAV keeps a converter for each thread. One with threads of its own hangs a forked child, which frees it; the sandbox allows none.
+    # One thread only. PyAV keeps a converter for each thread, and a converter with worker threads hangs a forked
+    # child that frees it. The sandbox allows no threads either.
     return frame.reformat(width, height, format=format, src_colorspace=matrix_of(frame), interpolation=EXACT, threads=1)
 
 

@@ -7,8 +7,9 @@ FILM_ENDINGS = (
     *(".mp4", ".mov", ".m4v", ".webm", ".mkv", ".3gp", ".avi", ".mts", ".m2ts", ".m2t", ".ts", ".mxf"),
     *(".mpg", ".mpeg", ".vob", ".mod", ".dv", ".wmv", ".flv", ".ogv", ".y4m"),
 )
-# FFmpeg's demuxers. None of them opens another file.
+# The accepted demuxers of FFmpeg (`READERS` are those for uploads). None of them opens another file.
 FILM_READERS = (*READERS, "avi", "mpegts", "mxf", "mpeg", "dv", "asf", "flv", "ogg", "yuv4mpegpipe")
+# The accepted video codecs (`CODECS` are those for uploads): FFmpeg's name, and the name that messages show.
 FILM_CODECS = {
     **CODECS,
     "mpeg1video": "MPEG-1",
@@ -35,5 +36,6 @@ FILM_CODECS = {
     "wmv3": "WMV 9",
     "theora": "Theora",
 }
-FILM_DECODERS = (*FILM_CODECS, *DECODERS, "msmpeg4", "flv")  # the last two have other names than their codecs
+# FFmpeg's decoders to allow; the last two are named differently from their codecs
+FILM_DECODERS = (*FILM_CODECS, *DECODERS, "msmpeg4", "flv")
 FILM_AUDIO_CODECS = (*AUDIO_CODECS, *PCM_CODECS, "pcm_bluray", "pcm_dvd", "s302m", "adpcm_ima_wav", "adpcm_ms", "wmav2")

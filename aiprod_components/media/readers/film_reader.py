@@ -39,8 +39,8 @@ from aiprod_components.media.readers.video_probe import (
 )
 from aiprod_components.media.sandbox.image_tasks import Answer
 
-BUFFER = 1 << 20
-SEEK_MARGIN = 2  # seconds; frames that are shown right after a keyframe may need those before it
+BUFFER_BYTES = 1 << 20  # bytes of the read buffer
+SEEK_MARGIN = 2  # seek this many seconds too early, since frames right after a keyframe may depend on frames before it
 # For each version of an mp4's movie header: the layout of its timescale and duration, and the duration that means "unknown".
 MOVIE_HEADERS = {b"\0": (struct.Struct(">12xII"), 2**32 - 1), b"\1": (struct.Struct(">20xIQ"), 2**64 - 1)}
 
@@ -52,6 +52,8 @@ def watch_film(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
     Raises InvalidMediaError for a damaged or truncated file.
     """
     with open_film(descriptor, field=field) as (container, stream):
+        # `size` is the thumbnails' size, and `whole` counts the intact video packets. `end` is where all tracks end
+        # and `last` where the last frame ends, in seconds.
         size, whole, end, last, decoder = (0, 0), 0, Fraction(0), Fraction(0), decoder_of(stream)
         played = Fraction(0)  # the end of all tracks, without what an edit list cuts off
         for packet in container.demux():
@@ -80,7 +82,7 @@ def watch_film(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
 def pick_film_frames(
     descriptor: int, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0, fit: Fit = fit_frame
 ) -> Iterator[tuple[Image.Image, int]]:
-    """Do what `pick_frames` does with an upload."""
+    """Pick and resize a film's frames, as `pick_frames` does for an upload."""
     with open_film(descriptor, field=field) as (container, stream):
         frames = _frames_from(container, stream, seconds=start * period)
         yield from pick_nearest(frames, stream, field=field, num_frames=num_frames, period=period, size=size, start=start, fit=fit)
@@ -106,7 +108,7 @@ def _frames_from(container: InputContainer, stream: VideoStream, *, seconds: Fra
 
 
 def decode_film_audio(descriptor: int, *, field: str) -> Iterator[tuple[AudioFrame, float]]:
-    """Do what `decode_audio` does with an upload."""
+    """Decode a film's audio, as `decode_audio` does for an upload."""
     with open_film(descriptor, field=field, with_audio=True) as (container, _):
         if (stream := find_audio(container, codecs=FILM_AUDIO_CODECS)) is None:
             raise InvalidMediaError.about(field, f"has no sound in {CODEC_NAMES}", hint="save it with AAC")
@@ -116,7 +118,7 @@ def decode_film_audio(descriptor: int, *, field: str) -> Iterator[tuple[AudioFra
 @contextmanager
 def open_film(descriptor: int, *, field: str, with_audio: bool = False) -> Iterator[tuple[InputContainer, VideoStream]]:
     """Open a film by its content, with its first video stream. Whatever FFmpeg fails on is refused."""
-    file = io.BufferedReader(io.FileIO(descriptor, closefd=False), BUFFER)
+    file = io.BufferedReader(io.FileIO(descriptor, closefd=False), BUFFER_BYTES)
     if not (beginning := file.peek(16)[:16]):
         raise InvalidMediaError.about(field, "is empty")
     is_usual = MP4_START.match(beginning) or beginning.startswith(MATROSKA_START)

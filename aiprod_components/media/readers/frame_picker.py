@@ -16,9 +16,11 @@ from aiprod_components.media.readers.colours import as_rgb, as_shown
 from aiprod_components.media.readers.image_decoder import fit_image, fit_mask, on_white
 from aiprod_components.media.readers.video_probe import MAX_DECODED, damaged, decoder_of, display_matrix, is_turned, open_video, too_large
 
-Picked = Iterator[tuple[Image.Image, int]]
-Fit = Callable[[VideoFrame, tuple[int, int], float], Image.Image]  # takes a frame, (width, height) and its pixel aspect ratio
-SKIPPED = Image.new("RGB", (0, 0))
+Picked = Iterator[tuple[Image.Image, int]]  # images, each with the number of consecutive output frames that show it
+# A function that converts and resizes a frame, given the frame, the target (width, height) and its pixel aspect
+# ratio.
+Fit = Callable[[VideoFrame, tuple[int, int], float], Image.Image]
+SKIPPED = Image.new("RGB", (0, 0))  # an empty image that stands in for frames before `start`, which need not be converted
 
 
 def fit_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
@@ -40,9 +42,10 @@ def fit_mask_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> 
 def pick_frames(
     data: bytes, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0, fit: Fit = fit_frame
 ) -> Picked:
-    """Yield images of `size` (width, height), each with the number of consecutive output frames that show it.
+    """Resample a video to `num_frames` frames that are `period` seconds apart, by picking the nearest frame for each.
 
-    The numbers add up to `num_frames`. An image that only frames before `start` show is empty.
+    Yields images of `size` (width, height), each with the number of consecutive output frames that show it. An image
+    is empty if only output frames before the index `start` show it.
     Raises InvalidMediaError when the video is damaged, MemoryError at the sandbox's limit.
     """
     with open_video(data, field=field) as (container, stream):

@@ -27,9 +27,10 @@ from aiprod_components.media.readers.image_metadata import Metadata, orientation
 from aiprod_components.media.readers.jpeg_segments import JPEG_START, count_scans, with_endings
 
 FORMATS = ("PNG", "JPEG", "WEBP", "AVIF", "HEIF", "GIF")
-# The largest accepted image: a phone's 64-megapixel photo or panorama. Above MAX_SIDE or MAX_PIXELS it is read at half size.
+# The largest accepted image, in pixels per side and in total: a phone's 64-megapixel photo or panorama.
 PHOTO_SIDE = 16384
 PHOTO_PIXELS = 8192 * 8192
+# An image that exceeds MAX_SIDE or MAX_PIXELS is read at half its width and height.
 MAX_SIDE = 8192
 MAX_PIXELS = 7680 * 4320  # an 8K frame
 MAX_PIXELS_TOGETHER = 2 * MAX_PIXELS  # for all images of one request
@@ -47,11 +48,11 @@ TURNS = {
     8: Image.Transpose.ROTATE_90,
 }
 
-# Pillow imports its plugins when it first meets their format, and `copy` with an animated GIF. In the sandbox that is too late, since
-# no file can be opened there.
+# Pillow imports a plugin only when it first meets its format, and the module `copy` when it meets an animated GIF. In
+# the sandbox that is too late, since no file can be opened there. So load them all now.
 Image.preinit()  # PNG, JPEG and GIF
 AvifImagePlugin.DEFAULT_MAX_THREADS = 1  # the sandbox allows no other threads
-PARTS = (copy, ImageColor, ImagePalette, TiffImagePlugin, WebPImagePlugin)
+PARTS = (copy, ImageColor, ImagePalette, TiffImagePlugin, WebPImagePlugin)  # listed so that these imports do not count as unused
 
 
 def load_heic() -> None:

@@ -1,7 +1,7 @@
 """Strip the metadata from an image file, and extract its orientation and colour profile.
 
-Decoders give up on a whole file for metadata that they cannot parse, so they never see any. What cannot be used is skipped here.
-Runs in the sandbox, like `picture_decoder`.
+Decoders reject a whole file if they cannot parse its metadata, so they get the file without any. Metadata that is damaged
+is ignored here. This runs in the sandbox, like `image_decoder.py`.
 """
 
 import io
@@ -17,27 +17,31 @@ from aiprod_components.media.readers.boxes import find_boxes, walk_boxes
 from aiprod_components.media.readers.colour_tags import profile_of
 from aiprod_components.media.readers.jpeg_segments import JPEG_START, SCAN, walk_segments
 
-MAX_INFLATED = 16_000_000  # bytes of a compressed profile or text; a JPEG can hold no larger profile
+MAX_INFLATED = 16_000_000  # max bytes of a decompressed profile or text; a JPEG can hold no larger profile
 XMP_ORIENTATION = re.compile(rb'tiff:Orientation(?:="|>)([1-8])')
-UPRIGHT = 1
+UPRIGHT = 1  # the EXIF orientation that needs no rotation
 
+# PNG: the signature, the types of the chunks that the decoder needs, the final chunk, and the chunks that are read
+# here.
 PNG_START = b"\x89PNG\r\n\x1a\n"
 PNG_PIXELS = (b"IHDR", b"PLTE", b"tRNS", b"IDAT")
 PNG_END = b"\0\0\0\0IEND\xaeB`\x82"
 PNG_METADATA = (b"eXIf", b"cICP", b"iCCP", b"acTL")
 PNG_TEXTS = (b"tEXt", b"zTXt", b"iTXt")
-XMP_TEXT, EXIF_TEXT = b"XML:com.adobe.xmp", b"Raw profile type exif"  # ImageMagick writes the second, in hexadecimal
+# Keywords of text chunks; ImageMagick writes EXIF under the second, in hexadecimal.
+XMP_TEXT, EXIF_TEXT = b"XML:com.adobe.xmp", b"Raw profile type exif"
 
-JPEG_METADATA = (*range(0xE0, 0xF0), 0xFE)  # markers of applications' segments, and of a comment
-JPEG_COLOUR_MODEL = re.compile(rb"JFIF\0.{9}|Adobe.{7}", re.DOTALL)  # the decoder needs these two
+JPEG_METADATA = (*range(0xE0, 0xF0), 0xFE)  # markers of the APPn segments and of a comment
+JPEG_COLOUR_MODEL = re.compile(rb"JFIF\0.{9}|Adobe.{7}", re.DOTALL)  # the two APPn segments that the decoder needs
 JPEG_EXIF, JPEG_XMP, JPEG_PROFILE = b"Exif\0\0", b"http://ns.adobe.com/xap/1.0/\0", b"ICC_PROFILE\0"
 
 WEBP_START = re.compile(rb"RIFF.{4}WEBP", re.DOTALL)
 WEBP_METADATA = (b"EXIF", b"XMP ", b"ICCP")
 
 HEIF_START = re.compile(rb".{4}ftyp", re.DOTALL)  # AVIF too
-HEIF_METADATA = (b"Exif", b"mime")  # types of items; the orientation is a property of the image itself
-VERSION_BYTES = 4  # with which the content of many boxes begins
+# Types of the items that are hidden from the decoder; the orientation is not an item, and stays.
+HEIF_METADATA = (b"Exif", b"mime")
+VERSION_BYTES = 4  # size of the version and flags with which the content of many boxes begins
 
 
 class Metadata(NamedTuple):

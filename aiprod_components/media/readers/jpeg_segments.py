@@ -5,18 +5,19 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 JPEG_START = b"\xff\xd8"
-# The marker of a segment with a length. It excludes escaped bytes in the pixel data, and markers without a length.
+# Matches a marker: 0xFF and a code. It skips escaped bytes in the pixel data, and the restart markers, which begin no
+# segment.
 SEGMENT = re.compile(rb"\xff([^\x00\x01\xd0-\xd7\xff])")
-SCAN, END, FIRST_RESTART = 0xDA, 0xD9, 0xD0
-SEQUENTIAL, PROGRESSIVE = (0xC0, 0xC1, 0xC9), (0xC2, 0xCA)  # markers of a frame's header
-COEFFICIENTS, RESTARTS = 64, 8
+SCAN, END, FIRST_RESTART = 0xDA, 0xD9, 0xD0  # marker codes: start of scan, end of image, and the first restart marker
+SEQUENTIAL, PROGRESSIVE = (0xC0, 0xC1, 0xC9), (0xC2, 0xCA)  # marker codes of a frame header, by the kind of JPEG
+COEFFICIENTS, RESTARTS = 64, 8  # DCT coefficients per block, and the number of different restart markers
 UNWRITTEN = bytes(64)  # zeros, which end a file that was preallocated but not fully written
 # Two different paddings without markers, for a decoder that reads past the end of the data. See `with_endings`.
 FILLERS = tuple(bytes((step * index + start) % 251 for index in range(256)) for step, start in ((37, 5), (101, 203)))
 
 
 class Segment(NamedTuple):
-    """A marker, where it begins and ends with its content, and that content."""
+    """One segment: its marker code, its start and end offsets in the file, and its content after the length field."""
 
     marker: int
     begin: int
@@ -41,9 +42,10 @@ def count_scans(data: bytes) -> int:
 
 
 def with_endings(data: bytes) -> list[bytes]:
-    """Return a complete file as it is, or two differently padded copies if its end marker is missing. Raises ValueError for lost scans.
+    """Return the files to decode: a complete file as it is, or two differently padded copies if the end marker is missing.
 
-    A decoder makes up what is missing before an end marker. So the pixels are all there only if both endings give the same.
+    A decoder invents the pixels that are missing before an end marker. So no pixels are missing only if both copies
+    decode to the same image. Raises ValueError if whole scans are missing.
     """
     parts = [each for each in walk_segments(data) if each.marker in (*SEQUENTIAL, *PROGRESSIVE, SCAN, END)]
     if not parts or parts[-1].marker == END:

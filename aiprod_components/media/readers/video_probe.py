@@ -1,7 +1,7 @@
 """Open uploaded videos with limits, and measure their size, length and frame rate by their packets.
 
 This runs in the sandbox, so it imports neither torch nor NumPy.
-Files are read from memory by two named demuxers; nothing that a file refers to is opened.
+Files are read from memory, by FFmpeg's demuxer for mp4 or for Matroska only. Nothing that a file refers to is opened.
 """
 
 import io
@@ -33,24 +33,26 @@ from aiprod_components.values import FootageShape, exact_rate
 
 T = TypeVar("T")
 
-# PyAV imports these when it first meets subtitles. In the sandbox that is too late, since no file can be opened there.
-PARTS = (SubtitleCodecContext, SubtitleStream)
+# PyAV imports these only when it first meets subtitles. In the sandbox that is too late, since no file can be opened
+# there. So they are imported now, and listed here so that the imports do not count as unused.
+PRELOADED_CLASSES = (SubtitleCodecContext, SubtitleStream)
 
-ACCEPTED = "an mp4, mov or webm"
+ACCEPTED = "an mp4, mov or webm"  # the accepted formats, as error messages list them
+# The accepted codecs: FFmpeg's name, and the name that messages show.
 CODECS = {"h264": "H.264", "hevc": "H.265", "vp8": "VP8", "vp9": "VP9", "av1": "AV1"}
-DECODERS = (*CODECS, "libdav1d")
+DECODERS = (*CODECS, "libdav1d")  # libdav1d decodes AV1
 SEE_THROUGH = {"vp8": "libvpx", "vp9": "libvpx-vp9"}  # decoders for transparent videos: FFmpeg's built-in ones ignore alpha
-# The limits admit the videos that the served models make.
+# The limits on uploads are high enough for every video that the served models make.
 MAX_BYTES = 500_000_000  # a minute at 66 Mbit a second
 MAX_SECONDS = 600  # models make up to 481 frames at one a second
-MAX_RATE = 240
+MAX_RATE = 240  # frames per second
 MAX_FRAMES = 60 * MAX_RATE
 MAX_DECODED = 60 * 120 * 4096 * 2304  # pixels in all frames: a minute of 4K at 120 frames a second
 MAX_PACKETS = 4 * MAX_FRAMES  # of all streams together
 MAX_STREAMS = 50  # cameras write ten at most
 MAX_ENTRIES = 60 * 48_000  # in an mp4's index; uncompressed audio has one for each sample
 END_SLACK = 0.5  # seconds by which a Matroska header may overstate the length
-IO_SECONDS = 10  # for one read by FFmpeg, which takes milliseconds; a last resort besides the limits above
+IO_SECONDS = 10  # timeout of one read by FFmpeg, which takes milliseconds; a last resort if the limits above do not stop a file
 # Titles are often not in UTF-8. PyAV 18 fails on them without this argument, which later versions neither need nor take.
 ANY_METADATA: dict[str, Any] = {"metadata_errors": "replace"} if av.__version__.startswith("18.") else {}
 
@@ -58,7 +60,8 @@ ANY_METADATA: dict[str, Any] = {"metadata_errors": "replace"} if av.__version__.
 MP4_START = re.compile(rb".{4}(?:ftyp|moov|mdat|free|skip|wide)", re.DOTALL)
 MATROSKA_START = b"\x1aE\xdf\xa3"
 READERS = ("mov", "matroska")  # names of FFmpeg's demuxers
-# Where an mp4 states how many entries its index has; and the compressed header, which would hide that number.
+# Matches the mp4 boxes that state the number of entries in the index (`all` for the file, `run` for one fragment),
+# and a compressed header, which would hide that number.
 ENTRIES = re.compile(rb"st(?:sz|z2).{8}(?P<all>.{4})|trun.{4}(?P<run>.{4})|(?P<hidden>cmvd)", re.DOTALL)
 
 
@@ -69,6 +72,7 @@ def measure_video(data: bytes, *, field: str) -> FootageShape:
     """
     frame: VideoFrame | None = None
     shown: list[tuple[int, int]] = []  # start and duration of each frame
+    # `whole` counts the intact video packets, and `end` is the second at which the last track ends.
     whole, end = 0, Fraction(0)
     with open_video(data, field=field) as (container, stream):
         for packet in limit_packets(container.demux(), field=field):

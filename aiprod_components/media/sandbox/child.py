@@ -1,6 +1,6 @@
 """Run the sandbox's child process: read tasks from stdin, and write their answers to stdout in order.
 
-It imports everything first, then drops its privileges, reports that it is ready, and only then sees an uploaded byte.
+The child first imports everything, then drops its privileges and reports that it is ready. Only then does it read uploads.
 """
 
 import os
@@ -15,7 +15,10 @@ from aiprod_components.media.sandbox.messages import MAX_ERROR, receive, send
 
 
 def serve(*, cpu_seconds: int, memory_bytes: int, only_images: bool = False, has_heic: bool = False) -> None:
-    """Run all tasks, then exit the process at once: a confined interpreter cannot shut down normally."""
+    """Run all tasks, then exit the process at once, because a confined interpreter cannot shut down normally.
+
+    `only_images` avoids loading FFmpeg. `has_heic` loads the HEIC decoder, and allows the threads that it needs.
+    """
     readers = ImageReaders() if only_images else _all_readers()
     if has_heic:
         load_heic()
@@ -29,6 +32,7 @@ def serve(*, cpu_seconds: int, memory_bytes: int, only_images: bool = False, has
         tasks.append((header, source.read(header["bytes"])))
     for header, data in tasks:
         answers = _answers(getattr(readers, header["kind"]), Upload(data, header["field"]), header["arguments"])
+        # A trial only tests a reader on an intact file (see `client.py`), so it sends just the last answer.
         for answer, payload in [_outcome(answers)] if header["is_trial"] else answers:
             send(sink, answer, payload)
         sink.flush()
@@ -42,6 +46,7 @@ def _all_readers() -> ImageReaders:
 
 
 def _answers(read: Callable[..., Iterator[Answer]], upload: Upload, arguments: dict[str, Any]) -> Iterator[Answer]:
+    """Yield a reader's answers. If the reader raises an error, yield an answer that describes the error."""
     try:
         yield from read(upload, **arguments)
     except InvalidMediaError as error:
@@ -49,7 +54,7 @@ def _answers(read: Callable[..., Iterator[Answer]], upload: Upload, arguments: d
         yield {**texts, "is_undecodable": isinstance(error, UndecodableError)}, b""
     except MemoryError:
         yield {"out_of_memory": True}, b""
-    except Exception as error:  # noqa: BLE001 - the edge of the process, which has no stderr to tell of it
+    except Exception as error:  # noqa: BLE001 - stderr is closed, so every error must be sent to the parent
         yield {"crash": _describe(error)[:MAX_ERROR]}, b""
 
 

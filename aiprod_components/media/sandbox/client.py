@@ -1,8 +1,9 @@
 """Decode uploads in an unprivileged child process, because hostile files attack decoders.
 
-Each request with media gets one child, which reads all of its files and then exits. The child has no environment and no open files but
-its pipes; `confine` limits what it can do. The parent also limits its wall-clock time, kills and reaps it however the conversation ends
-(also when the caller raises), and accepts only data whose size it knows in advance.
+Each request with media gets one child, which reads all of its files and then exits. The child inherits no environment
+variables, and no open files except its pipes and the files to read; `confinement.py` limits what it can do. The parent limits
+the child's wall-clock time, always kills and reaps it afterwards (even if the caller raises), and accepts only data whose
+size it knows in advance.
 
 When a decoder fails, the upload is blamed only if the same reader then succeeds on a known intact file (a "trial").
 """
@@ -36,13 +37,15 @@ INTACT_IMAGE = Path(__file__).with_name("intact.png")
 INTACT_VIDEO = Path(__file__).with_name("intact.mp4")  # H.264 and AAC, so that it serves the readers of audio too
 # Signals that mean that a decoder crashed on its input. Any other signal was sent from outside.
 CRASH_SIGNALS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGABRT, signal.SIGILL, signal.SIGTRAP)
-REPEAT = "repeat the command or request"
+REPEAT = "repeat the command or request"  # the hint in errors for which the file is not at fault
+# The child's program, for `python -c`. Its argument is JSON: the parent's `sys.path`, and the arguments of `serve`.
 CHILD = """
 import json, sys
 sys.path[:], limits = json.loads(sys.argv[1])
 from aiprod_components.media.sandbox.child import serve
 serve(**limits)
 """
+# The child's whole environment.
 ENVIRONMENT = {
     "LC_ALL": "C.UTF-8",
     "MALLOC_ARENA_MAX": "1",
@@ -54,7 +57,7 @@ ENVIRONMENT = {
 
 @dataclass(frozen=True)
 class Limits:
-    """What one child may use for all its tasks: CPU seconds, wall-clock seconds, bytes of memory beside their files."""
+    """What one child may use for all its tasks: CPU seconds, wall-clock seconds, and memory in addition to the tasks' files."""
 
     cpu_seconds: int
     wall_seconds: float
@@ -68,9 +71,11 @@ READING = Limits(cpu_seconds=300, wall_seconds=600.0)
 
 @dataclass(frozen=True)
 class Task:
-    """A file to read: a method of `sandbox_readers.Readers`, the upload's field and bytes, and advice for when the child dies.
+    """One file for the child to read.
 
-    A file that is too large to be sent is opened, and its descriptor is an argument. The only answer to a trial is its reader's last.
+    `kind` names a method of `video_tasks.Readers`, and `arguments` are passed to it. `field` names the file in
+    errors, and `remedy` is their hint if the child dies. A file that is too large to send as `data` is opened
+    instead, and its descriptor is among the arguments. For a trial, the child sends only the reader's last answer.
     """
 
     kind: str
@@ -82,7 +87,10 @@ class Task:
 
 
 class Answers:
-    """The child's answers to its tasks, in order. `has_refused`: the last one was its own refusal, so it goes on with the next task."""
+    """The child's answers to its tasks, in order.
+
+    `has_refused` is true if the last answer was the child's refusal of a file. The child then goes on with the next task.
+    """
 
     def __init__(self, process: subprocess.Popen[bytes], limits: Limits, *, late: Event) -> None:
         self._process, self._limits, self._late = process, limits, late

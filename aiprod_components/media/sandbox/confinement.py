@@ -1,14 +1,17 @@
 """Drop this process's privileges with rlimits and seccomp, so that it can only compute and use its open pipes.
 
-Call it when all imports are done. On every POSIX system it limits CPU seconds and forbids core dumps, writing to files and opening
-anything (files, directories, pipes, sockets); what is open stays open. On Linux it also limits memory. Root could raise these limits
-again; any other user cannot even start a process or a thread.
+Call `confine` when all imports are done.
 
-On Linux (x86-64 and 64-bit ARM) a seccomp filter also refuses every system call that is not in `SYSTEM_CALLS`. So the process cannot
-delete, rename, execute, signal, trace or raise its limits, not even as root. Its output is still not to be trusted.
+On every POSIX system, rlimits cap the CPU seconds, and forbid core dumps, writing to files, and opening anything (files,
+directories, pipes, sockets). What is open stays open. On Linux they also cap memory. Root could raise these limits again;
+any other user cannot even start a process or a thread.
 
-The decoder of HEIC cannot work without a thread. With `threads` the filter lets the process start threads, which share all of its
-limits, but still no process.
+On Linux (x86-64 and 64-bit ARM) a seccomp filter also refuses every system call that is not in `SYSTEM_CALLS`. So the
+process cannot delete, rename, execute, signal, trace or raise its limits, not even as root. Its output must still not be
+trusted.
+
+The HEIC decoder needs a thread. With `threads`, the filter lets the process start threads, which share all of its limits,
+but still no process.
 """
 
 import ctypes
@@ -52,10 +55,11 @@ SYSTEM_CALLS: dict[str, tuple[int, int]] = {
     "exit_group": (231, 94),
 }
 THREAD_CALLS = {"set_robust_list": (273, 99), "rseq": (334, 293)}  # a new thread makes these calls when it starts
+# The numbers of `clone` (on x86-64 and ARM) and of `clone3` (equal on both), then flags of `clone`.
 CLONE = (56, 220)
 CLONE3 = 435
 CLONE_THREAD = 0x00010000
-NEW_NAMESPACES = 0x7E020000
+NEW_NAMESPACES = 0x7E020000  # all CLONE_NEW* flags
 MACHINES = {"x86_64": (0xC000003E, 0), "aarch64": (0xC00000B7, 1)}  # audit architecture, column in SYSTEM_CALLS
 
 # Constants of prctl(2), seccomp(2) and classic BPF.

@@ -6,21 +6,24 @@ from typing import Any, NamedTuple
 
 from aiprod_components.media.readers.image_decoder import MAX_PIXELS_TOGETHER, decode_image, decode_mask, fit_image, is_animated
 
-Answer = tuple[dict[str, Any], bytes]
+Answer = tuple[dict[str, Any], bytes]  # one message to the parent: a header that is sent as JSON, and raw bytes such as pixels
 
 
 class Upload(NamedTuple):  # not a dataclass: importing that module would take a third of the child's startup time
-    """The bytes of a task, and the name of the request's field they came in."""
+    """A task's file: its bytes, and the name of the request field that it came in."""
 
     data: bytes
     field: str
 
 
 class ImageReaders:
-    """One method for each kind of task. They raise InvalidMediaError, or MemoryError at the limit."""
+    """Has one method for each kind of image task, named like `Task.kind`. Each yields the task's answers.
+
+    They raise InvalidMediaError, or MemoryError at the sandbox's memory limit.
+    """
 
     def __init__(self) -> None:
-        self._pixels = 0  # of all images checked so far
+        self._pixels = 0  # total pixels of the images checked so far
 
     def check_image(self, upload: Upload) -> Iterator[Answer]:
         image = decode_image(upload.data, field=upload.field, max_pixels=MAX_PIXELS_TOGETHER - self._pixels)
@@ -36,7 +39,7 @@ class ImageReaders:
         yield {"is_animated": has_more}, mask.tobytes()
 
     def watch_image(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
-        """Answer as `watch_film` does, for a video of one frame."""
+        """Send the same answers as `watch_film` does for a video of one frame. `side` is the thumbnail's max side."""
         data = io.FileIO(descriptor, closefd=False).readall()
         image = decode_image(data, field=upload.field)
         facts = {"width": image.width, "height": image.height, "is_animated": is_animated(data)}

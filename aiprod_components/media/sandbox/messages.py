@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from io import BufferedIOBase
 from typing import Any
 
-MAX_HEADER = 65_536
-MAX_ERROR = 2000  # characters of an error message; parts of it may come from the file
+MAX_HEADER = 65_536  # bytes
+MAX_ERROR = 2000  # max characters of an error message, parts of which may come from the uploaded file
 
 
 def send(pipe: BufferedIOBase, header: Mapping[str, Any], payload: bytes | memoryview = b"") -> None:

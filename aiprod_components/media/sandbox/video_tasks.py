@@ -17,12 +17,17 @@ from aiprod_components.media.sandbox.image_tasks import Answer, ImageReaders, Up
 
 
 class Readers(ImageReaders):
-    """One method for each kind of task."""
+    """Has one method for each kind of task, named like `Task.kind`. Each yields the task's answers.
+
+    "Footage" is an uploaded video. A "film" or "archive" is a local file, which the child gets as an open
+    `descriptor`. `period` is the seconds between two output frames, as a fraction in a string. An answer's `times` is
+    the number of consecutive output frames that show its image.
+    """
 
     def check_footage(self, upload: Upload) -> Iterator[Answer]:
         shape = measure_video(upload.data, field=upload.field)
-        heard, tracks, channels = measure_audio_of_video(upload.data, field=upload.field)
-        yield asdict(replace(shape, sound_seconds=heard, sound_tracks=tracks, sound_channels=channels)), b""
+        seconds, tracks, channels = measure_audio_of_video(upload.data, field=upload.field)
+        yield asdict(replace(shape, sound_seconds=seconds, sound_tracks=tracks, sound_channels=channels)), b""
 
     def read_footage(self, upload: Upload, *, num_frames: int, height: int, width: int, period: str, start: int = 0) -> Iterator[Answer]:
         shown = pick_frames(

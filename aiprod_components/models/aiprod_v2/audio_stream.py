@@ -7,7 +7,8 @@ tokens of the same time. The video backbone knows nothing of this, so its weight
                                        ↕                     ↕
     audio ────────── attention block ──●── attention block ──●── velocity
 
-Attention between the streams would first have to learn which moments belong together, and was many times slower to learn a bounce.
+The exchange is hard-wired by time. Attention between the streams would first have to learn which moments belong together,
+and took many times longer to learn the sound of a bouncing object.
 """
 
 import math
@@ -26,25 +27,27 @@ from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone,
 from aiprod_components.models.configs import AudioStreamConfig
 
 RASTER = 4  # frames of any size are pooled to RASTER x RASTER cells for the audio stream
-WAVES = 4  # sinusoids that encode the time between an audio latent and its nearest latent frame
+WAVES = 4  # number of sinusoids that encode the time between an audio latent and its nearest latent frame
 SPAN = 0.25  # seconds; half the period of the slowest sinusoid
 
 
 class Velocities(NamedTuple):
+    """The predicted velocities of the video's tokens (`pictures`) and of the audio's (`sound`)."""
+
     pictures: Float[Tensor, "B G C"]
     sound: Float[Tensor, "B L A"]
 
 
 class Moments(NamedTuple):
-    """Aligns the streams in time: each audio latent's nearest latent frame and encoded offset, and each frame's nearest audio latent."""
+    """Aligns the two streams in time. L is the number of audio latents, and T the number of latent frames."""
 
-    frames: Int[Tensor, " L"]
-    distance: Float[Tensor, "L F"]
-    sounds: Int[Tensor, " T"]
+    frames: Int[Tensor, " L"]  # for each audio latent, the index of the nearest latent frame
+    distance: Float[Tensor, "L F"]  # its time offset from that frame, encoded by sinusoids
+    sounds: Int[Tensor, " T"]  # for each latent frame, the index of the nearest audio latent
 
     @classmethod
     def of(cls, tokens: Tokens, audio: Tokens) -> "Moments":
-        """All samples of a batch have the same times."""
+        """Align video tokens and audio tokens. The first sample's times are used, since all samples of a batch have the same."""
         t, h, w = tokens.grid
         seen, heard = tokens.positions[0, : t * h * w : h * w, 0], audio.positions[0, :, 0]
         apart = heard[:, None] - seen
@@ -54,7 +57,10 @@ class Moments(NamedTuple):
 
 
 class Look(nn.Module):
-    """Feeds the audio stream from the nearest latent frame and its two neighbours. Its output is zero before training."""
+    """The bridge from video to audio: updates each audio latent from the nearest latent frame and that frame's two neighbours.
+
+    Its output is zero before training.
+    """
 
     def __init__(self, width: int, video_width: int, *, inner: int) -> None:
         super().__init__()
@@ -74,7 +80,10 @@ class Look(nn.Module):
 
 
 class Listen(nn.Module):
-    """Feeds the video stream from the audio latents around each frame's time. Its output is zero before training."""
+    """The bridge from audio to video: updates each frame's tokens from the audio latents around that frame's time.
+
+    Its output is zero before training.
+    """
 
     def __init__(self, width: int, audio_width: int, *, inner: int) -> None:
         super().__init__()

@@ -1,6 +1,7 @@
 """Define the audio VAE, which encodes stereo log-mel spectrograms as latents and decodes them again.
 
-Convolutions run over time only. The mel bands of both stereo channels are their channels, since sounds are not invariant to pitch.
+Convolutions run over time only. The mel bands of both stereo channels serve as their input channels, because a sound
+that is shifted in pitch is a different sound.
 Each latent covers `AudioVAEConfig.compression` frames of the spectrogram.
 """
 
@@ -13,12 +14,14 @@ from torch import Tensor, nn
 from aiprod_components.media.mel import log_mel, mel_filters
 from aiprod_components.models.configs import AudioVAEConfig
 
-EARS = 2  # stereo channels
-CENTRE, SPREAD = -8.0, 3.0  # normalize log-mel values, which lie between -11.5 (silence) and 0
+STEREO_CHANNELS = 2  # stereo channels
+CENTRE, SPREAD = -8.0, 3.0  # mean and scale that normalize log-mel values, which lie between -11.5 (silence) and 0
 
 
 class ResidualBlock(nn.Module):
-    """Two convolutions over time. The norm is over channels, so an excerpt is encoded as it is within the whole audio."""
+    """Two convolutions over time. The norm is over channels only, so an excerpt is encoded as it would be within the
+    whole audio.
+    """
 
     def __init__(self, width: int) -> None:
         super().__init__()
@@ -31,13 +34,15 @@ class ResidualBlock(nn.Module):
 
 
 class AudioVAE(nn.Module):
+    """Encodes spectrograms as latents, and decodes them. In shapes, A is the latent channels and L the number of latents."""
+
     mean: Tensor
     std: Tensor
 
     def __init__(self, config: AudioVAEConfig) -> None:
         super().__init__()
         self.config = config
-        width, values = config.width, EARS * config.bands
+        width, values = config.width, STEREO_CHANNELS * config.bands
         encoder: list[nn.Module] = [nn.Conv1d(values, width, 3, padding=1), ResidualBlock(width)]
         decoder: list[nn.Module] = [nn.Conv1d(config.latent_channels, width, 3, padding=1), ResidualBlock(width), ResidualBlock(width)]
         for _ in range(config.halvings):
@@ -62,7 +67,7 @@ class AudioVAE(nn.Module):
         return mu, logvar.clamp(-12, 4)
 
     def reconstruct(self, latents: Float[Tensor, "B A L"]) -> Float[Tensor, "B 2 T bands"]:
-        return rearrange(self.decoder(latents), "b (ears bands) t -> b ears t bands", ears=EARS) * SPREAD + CENTRE
+        return rearrange(self.decoder(latents), "b (ears bands) t -> b ears t bands", ears=STEREO_CHANNELS) * SPREAD + CENTRE
 
     def encode(self, spectrogram: Float[Tensor, "B 2 T bands"]) -> Float[Tensor, "B A L 1"]:
         """Return normalized latents."""

@@ -1,7 +1,8 @@
 """Define the transformer of the denoiser and the refiner, which predicts velocities from noisy latent tokens and prompt embeddings.
 
-Attention blocks relate tokens across the clip, then convolution blocks add local detail. All blocks are pre-norm with a weighted skip
-around them, and share one timestep MLP, with a table of their own on top (AdaLN-single, Chen et al. 2023).
+Attention blocks relate tokens across the clip, then convolution blocks add local detail. All blocks are pre-norm, with a
+weighted skip connection. They share one timestep MLP, to whose output each block adds a learned table (AdaLN-single,
+Chen et al. 2023).
 """
 
 import math
@@ -21,7 +22,8 @@ from aiprod_components.kernels.convolution import Conv3d
 from aiprod_components.models.configs import BackboneConfig
 
 READ_AT_ONCE = ["cpu"]  # device types on which reading a tensor's value does not wait for queued work
-# On a GPU, prompts are padded to a multiple of this: cuDNN's attention builds a plan for each new length, in up to a second.
+# On a GPU, prompts are padded to a multiple of this many tokens, because cuDNN's attention takes up to a second to
+# prepare each new length.
 PROMPT_MULTIPLE = 128
 
 
@@ -29,8 +31,9 @@ PROMPT_MULTIPLE = 128
 class Tokens:
     """Latents as tokens: first the grid's T x H x W tokens in order, then appended conditioning tokens.
 
-    Each token has its own noise level `sigmas` (0 is clean) and the position of its centre (seconds, pixels down, pixels right).
-    Each `group` of consecutive tokens is known to share a noise level, and is modulated together.
+    `sigmas` is each token's noise level (0 is clean). `positions` is each token's centre, as (seconds, pixels down, pixels
+    right). `grid` is (T, H, W). `group` is the length of the runs of consecutive tokens that are known to share a noise
+    level; the modulation is computed once for each run.
     """
 
     values: Float[Tensor, "B N C"]
@@ -50,7 +53,7 @@ def tokens_of(
     positions: Float[Tensor, "N 3"],
     guides: GuideTokens | None = None,
 ) -> Tokens:
-    """Turn latents into tokens, and append the guides, whose `levels` are their noise levels."""
+    """Flatten latents, whose noise levels are `levels`, into tokens. Append the conditioning tokens `guides`, if any."""
     tokens = Tokens(
         values=rearrange(latents, "b c t h w -> b (t h w) c"),
         sigmas=rearrange(levels, "b 1 t h w -> b (t h w)"),
@@ -68,7 +71,10 @@ def tokens_of(
 
 
 def in_patches(tokens: Tokens, patch: int) -> Tokens:
-    """Join `patch` latents side by side into one token, which stands in their middle. Guides come in whole patches already."""
+    """Merge every `patch` neighbouring latents of a row into one token, which is positioned at their middle.
+
+    The appended conditioning tokens already come in whole patches.
+    """
     if patch == 1:
         return tokens
     frames, height, width = tokens.grid

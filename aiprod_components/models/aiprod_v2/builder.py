@@ -34,9 +34,9 @@ def load_network(config_class: Any, path: Path, *, narrowed: Layers | None = Non
 def random_network(config: Any) -> nn.Module:
     """Build a network whose weights are random, and the same every time."""
     with torch.random.fork_rng(devices=[]):
-        torch.default_generator.manual_seed(0)  # `torch.manual_seed` would reseed the GPUs for good
+        torch.default_generator.manual_seed(0)  # `torch.manual_seed` would also reseed the GPUs, permanently
         network = NETWORKS[config.network](config).eval().requires_grad_(False)
-        if isinstance(network, VideoVAE) and network.linear is not None:  # a code that is not fitted makes every frame grey
+        if isinstance(network, VideoVAE) and network.linear is not None:  # an unfitted `LinearCode` makes every frame grey
             for matrix in (network.linear.basis, network.linear.synthesis):
                 matrix.normal_(std=len(matrix) ** -0.5)
         return network

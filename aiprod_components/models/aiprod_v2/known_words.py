@@ -13,15 +13,21 @@ import torch
 from jaxtyping import Float, Int
 from torch import Tensor, nn
 
+# Character ranges for regular expressions: whitespace and punctuation, and scripts that are written without spaces
+# (Thai, Lao, Burmese, Khmer, Japanese and Chinese).
 _MARKS = r"""\s!-/:-@\[-`{-~\u00a1-\u00bf\u2010-\u205e\u3000-\u303f\uff01-\uff0f\uff1a-\uff20"""
 _UNSPACED = r"\u0e01-\u0eff\u1000-\u109f\u1780-\u17ff\u3040-\u30ff\u3400-\u9fff"
+# Matches one character of a script without spaces (looking ahead to the next), or else a run of characters between
+# marks.
 _WORD = re.compile(rf"(?P<pair>[{_UNSPACED}](?=(?P<next>[{_UNSPACED}]?)))|[^{_MARKS}{_UNSPACED}]+")
 NO_WORD = 1 << 32  # marks a free slot of the table; higher than any hash
-GAIN = 10.0  # scales the embeddings up: Adam's steps are about the learning rate, and a rare word gets few of them
+# Scales the embeddings up, so that they learn faster: each Adam step is about the size of the learning rate, and a
+# rare word gets few steps.
+GAIN = 10.0
 
 
 class Word(NamedTuple):
-    """A word's span in a text, and its hash, which is never 0."""
+    """A word's start and end index in a text, and its hash, which is never 0."""
 
     start: int
     end: int
@@ -29,7 +35,7 @@ class Word(NamedTuple):
 
 
 def words_in(text: str) -> Iterator[Word]:
-    """Yield the words of a text, whatever their case."""
+    """Yield the words of a text. The hash ignores letter case."""
     for match in _WORD.finditer(text):
         word = match[0] + (match["next"] or "")
         yield Word(match.start(), match.end(), zlib.crc32(unicodedata.normalize("NFC", word).casefold().encode()) or 1)
@@ -51,7 +57,10 @@ class KnownWords(nn.Module):
 
     @torch.no_grad()
     def learn(self, hashes: Int[Tensor, " N"], embeds: Float[Tensor, "N W"], *, before: "KnownWords | None" = None) -> None:
-        """Choose the words that are known. Those that were known `before` keep their embeddings; others begin with `embeds`."""
+        """Fill the table with the words of these `hashes`, and initialize them with `embeds`.
+
+        Words that the earlier table `before` knows keep their embeddings from there.
+        """
         count, width = embeds.shape
         order = hashes.argsort()
         self.hashes.fill_(NO_WORD)

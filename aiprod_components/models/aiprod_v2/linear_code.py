@@ -1,7 +1,7 @@
 """Encode blocks of pixels by their principal components (a "linear code"), so that the VAE's networks learn only the residual.
 
-A convolutional VAE takes days to reach what the principal components of its blocks give at once. So these are computed from the clips
-before the first step (`training/objectives/least_squares.py`), and are not trained.
+A convolutional VAE takes days of training to reach the quality that the principal components of pixel blocks give at once.
+So the components are computed from the clips before training starts (`training/objectives/least_squares.py`), and stay fixed.
 """
 
 import torch
@@ -10,18 +10,18 @@ from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor, nn
 
-AROUND = 9  # a position and its eight neighbours
+AROUND = 9  # the number of codes that a block is decoded from: its own and its eight neighbours'
 
 
 class LinearCode(nn.Module):
     """Encodes each block of `time` x `space` x `space` pixels by itself, and decodes it from its own and its neighbours' codes.
 
-    The neighbours remove the edges between blocks. Pixels are in [-1, 1].
+    Using the neighbours removes visible edges between blocks. Pixels are in [-1, 1].
     """
 
-    centre: Tensor
-    basis: Tensor
-    synthesis: Tensor
+    centre: Tensor  # the mean block
+    basis: Tensor  # the encoder's matrix: the principal components
+    synthesis: Tensor  # the decoder's matrix, from the nine codes to a block
 
     def __init__(self, channels: int, *, time: int, space: int) -> None:
         super().__init__()
@@ -33,7 +33,9 @@ class LinearCode(nn.Module):
         self.register_buffer("synthesis", torch.zeros(AROUND * channels, numbers))
 
     def blocks_of(self, frames: Float[Tensor, "B 3 T H W"], *, is_first: bool = True) -> Float[Tensor, "B t h w N"]:
-        """Cut frames into blocks. The first frame of a video fills a block with copies of itself."""
+        """Cut frames into flattened blocks. With `is_first`, they begin the video, whose first frame is repeated to
+        fill a block.
+        """
         if is_first:
             frames = torch.cat([frames[:, :, :1].expand(-1, -1, self.time - 1, -1, -1), frames], dim=2)
         return rearrange(frames, "b c (t i) (h j) (w k) -> b t h w (i j k c)", i=self.time, j=self.space, k=self.space)

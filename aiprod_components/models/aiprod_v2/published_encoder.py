@@ -13,12 +13,12 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.models.configs import TextEncoderConfig
 from aiprod_components.models.pretrained import LOAD_ERRORS, first_sentence, load_pretrained
 
-ALIGNED = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"
-RESERVED_POSITIONS = 2  # RoBERTa counts its positions from after the padding token
+ALIGNED = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"  # a model that error messages suggest
+RESERVED_POSITIONS = 2  # subtracted from a model's max positions, since RoBERTa starts counting after the padding token
 
 
 class PublishedEncoder(nn.Module):
-    """The text part of the `transformers` model whose `config.json` is `published`."""
+    """The text part of a `transformers` model. `published` is the content of that model's `config.json`."""
 
     def __init__(self, published: Mapping[str, Any]) -> None:
         from transformers import AutoConfig
@@ -28,11 +28,12 @@ class PublishedEncoder(nn.Module):
         self.network: Any = _text_part(_auto_class(config).from_config(config, dtype=torch.float32, trust_remote_code=False))
 
     def forward(self, ids: Int[Tensor, "B S"], mask: Bool[Tensor, "B S"]) -> Float[Tensor, "B S H"]:
-        # The library reads a mask's values, which the meta device lacks. A single prompt has no padding.
+        # Pass no mask for a single prompt, which has no padding: `transformers` reads a mask's values, which the meta
+        # device lacks.
         return self.network(input_ids=ids, attention_mask=mask.long() if len(ids) > 1 else None).last_hidden_state
 
     def load_published(self, folder: Path) -> None:
-        """Take the weights in a `transformers` folder. Raises CheckpointError."""
+        """Load the weights from a `transformers` folder. Raises CheckpointError."""
         from transformers import AutoConfig
 
         network = _auto_class(AutoConfig.from_pretrained(folder, local_files_only=True, trust_remote_code=False))
@@ -43,7 +44,7 @@ class PublishedEncoder(nn.Module):
 
 
 def describe_published(config: Any, *, name: str, max_tokens: int) -> TextEncoderConfig:
-    """Return our config for one of `transformers`. Raises CheckpointError for a model that reads no text."""
+    """Build our `TextEncoderConfig` from a `transformers` config. Raises CheckpointError for a model that reads no text."""
     published = json.loads(config.to_json_string())
     refusal = f"text_encoder {name} is a {config.model_type}, which is no text encoder"
     way_out = f"name one such as google/mt5-base or {ALIGNED}"

@@ -15,7 +15,7 @@ from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
 def recompute_blocks(backbone: HybridBackbone, *, offloaded: bool = False) -> None:
     """Let the backbone keep only the input of each block, and compute the rest again in the backward pass.
 
-    If `offloaded`, the inputs are stored in RAM: at the model's full size they are larger than the weights.
+    With `offloaded`, the inputs are stored in RAM, because for the full-size model they are larger than the weights.
     """
     for block in (*backbone.attention_blocks, *backbone.convolution_blocks):
         block.forward = partial(_recomputed, block.forward, offloaded)

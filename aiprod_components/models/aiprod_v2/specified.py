@@ -36,7 +36,8 @@ AUDIO_STREAM = AudioStreamConfig(
     bridge_width=192,
     lag=4.0,
 )
-# The size of google/mt5-base. Random weights read bytes, because a vocabulary comes only with a folder.
+# The sizes of google/mt5-base. The tokenizer is "bytes", because mT5's own comes only with a folder of weights, and
+# this config must also work with random weights.
 TEXT_ENCODER = TextEncoderConfig(
     tokenizer="bytes", vocabulary=250_112, hidden=768, layers=12, heads=12, head_width=64, feed_forward=2048, max_tokens=512
 )

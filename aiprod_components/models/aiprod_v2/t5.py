@@ -1,6 +1,7 @@
 """Implement the encoder of T5 1.1 and mT5 (Raffel et al. 2020), with the parameter names of their published weights.
 
-transformers has it too, but importing that would double the startup time of a text encoder's replica. Tests compare the two bit for bit.
+`transformers` has this encoder too, but importing that library would double the startup time of a text encoder's replica.
+Tests compare the two implementations bit for bit.
 """
 
 import math
@@ -13,20 +14,21 @@ from torch import Tensor, nn
 
 from aiprod_components.models.configs import TextEncoderConfig
 
-EPSILON = 1e-6
+EPSILON = 1e-6  # added to the mean square in the RMS norm
+# T5 learns one attention bias for each bucket of distances between tokens.  # number of buckets in each direction
 BUCKETS = 16  # buckets of relative positions, in each direction
-EXACT = 8  # shorter distances have a bucket each; then the buckets widen
-FARTHEST = 128  # longer distances share the last bucket
+EXACT_DISTANCES = 8  # each distance below this has its own bucket; above it the buckets widen logarithmically
+MAX_DISTANCE = 128  # distances from this on share the last bucket
 
 
 def distance_buckets(length: int, device: torch.device) -> Int[Tensor, "S S"]:
-    """Return the bucket of each key's position, seen from each query's."""
+    """Return the bucket of the relative position, for each pair of a query (row) and a key (column)."""
     positions = torch.arange(length, device=device)
     offsets = positions[None, :] - positions[:, None]
     distances = offsets.abs()
-    growth = torch.log(distances.clamp(min=EXACT) / EXACT) / math.log(FARTHEST / EXACT)
-    widening = (EXACT + (growth * (BUCKETS - EXACT)).long()).clamp(max=BUCKETS - 1)
-    return torch.where(distances < EXACT, distances, widening) + BUCKETS * (offsets > 0)
+    growth = torch.log(distances.clamp(min=EXACT_DISTANCES) / EXACT_DISTANCES) / math.log(MAX_DISTANCE / EXACT_DISTANCES)
+    widening = (EXACT_DISTANCES + (growth * (BUCKETS - EXACT_DISTANCES)).long()).clamp(max=BUCKETS - 1)
+    return torch.where(distances < EXACT_DISTANCES, distances, widening) + BUCKETS * (offsets > 0)
 
 
 def _linear(inputs: int, outputs: int, *, shrink: float = 1.0) -> nn.Linear:
@@ -36,6 +38,8 @@ def _linear(inputs: int, outputs: int, *, shrink: float = 1.0) -> nn.Linear:
 
 
 class _Norm(nn.Module):
+    """T5's RMS norm."""
+
     def __init__(self, width: int) -> None:
         super().__init__()
         self.weight = nn.Parameter(torch.ones(width))
@@ -46,7 +50,7 @@ class _Norm(nn.Module):
 
 
 class _Attention(nn.Module):
-    """Attends without scaling the scores: the queries' weights begin smaller instead."""
+    """Self-attention that does not scale its scores. As in T5, the query weights are initialized smaller instead."""
 
     def __init__(self, config: TextEncoderConfig, *, has_bias: bool) -> None:
         super().__init__()

@@ -1,8 +1,8 @@
 """Define AIPROD's text encoder and its tokenizers, which turn prompts into embeddings.
 
-It is a T5 encoder (mT5 for `aiprod`, a small byte-level one for `miniature`). Embeddings of 500 filming terms are added to the
-prompt's tokens that spell them. The byte-level one also has embeddings for the words that it has learnt. A new model may have
-another encoder (`published_encoder.py`).
+It is a T5 encoder: mT5 for the model `aiprod`, and a small byte-level T5 for `miniature`. 500 filming terms, such as
+"dolly in", have embeddings of their own, which are added to the tokens that spell them. The byte-level encoder also has
+embeddings for whole words (`known_words.py`). A new model may use another encoder (`published_encoder.py`).
 """
 
 from dataclasses import replace
@@ -27,12 +27,18 @@ from aiprod_components.models.text.token_counts import can_count, locate_tokeniz
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.models.text.video_vocabulary import NUM_TERMS, match_terms
 
-OWN_KINDS = ("t5", "mt5")  # model types that `t5.py` implements. Not UMT5: it would load, but lose its later layers' position biases
-ANOTHER_T5 = "name one such as google/flan-t5-small, or `default`"
+# The model types that `t5.py` implements. UMT5 is left out: it would load, but lose the position biases of its later
+# layers.
+OWN_KINDS = ("t5", "mt5")
+ANOTHER_T5 = "name one such as google/flan-t5-small, or `default`"  # the hint in errors about the encoder's model
 
 
 class Tokens(NamedTuple):
-    """Token ids, their attention mask, and each token's filming term (its id + 1) and word (its hash), or 0 for none."""
+    """A batch of tokenized prompts: token ids and their attention mask.
+
+    For each token, `terms` has the id + 1 of the filming term that the token is part of, and `words` the hash of its
+    word. 0 means none.
+    """
 
     ids: Int[Tensor, "B S"]
     mask: Bool[Tensor, "B S"]
@@ -45,6 +51,8 @@ class Tokens(NamedTuple):
 
 @runtime_checkable
 class Tokenizer(Protocol):
+    """Turns a batch of prompts into padded tokens."""
+
     def __call__(self, prompts: list[str]) -> Tokens: ...
 
 
@@ -63,7 +71,7 @@ class ByteTokenizer:
         return Tokens(ids, ids != self.PAD, terms, words)
 
     def _row(self, prompt: str) -> tuple[list[int], list[int], list[int]]:
-        """Return ids, terms and words of each byte and of the end."""
+        """Tokenize one prompt. Return the ids, terms and words (see `Tokens`) of its bytes and of the end token."""
         text = prompt.encode()
         starts = [0, *accumulate(len(character.encode()) for character in prompt)]  # of each character, in bytes
         terms, words = [0] * len(text), [0] * len(text)

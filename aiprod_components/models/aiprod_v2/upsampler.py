@@ -15,6 +15,8 @@ from aiprod_components.models.configs import UpsamplerConfig
 
 
 class ResidualBlock(nn.Module):
+    """Two 3D convolutions with a skip connection. The second one's weights start at zero."""
+
     def __init__(self, width: int) -> None:
         super().__init__()
         self.norm1, self.conv1 = nn.GroupNorm(1, width), Conv3d(width, width, 3, padding=1)
@@ -26,10 +28,11 @@ class ResidualBlock(nn.Module):
 
 
 class LatentUpsampler(nn.Module):
-    """Applies residual blocks, a pixel shuffle and more residual blocks, and adds the result to repeated or linearly mapped latents.
+    """Predicts a correction to simply enlarged latents, with residual blocks before and after a pixel shuffle.
 
-    A VAE with a linear code (`linear_code.py`) needs the map: its channels are patterns within a block, which repeating would not
-    enlarge. The map is fitted before the first training step.
+    The simple enlargement repeats each latent, or applies `linear_map`. A VAE with a linear code (`linear_code.py`)
+    needs the map, because its channels stand for patterns within a block, which repeating would not enlarge. The map
+    is fitted before the first training step.
     """
 
     linear_map: Tensor
@@ -37,6 +40,7 @@ class LatentUpsampler(nn.Module):
     def __init__(self, config: UpsamplerConfig) -> None:
         super().__init__()
         self.config = config
+        # The factors of the pixel shuffle in time, height and width.
         self.steps = (2 if config.temporal else 1, config.numerator, config.numerator)
         copies = self.steps[0] * self.steps[1] * self.steps[2]
         self.enter = Conv3d(config.latent_channels, config.width, 3, padding=1)
@@ -50,7 +54,7 @@ class LatentUpsampler(nn.Module):
             nn.init.zeros_(cast(Tensor, self.leave.bias))
 
     def forward(self, latents: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B C T2 H2 W2"]:
-        """Resize latents. Raises InvalidRequestError when the result would have no whole size."""
+        """Resize latents. Raises InvalidRequestError if the new height or width would not be a whole number."""
         self.config.size_of(latents.shape[2], latents.shape[3], latents.shape[4])
         st, sh, sw = self.steps
         x = self.expand(self.before(self.enter(latents)))

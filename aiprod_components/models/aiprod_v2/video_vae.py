@@ -1,8 +1,8 @@
 """Define the causal video VAE, which encodes frames as latents and decodes them again.
 
-It compresses space 16 times and time 4 times. The first frame has a latent frame of its own, then each group of four has one: 4k + 1
-frames give k + 1 latent frames. Layers look back a fixed distance and never ahead, so decoding in chunks with a `History` gives exactly
-the frames of decoding at once.
+It compresses space 16 times and time 4 times. The first frame gets its own latent frame, and so does each later group of
+four frames: 4k + 1 frames give k + 1 latent frames. Layers look back a fixed distance and never ahead, so decoding in
+chunks with a `History` gives exactly the same frames as decoding all at once.
 """
 
 import math
@@ -35,20 +35,23 @@ class Posterior(NamedTuple):
 
 
 class History:
-    """The last frames that each layer saw in earlier chunks of a stream. A whole clip is a stream of one chunk."""
+    """Caches the last frames that each layer saw, so that a clip can be processed in chunks. Use a new one for each clip."""
 
     def __init__(self) -> None:
         self._past: dict[nn.Module, Tensor] = {}
 
     def window(self, layer: nn.Module, x: Tensor, *, start: Tensor, keep: int) -> Tensor:
-        """Return the frames cached for `layer` (or `start`) followed by `x`, and keep the last `keep` frames of them."""
+        """Return `x` with the frames that are cached for `layer` before it, and cache the last `keep` frames of the result.
+
+        For the first chunk, `start` takes the place of the cached frames.
+        """
         seen = torch.cat([self._past.get(layer, start), x], dim=2)
         # Cloned, since a view would keep the whole chunk's activations in memory.
         self._past[layer] = seen[:, :, max(seen.shape[2] - keep, 0) :].clone()
         return seen
 
     def is_first(self, layer: nn.Module, x: Tensor) -> bool:
-        """Return whether `layer` sees its first chunk."""
+        """Return whether this is the first chunk that `layer` processes. Later calls for the layer return False."""
         first = layer not in self._past
         self._past[layer] = x.new_empty(0)  # a view of `x` would keep its memory
         return first

@@ -1,7 +1,8 @@
 """Define the vocoder, which turns a log-mel spectrogram into a waveform.
 
-A small network predicts STFT magnitudes from the mel bands. Initial phases advance each peak by its own frequency per frame, and a
-few rounds of Griffin and Lim (1984), with the momentum of Perraudin et al. (2013), make neighbouring frames agree.
+A small network predicts the STFT magnitudes from the mel bands. The phases are first guessed, by advancing each spectral
+peak at its own frequency from frame to frame. A few iterations of Griffin and Lim (1984), with the momentum of Perraudin
+et al. (2013), then make neighbouring frames consistent.
 """
 
 import math
@@ -16,10 +17,12 @@ from aiprod_components.models.aiprod_v2.audio_vae import CENTRE, SPREAD, Residua
 from aiprod_components.models.configs import VocoderConfig
 
 ROUNDS, MOMENTUM = 12, 0.9  # Griffin-Lim's iterations and momentum
-FAINTEST = -9.0  # logarithm of the lowest magnitude that the network tells apart
+FAINTEST = -9.0  # the lowest log magnitude that the network predicts usefully; anything below is silence
 
 
 class Vocoder(nn.Module):
+    """Turns log-mel spectrograms into waveforms. In shapes, `ears` are the stereo channels, and `bins` the STFT's frequencies."""
+
     def __init__(self, config: VocoderConfig) -> None:
         super().__init__()
         self.config = config
@@ -54,9 +57,10 @@ class Vocoder(nn.Module):
 
 
 def phases(magnitudes: Float[Tensor, "C bins T"], *, turn: float) -> Float[Tensor, "C bins T"]:
-    """Let every frequency turn with the nearest peak of its frame; `turn` is the angle of one bin between two frames.
+    """Guess the STFT's phases: each bin's phase advances at the frequency of the nearest peak in its frame.
 
-    Bins on both sides of a peak have opposite signs, since the window is centred.
+    `turn` is the phase advance between two frames at the frequency of bin 1. Neighbouring bins get opposite signs,
+    because the window is centred.
     """
     height = magnitudes.clamp(min=1e-7).log()
     below, above = (F.pad(height, (0, 0, 1, 1), mode="replicate")[:, start : start + height.shape[1]] for start in (0, 2))

@@ -18,21 +18,23 @@ from torch import Tensor, nn
 
 from aiprod_components.models.configs import RAFTConfig
 
-STRIDE = 8  # side in pixels of one position of the feature map
+STRIDE = 8  # the feature map is this many times smaller than the frame; a "position" is one of its cells
 UPDATES = 12  # iterations of the recurrent block
-MASK_SCALE = 0.25  # keeps the gradients of the mask small beside those of the flow
+MASK_SCALE = 0.25  # scales the weights that upsample the flow (the "mask"), which keeps their gradients small beside the flow's
 Norm = type[nn.Module]
 
 
 @dataclass(frozen=True)
 class FlowState:
-    """The state of the recurrent block: the coarse flow, measured in positions, and the hidden state."""
+    """The state of the recurrent block: the coarse flow, in units of `STRIDE` pixels, and the hidden state."""
 
     flow: Float[Tensor, "B 2 h w"]
     hidden: Float[Tensor, "B D h w"]
 
 
 class RAFT(nn.Module):
+    """The RAFT network, in the size that its config gives."""
+
     def __init__(self, config: RAFTConfig) -> None:
         super().__init__()
         self.config = config
@@ -44,11 +46,11 @@ class RAFT(nn.Module):
 
     @property
     def shortest_side(self) -> int:
-        """The shortest side of a frame in pixels, with two positions left at the coarsest level of correlation."""
+        """The min side of a frame in pixels. It leaves two positions at the coarsest level of the correlation pyramid."""
         return STRIDE * 2**self.config.levels
 
     def forward(self, first: Float[Tensor, "B 3 H W"], second: Float[Tensor, "B 3 H W"], *, updates: int = UPDATES) -> Tensor:
-        """Return for each pixel of the first frames how far right and down it is in the second, in pixels.
+        """Return the flow from `first` to `second`: each pixel's displacement to the right and down, in pixels.
 
         Frames are in [0, 1]; their sides are multiples of `STRIDE`, and not shorter than `shortest_side`.
         """
@@ -61,7 +63,9 @@ class RAFT(nn.Module):
         return self.feature_encoder(2 * frames - 1)
 
     def states(self, features: Tensor, others: Tensor, frames: Tensor, *, updates: int = UPDATES) -> Iterator[FlowState]:
-        """Yield the flow from `frames`, whose features come first, to other frames, better with each update."""
+        """Yield the state after each update. The flow leads from `frames`, whose features are `features`, to the
+        frames of `others`.
+        """
         hidden, context = self.context_encoder(2 * frames - 1).split([self.config.hidden, self.config.context], dim=1)
         hidden, context = hidden.tanh(), context.relu()
         matches = Correlation(features, others, levels=self.config.levels, radius=self.config.radius)

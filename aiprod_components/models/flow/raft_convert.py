@@ -13,9 +13,10 @@ from aiprod_components.models.flow.raft_published import SIZES
 
 
 def convert_raft(source: Path, folder: Path) -> str:
-    """Write raft.safetensors and raft.json into `folder`, which is made if it is missing. Return the size by torchvision's name.
+    """Convert torchvision's file `source` to raft.safetensors and raft.json in `folder`, which is created if it is missing.
 
-    Raises InvalidRequestError when they are there already, and CheckpointError for a file that is not of torchvision's RAFT.
+    Returns the model's size: "raft_large" or "raft_small". Raises InvalidRequestError if the files exist already, and
+    CheckpointError if `source` does not hold torchvision's RAFT.
     """
     if taken := next((file for name in ("raft.safetensors", "raft.json") if (file := folder / name).exists()), None):
         raise InvalidRequestError(f"{taken} is there already and stays as it is; name another folder, or remove it", field="folder")
@@ -25,13 +26,17 @@ def convert_raft(source: Path, folder: Path) -> str:
     folder.mkdir(exist_ok=True)
     with TemporaryDirectory() as temporary:
         save_model(network, Path(temporary) / "raft")
-        for file in sorted(Path(temporary).iterdir()):  # the config first: a family has the network as soon as its weights are there
+        # The config first, because a family counts the network as present once its weights exist.
+        for file in sorted(Path(temporary).iterdir()):
             write_file(folder / file.name, file.read_bytes())
     return size
 
 
 def read_raft(source: Path) -> tuple[str, RAFT]:
-    """Load a file of torchvision for inference, and return its size too. Raises CheckpointError."""
+    """Load torchvision's file for inference. Return its size ("raft_large" or "raft_small") and the network.
+
+    Raises CheckpointError.
+    """
     weights = read_state_dict(source)
     size, network = _network_of(weights, source)
     network.load_state_dict(weights)
@@ -39,7 +44,7 @@ def read_raft(source: Path) -> tuple[str, RAFT]:
 
 
 def _network_of(weights: dict[str, Tensor], source: Path) -> tuple[str, RAFT]:
-    """Find the size whose names and shapes are those of the file."""
+    """Return the size and the empty network whose parameter names and shapes match these weights."""
     given = {name: tuple(tensor.shape) for name, tensor in weights.items()}
     for size, config in SIZES.items():
         network = RAFT(config)

@@ -9,10 +9,11 @@ from aiprod_components.errors import CheckpointError, ConfigError, shown
 from aiprod_components.models.configs import RAFT_LARGE, RAFT_SMALL, RAFTConfig
 
 ADDRESS = "https://download.pytorch.org/models"
-TIMEOUT = 30  # seconds without an answer
+TIMEOUT_SECONDS = 30  # max time that a download waits for a response
 SIZES = {"raft_large": RAFT_LARGE, "raft_small": RAFT_SMALL}
+# The checkpoint that a size's name stands for.
 DEFAULTS = {"raft_large": "raft_large_C_T_SKHT_V2", "raft_small": "raft_small_C_T_V2"}
-# The first digits of each file's SHA-256.
+# torchvision's checkpoints, whose names say what they were trained on, with the first digits of each file's SHA-256.
 DIGESTS = {
     "raft_large_C_T_V1": "22a6c225",
     "raft_large_C_T_V2": "1bb1363a",
@@ -36,7 +37,7 @@ class PublishedRAFT:
         return next(config for size, config in SIZES.items() if self.name.startswith(size))
 
     def fetch(self) -> Path:
-        """Return the file, which is downloaded unless it is here. Raises CheckpointError."""
+        """Return the path of the file in the cache, after downloading it if it is missing. Raises CheckpointError."""
         from torch.hub import get_dir
 
         file = Path(get_dir()) / "checkpoints" / f"{self.name}-{DIGESTS[self.name]}.pth"
@@ -50,12 +51,12 @@ class PublishedRAFT:
         return file
 
     def _download(self, file: Path) -> None:
-        import httpx2  # torch's own download waits for ever
+        import httpx2  # torch's own download has no timeout
 
         url = f"{ADDRESS}/{file.name}"
         way_out = f"try again, put that file into {file.parent}, or leave flow_estimator out"
         try:
-            content = httpx2.get(url, follow_redirects=True, timeout=TIMEOUT).raise_for_status().content
+            content = httpx2.get(url, follow_redirects=True, timeout=TIMEOUT_SECONDS).raise_for_status().content
         except httpx2.HTTPError as error:
             reason = str(error).partition("\n")[0] or type(error).__name__
             raise CheckpointError(f"{url} could not be fetched ({reason}); {way_out}") from error

@@ -1,7 +1,8 @@
 """Refine an optical flow to a fraction of a pixel, without weights: variational refinement (Brox et al. 2004, Zimmer et al. 2011).
 
-The flow is moved to where colours and gradients of the two frames agree, as long as it stays smooth. Every term is robust, so edges of
-motion stay sharp. This mends errors of a few pixels; finding the motion is the network's job.
+The refinement adjusts the flow until the colours and gradients of the two frames agree, while it keeps the flow smooth.
+All penalties are robust, so motion boundaries stay sharp. It corrects errors of a few pixels; the network (RAFT) must
+have found the motion already.
 """
 
 import torch
@@ -13,13 +14,16 @@ from torch import Tensor
 WARPS = 3  # warps at each scale; each linearizes the frames around the current flow
 SWEEPS = 16  # Jacobi iterations in each warp
 MOMENTUM = 1.85  # accelerates the Jacobi iterations; must be below 2
-# The weights of the terms. Gradients count more than colours, since they stay when the light changes.
+# The weights of the energy's three terms. Gradients count more than colours, because they stay the same when the
+# light changes.
 COLOUR, GRADIENT, SMOOTHNESS = 0.25, 0.5, 0.45
-# Input flow below `AT_REST` pixels is pulled to zero with weight `REST`; otherwise a plain background would follow moving objects.
+# Where the input flow is shorter than about `AT_REST` pixels, it is pulled to zero with the weight `REST`. Otherwise
+# a plain background would follow moving objects.
 REST, AT_REST = 0.3, 0.06
 DAMPING = 0.001  # keeps the equations of plain areas solvable
 FAINT = 0.005  # image gradients below this are mostly noise (black to white is 1)
-# In pixels: the mismatch of the frames, and the step in the flow, from which their penalties grow more slowly than squares.
+# The scales of the robust penalties, in pixels: for the mismatch of the frames, and for the difference between
+# neighbouring flow vectors. Above its scale, a penalty grows more slowly than a square.
 MISMATCH, STEP = 1.0, 0.08
 EDGE = 0.1  # the image gradient at which the smoothness term has half its weight
 
@@ -28,9 +32,9 @@ Flow = Float[Tensor, "B 2 H W"]
 
 
 def refine_flow(first: Frames, second: Frames, flow: Flow, *, halvings: int = 0) -> Flow:
-    """Return a better flow from the first frames to the second ones, which are in [0, 1].
+    """Refine the flow from the frames `first` to the frames `second`, whose values are in [0, 1].
 
-    With `halvings` it is corrected at smaller sizes first, where larger errors are seen and a sweep reaches further.
+    The flow is first refined at `halvings` smaller scales, where larger errors can be corrected and an iteration reaches further.
     """
     rest = REST * torch.exp(-flow.square().sum(dim=1, keepdim=True) / AT_REST**2)
     return _refine(first, second, flow, rest, halvings=halvings)

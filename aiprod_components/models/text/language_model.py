@@ -19,12 +19,16 @@ from aiprod_components.models.pretrained import load_pretrained
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 
 TURN_ENDS = ("<|im_end|>", "<|eot_id|>")  # end-of-turn tokens of chat models
-LOOP, LAPS = 12, 3  # 12 tokens that occur 3 times count as a loop, which small models never leave
+# The model is in a loop if its last LOOP_TOKENS tokens occur LOOP_REPEATS times. Small models never leave a loop.
+LOOP_TOKENS, LOOP_REPEATS = 12, 3
 
 
 @dataclass(frozen=True)
 class Answer:
-    """The text that the model wrote; `ended` is False when it was cut off at the limit, or because it `loops`."""
+    """The text that the model wrote.
+
+    `ended` is False if it was cut off: at the token limit, or because the model repeated itself, in which case `loops` is True.
+    """
 
     text: str
     ended: bool
@@ -32,10 +36,10 @@ class Answer:
 
 
 class _Float32Products(TorchFunctionMode):
-    """Multiplies in float32, a layer at a time, since weights in float32 would take twice the memory.
+    """Computes bfloat16 linear layers in float32, converting one layer at a time; float32 weights would take twice the memory.
 
-    A CPU that only emulates bfloat16 then reads an instruction several times faster; for single tokens it makes no difference.
-    On old GPUs, cuBLAS may refuse any product in bfloat16.
+    On a CPU that only emulates bfloat16, this processes the instruction several times faster; for single tokens it
+    makes no difference. On old GPUs, cuBLAS may refuse any product in bfloat16.
     """
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
@@ -52,7 +56,11 @@ def emulates_bfloat16(device: torch.device) -> bool:
 
 
 class LanguageModel:
-    """A causal language model with its tokenizer. Without a chat template (`chats` is False) it continues a text and answers one line."""
+    """A causal language model with its tokenizer.
+
+    `chats` says whether it has a chat template. A model without one just continues the text, and its answer ends with
+    the first line.
+    """
 
     def __init__(self, network: Any, tokenizer: Any) -> None:
         from transformers import GenerationConfig  # slow to import, and needed only for prompt enhancement
@@ -132,7 +140,9 @@ def load_language_model(folder: Path) -> LanguageModel:
 
 
 def _is_looping(written: Int[Tensor, "L"]) -> bool:
-    return len(written) >= LOOP and int((written.unfold(0, LOOP, 1) == written[-LOOP:]).all(dim=1).sum()) >= LAPS
+    return (
+        len(written) >= LOOP_TOKENS and int((written.unfold(0, LOOP_TOKENS, 1) == written[-LOOP_TOKENS:]).all(dim=1).sum()) >= LOOP_REPEATS
+    )
 
 
 def _ids(*ends: int | Iterable[int] | None) -> list[int]:

@@ -13,7 +13,7 @@ from importlib.resources import files
 
 _FILE = "languages.toml"
 _WORD = re.compile(r"[^\W\d_]+")
-# Maps the first word of a Unicode character name to its script. Chinese characters with even a little kana are Japanese.
+# Maps the first word of a character's Unicode name to its script, where the two differ.
 _SCRIPTS = {
     "CJK": "HAN",
     "HIRAGANA": "KANA",
@@ -22,10 +22,12 @@ _SCRIPTS = {
     "HALFWIDTH": "KANA",
     "FULLWIDTH": "LATIN",
 }
+# Chinese characters and kana count as Japanese if more than this fraction of them is kana.
 KANA_FRACTION = 0.1
-# Evidence per word below this is chance, since related languages share small words.
+# The min score per word at which a language counts as detected. A lower score may be chance, since related languages
+# share small words.
 EVIDENCE_PER_WORD = 0.2
-FOREIGN_LETTER = -2.0  # evidence of a letter that the language does not have
+FOREIGN_LETTER = -2.0  # the score of each letter that the language does not have
 
 
 @dataclass(frozen=True)
@@ -35,10 +37,10 @@ class Language:
     code: str
     name: str
     script: str
-    words: frozenset[str]
-    letters: frozenset[str]
-    characters: frozenset[str]
-    assumed: bool
+    words: frozenset[str]  # its frequent words
+    letters: frozenset[str]  # its letters beyond a-z
+    characters: frozenset[str]  # the Chinese characters that only this language uses
+    assumed: bool  # whether the script alone suffices to detect it, unless there is evidence for another language
 
 
 def find_script(text: str) -> str | None:

@@ -6,25 +6,26 @@ from dataclasses import dataclass
 
 from aiprod_components.models.text.prompt_style import repair_answer
 
-MARKUP = "*_#`- \t"
+MARKUP = "*_#`- \t"  # Markdown characters and spaces that a language model puts around labels
 
 
 @dataclass(frozen=True)
 class Section:
-    """One section of a prompt. The video model reads it after `heading`; the language model gets `request`, and answers after `label`."""
+    """One section of a prompt."""
 
-    heading: str
-    label: str
-    request: str
+    heading: str  # what precedes the section in the prompt that the video model reads
+    label: str  # the shorter name that the language model is told to begin the section with
+    request: str  # what the language model is asked to write in it
 
 
 @dataclass(frozen=True)
 class PromptForm:
-    """The sections of a model's prompts. Only the first is required."""
+    """The sections of a video model's prompts. Only the first section is required."""
 
     sections: tuple[Section, ...]
 
     def is_met_by(self, prompt: str) -> bool:
+        """Return whether a prompt is in this form already, judged by whether it has any of the headings."""
         return any(section.heading.partition(":")[0] + ":" in prompt for section in self.sections)
 
     def make_instruction(self, prompt: str) -> str:
@@ -36,7 +37,10 @@ class PromptForm:
         )
 
     def read_answer(self, answer: str, *, prompt: str) -> str:
-        """Return the answer in its sections, or an empty string. One without labels is taken for the first section."""
+        """Turn the language model's answer into a prompt with headings. Return an empty string if the first section is missing.
+
+        An answer without any label is taken as the first section.
+        """
         labels = "|".join(section.label for section in self.sections)
         answer = answer.rpartition("</think>")[2]
         _, *pieces = re.split(rf"^[{re.escape(MARKUP)}]*({labels})[*_ ]*:", answer, flags=re.IGNORECASE | re.MULTILINE)
@@ -49,6 +53,7 @@ class PromptForm:
         return "\n\n".join(f"{section.heading} {text}" for section, text in zip(self.sections, texts, strict=True) if text)
 
 
+# The known forms, by the name that `Family.prompt_form` gives. "h3" is that of MiniMax H3.
 FORMS: Mapping[str, PromptForm] = {
     "h3": PromptForm(
         (

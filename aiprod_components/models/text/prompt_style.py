@@ -1,6 +1,7 @@
 """Build the instruction that asks a language model to enhance a prompt, and check or repair its answer.
 
-Style guide and wording are in `prompt_style.toml`.
+The style guide and the instruction's wording are in `prompt_style.toml`. The answer must be one line of the form
+"Style: <style>, <rest>".
 """
 
 import re
@@ -15,21 +16,26 @@ from aiprod_components.models.text.languages import find_language, find_script
 
 _FILE = "prompt_style.toml"
 _MARKUP = "*_`\"'“”„«»「」『』 \t"  # what language models put around an answer
-BEGINNING = 3  # words that begin with this many equal letters count as forms of one word
-WORD = re.compile(rf"[^\W\d_]{{{BEGINNING},}}")
-SPACED = ("LATIN", "CYRILLIC", "GREEK")
-SENTENCE = re.compile(r".+?(?:[.!?।؟][\"”]?(?:\s+|$)|[。！？]\s*|$)")
+STEM_LETTERS = 3  # words that begin with this many equal letters count as forms of one word
+WORD = re.compile(rf"[^\W\d_]{{{STEM_LETTERS},}}")  # a word of at least `STEM_LETTERS` letters
+SPACED_SCRIPTS = ("LATIN", "CYRILLIC", "GREEK")  # the scripts in which prompt and answer are compared by words; in others, by characters
+SENTENCE = re.compile(r".+?(?:[.!?।؟][\"”]?(?:\s+|$)|[。！？]\s*|$)")  # one sentence with its final punctuation, in any script
 LABEL = re.compile(r"^(?:\d+[.)]\s|[-•#]+\s|(?:\w+ ){0,2}prompt\W*:)[\s*_\"“]*", re.IGNORECASE)  # a bullet, number or "Prompt:"
-# Matches remarks that a model addresses to its reader or copies from the instruction, in the instruction's language.
+# Matches English remarks that a language model addresses to its reader ("Sure", "I hope"), or copies from the
+# instruction.
 ASIDE = re.compile(r"\b(?:I|[Aa]s an AI|Hope|[Pp]rompts?|[Ss]orry|Sure|[Ll]et me)\b|<\w+>|^Style\b|[:：]$")
 MIN_OVERLAP = 0.5  # an answer with a smaller fraction of the prompt's words is off topic
 SAFETY = 0.9  # fraction of the byte limit that the instruction asks for, since a language model does not count its letters
 
 
 def make_instruction(prompt: str, *, before: Sequence[str], max_bytes: int) -> str:
-    """Ask a language model to rewrite `prompt` in the style of the guide, as a continuation of the prompts `before`."""
+    """Return the instruction to rewrite `prompt` in the style of the guide, in at most `max_bytes`.
+
+    `before` are the prompts of a long video's earlier chunks, which the new prompt must continue.
+    """
     style, language = _style(), find_language(prompt)
     line = _one_line(prompt)
+    # Convert the byte limit to characters, at the prompt's own number of bytes per character.
     characters = min(style["characters"], int(SAFETY * max_bytes * len(line) / max(len(line.encode()), 1)))
     wanted = style["language_unknown"] if language is None else style["language_known"].format(language=language.name)
     return (
@@ -53,7 +59,8 @@ def as_plain_text(instruction: str) -> str:
 def read_answer(answer: str, *, prompt: str) -> str:
     """Return the last line of an answer that has the guide's form, without markup; an empty string when there is none."""
     lines = [line for text in answer.splitlines() if (line := text.strip(_MARKUP)) and "<rest>" not in line]  # which small models copy
-    # After the style, some begin a new line in place of the comma. Others tell the reader something there.
+    # Some models begin a new line after the style instead of writing a comma, so also try each line joined to the
+    # next. The next line must be about the prompt, since other models write a remark there.
     joined = [f"{line.rstrip('.')}, {after}" if _is_about(prompt, after) else "" for line, after in pairwise(lines)]
     found = [
         match for line, both in zip_longest(lines, joined, fillvalue="") if (match := _form().fullmatch(line) or _form().fullmatch(both))
@@ -65,15 +72,15 @@ def read_answer(answer: str, *, prompt: str) -> str:
 
 
 def repair_answer(answer: str, *, prompt: str) -> str:
-    """Return the description in an answer without the guide's form, as small models give it; an empty string when there is none.
+    """Extract the description from an answer that lacks the guide's form, as small models give. Return "" if there is none.
 
-    Where it leaves out a word of the prompt, the prompt stands before it.
+    If the description omits a word of the prompt, the prompt is put before it.
     """
     lines = (LABEL.sub("", line.strip(_MARKUP)) for line in answer.rpartition("</think>")[2].splitlines())
     sentences = (sentence.strip() for line in lines for sentence in SENTENCE.findall(line))
     own = {*ASIDE.findall(prompt)}  # no remarks where the prompt has them: "World War I"
     text = " ".join(dict.fromkeys(sentence for sentence in sentences if sentence and {*ASIDE.findall(sentence)} <= own))
-    is_spaced = find_script(prompt) in SPACED
+    is_spaced = find_script(prompt) in SPACED_SCRIPTS
     wanted, written = (_beginnings(each) if is_spaced else set(filter(str.isalpha, each)) for each in (prompt, text))
     if not wanted or written <= wanted or len(wanted & written) < MIN_OVERLAP * len(wanted):
         return ""
@@ -86,12 +93,12 @@ def shorter_forms(enhanced: str) -> list[str]:
 
 
 def _beginnings(text: str) -> set[str]:
-    return {word[:BEGINNING] for word in WORD.findall(text.casefold())}
+    return {word[:STEM_LETTERS] for word in WORD.findall(text.casefold())}
 
 
 def _is_about(prompt: str, line: str) -> bool:
     """Return whether a word of the line begins like one of the prompt. In other scripts than these it is taken for granted."""
-    if find_script(prompt) not in SPACED:
+    if find_script(prompt) not in SPACED_SCRIPTS:
         return True
     wanted, written = _beginnings(prompt), _beginnings(line)
     return not wanted or not wanted.isdisjoint(written)

@@ -10,17 +10,19 @@ BYTES = "bytes"  # the tokenizer that needs no folder
 
 
 def locate_tokenizer(tokenizer: str, folder: Path | None) -> str:
-    """Return the tokenizer that a config in `folder` names. A path that begins with "./" is relative to that folder."""
+    """Resolve the `tokenizer` that a config in `folder` names. A path that begins with "./" is relative to that folder."""
     if folder is None or not tokenizer.startswith("./"):
         return tokenizer
     beside = (folder / tokenizer).absolute()
-    # Weights without a model.json may name a tokenizer in the working directory, as their recipe did.
+    # Exception: a folder without model.json may name a tokenizer relative to the working directory, as its training
+    # recipe did.
     is_elsewhere = not beside.exists() and not (folder / "model.json").exists() and Path(tokenizer).is_dir()
     return tokenizer if is_elsewhere else str(beside)
 
 
 def count_tokens(text: str, tokenizer: str) -> int:
     """Return how many tokens a text has. `tokenizer` is "bytes" or a folder. Raises CheckpointError when that cannot be read."""
+    # The byte tokenizer adds one end token.
     return len(text.encode()) + 1 if tokenizer == BYTES else _counter(Path(tokenizer))(text)
 
 
@@ -47,6 +49,6 @@ def _counter(folder: Path) -> Callable[[str], int]:
         from sentencepiece import SentencePieceProcessor  # pyright: ignore[reportMissingImports]
 
         pieces = SentencePieceProcessor(model_file=str(min(folder.glob("*.model"))))
-        return lambda text: len(pieces.encode(text)) + 1  # the mark of the beginning or the end
+        return lambda text: len(pieces.encode(text)) + 1  # plus the start or end token
     except Exception as error:  # the libraries raise anything for a damaged file
         raise CheckpointError(f"{folder} has no readable tokenizer ({error})", hint=repair_hint(Path(folder))) from error

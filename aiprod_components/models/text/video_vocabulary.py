@@ -10,6 +10,7 @@ from functools import cache
 from importlib.resources import files
 
 NUM_TERMS = 500
+# The range of ids of each topic (a "band"), which is one table of the file.
 BANDS: dict[str, range] = {
     "camera": range(100),
     "lighting": range(100, 200),
@@ -19,12 +20,12 @@ BANDS: dict[str, range] = {
 }
 _FILE = "video_vocabulary.toml"
 _WORD = re.compile(r"[^\W_]+")  # an underscore separates words
-_JOINT = re.compile(r"[\s_-]+")
+_JOINT = re.compile(r"[\s_-]+")  # what joins the words of a term; all of these count as one space
 
 
 @dataclass(frozen=True)
 class TermMatch:
-    """A term at the characters [start, end) of a text."""
+    """A term's id (`term`), and the characters [start, end) of a text at which it was found."""
 
     start: int
     end: int
@@ -32,7 +33,9 @@ class TermMatch:
 
 
 def match_terms(text: str) -> list[TermMatch]:
-    """Return the terms in a text from left to right. Of overlapping terms the longest wins, then the first."""
+    """Return the terms in a text from left to right. Where terms overlap, the longest wins, and among equally long
+    ones the first.
+    """
     ids, first_words, max_words = _index()
     words = [word.span() for word in _WORD.finditer(text)]
     found: list[TermMatch] = []

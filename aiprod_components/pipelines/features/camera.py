@@ -10,21 +10,23 @@ from aiprod_components.families.cameras import MOVES, searchable, spaced, usual_
 from aiprod_components.families.negations import find_negation
 from aiprod_components.lora.description import LoraFile
 
-CAMERAS = ("auto", "none", *MOVES)
-STATIC = "static"
+CAMERAS = ("auto", "none", *MOVES)  # the values of the field `camera`
+STATIC = "static"  # the "move" of a camera that stands still
+# Punctuation that ends a sentence or a clause, in several scripts. A negation reaches only as far as its clause.
 SENTENCE_END, CLAUSE_END = re.compile(r"[.!?;。؟।]"), re.compile(r"[,、،]| but ")
-# Words that show a list, in which a negation carries on past a comma: "no pan, tilt or dolly in".
+# Words that indicate a list, in which a negation carries on past a comma: "no pan, tilt or dolly in".
 IS_LIST = re.compile(r" (n?or|oder|noch|ou|ni|или|pans?|panning|tilts?|zooms?|zooming|dolly|jib|avoid|negative|without) |或")
-# A dolly and a jib are also objects, and Dolly is a name. A phrase with them counts as a move only if `AFTER_MOVE`
-# follows.
+# A dolly and a jib are also objects, and Dolly is a name. So a phrase that begins with one of these words counts as a
+# move only if it is clearly about the camera, or if the text after it matches `AFTER_MOVE`.
 ALSO_THINGS = (" dolly ", " jib ", " dollies ", " jibs ")
 AFTER_MOVE = re.compile(
     r"$|\W|(shots?|moves?|movement|motion|camera|on|onto|to|towards?|from|as|while|and|then|over|past|with|\w+ly"
     r"|across|along|around|through|revealing|showing|following|tracking) "
 )
-SPACES_END_CLAUSES = re.compile(r"[\u0e00-\u0eff\u1780-\u17ff]")  # Thai, Lao and Khmer
-WORDS_AFTER = 4
-ARTICLE = re.compile(r" (the|his|her|their|my|its)$")
+# Thai, Lao and Khmer, in which a space ends a clause, not a word
+SPACES_END_CLAUSES = re.compile(r"[\u0e00-\u0eff\u1780-\u17ff]")
+WORDS_AFTER = 4  # the number of words after a phrase that are searched for a negation
+ARTICLE = re.compile(r" (the|his|her|their|my|its)$")  # before "dolly" or "jib", such a word means the object
 
 
 @dataclass(frozen=True)
@@ -37,7 +39,7 @@ class CameraGuess:
 
 @dataclass(frozen=True)
 class _Mention:
-    """A LoRA's phrase, found at the characters [start, end) of a text."""
+    """One of a LoRA's trigger phrases, found at the characters [start, end) of a prompt."""
 
     lora: LoraFile
     phrase: str
@@ -53,7 +55,10 @@ def cameras_of(family: Family) -> dict[str, LoraFile]:
 
 
 def choose_camera(camera: str, *, prompt: str, named: Sequence[LoraFile], family: Family) -> LoraFile | None:
-    """Return the LoRA that a request needs beside those that it has `named`. Raises InvalidRequestError for a move that cannot be made."""
+    """Return the camera LoRA to add to the LoRAs that the request has `named`, or None if none is needed.
+
+    `camera` is the request's field. Raises InvalidRequestError for a move that cannot be made.
+    """
     if moving := [lora for lora in named if lora.camera]:
         if camera in MOVES and (own := next((lora for lora in moving if lora.camera != camera), None)):
             raise InvalidRequestError(f"camera is {camera}, and lora {own.name!r} makes {own.camera}; leave one out", field="camera")

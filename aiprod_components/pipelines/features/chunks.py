@@ -1,7 +1,10 @@
 """Plan a video of any length as a series of chunks, each as long as the clips that the model was trained on.
 
-Each chunk after the first is pinned to the last frames of the previous one; these frames appear in the video once.
-`ChunkRecorder` adds the calls of stage 1 and stage 2 for every chunk, also if there is only one.
+Each chunk after the first begins with the last frames of the previous chunk; the video shows these frames only once.
+`ChunkRecorder` adds the calls of stage 1 and stage 2 for every chunk, even if there is only one.
+
+A *pin* holds some of the video's latents fixed during sampling. A *guide* is extra latents that the network sees beside
+the video's, such as a keyframe. A *draft* is a result of stage 1.
 """
 
 import hashlib
@@ -42,7 +45,7 @@ from aiprod_components.values import Footage, VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import DecodedClip, Latents, PromptEmbeds, Waveform
 
-LETTERS = "abcdefgh"[:MAX_DRAFTS]  # suffixes for the step names of a chunk's drafts
+LETTERS = "abcdefgh"[:MAX_DRAFTS]  # suffixes for the step names when a chunk has several candidate drafts (`best_of`)
 
 
 @dataclass(frozen=True)
@@ -84,16 +87,17 @@ class Conditioning:
         return next((pin.latents for pin in self.pins if (pin.frame, pin.strength, pin.part) == (0, 1.0, None)), None)
 
 
+# A function that adds the steps which encode a chunk's conditioning, and returns that conditioning.
 Conditioner = Callable[[PlanBuilder, StageChunk], Conditioning]
+# A function that returns the video's soundtrack (None: silence), after adding any steps that this needs.
 AudioSource = Callable[[PlanBuilder], Ref["Waveform"] | Footage | None]
 
 
 @dataclass(frozen=True)
 class Stage1:
-    """The settings of stage 1: a function that returns the sampling for a shape and a seed, the LoRAs, and the
-    conditioning.
+    """The settings of stage 1. `sampling` returns the sampler's settings for a video shape and a seed.
 
-    With `makes_final_audio` the video gets stage 1's audio. Otherwise it gets that of the refined latents.
+    With `makes_final_audio`, the video gets stage 1's audio. Otherwise it gets the audio of stage 2.
     """
 
     sampling: Callable[[VideoShape, int], Sampling]

@@ -1,7 +1,7 @@
 """Turn a video's plan into the plan of a cheap draft, which stops sampling early and decodes what it has.
 
-The draft's steps have the same identities as the video's. So the ordinary plan can later finish the video from their
-cached results.
+A draft lets a client look at a rough video before paying for the whole. The draft's steps have the same identities as the
+video's, so the ordinary plan can later finish the video from their cached results.
 """
 
 import math
@@ -16,7 +16,7 @@ from aiprod_components.values import Footage, VideoShape
 
 MAX_COST = 1 / 3  # max estimated cost of a draft, as a fraction of the video's
 MAX_COST_WITH_UPLOADS = 0.3  # lower, since the estimate omits starting the process that decodes uploads
-MIN_STEP_FRACTION = 1 / 5  # min fraction of the sampler steps, whatever they cost
+MIN_STEP_FRACTION = 1 / 5  # min fraction of the sampler steps that a draft runs, even if that exceeds its max cost
 STILL = "still"  # name of the step that generates a first frame, and prefix of the steps before it
 
 
@@ -37,12 +37,13 @@ def as_draft(plan: Plan, family: Family) -> Plan:
 
 
 def sampled_step(plan: Plan) -> Step:
-    """Return the step that turns noise into the video's first latents. A draft ends in it, or after it."""
+    """Return the plan step that samples the video's first latents from noise. A draft stops during this step, or right after it."""
     return next(step for step in plan.steps if not step.name.startswith(STILL) and isinstance(step.call, Denoise | Sample | Pause))
 
 
 def lasting_steps(draft: Plan) -> tuple[Step, ...]:
     """Return the steps that a draft shares with its video. The others only decode the draft."""
+    # `showing` collects the steps that depend on the sampled step.
     sampled, showing = sampled_step(draft).name, set[str]()
     for step in draft.steps:
         if sampled in step.inputs or not showing.isdisjoint(step.inputs):
@@ -61,6 +62,7 @@ def without_pause(plan: Plan) -> Plan:
 
 
 def _cut(plan: Plan, sampled: Step, *, steps: int) -> Plan:
+    """Return the plan that stops the step `sampled` after `steps` sampler steps and decodes the result, without unneeded steps."""
     call, video = cast(Denoise | Sample, sampled.call), cast(DecodeVideo, plan.steps[-1].call)
     is_whole = steps == call.steps and not (isinstance(call, Sample) and call.high_steps is not None)  # which would yield no latents
     audio = _given_audio(plan, video) if call.video.num_frames == video.video.num_frames else None

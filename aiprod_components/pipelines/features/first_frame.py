@@ -17,13 +17,14 @@ from aiprod_components.plan import Plan, begin_with
 from aiprod_components.values import InputImage
 
 FIELD = "first_frame_model"
-LATER = InputImage(b"made by " + FIELD.encode())  # placeholder for the image while the video is planned
+PLACEHOLDER_IMAGE = InputImage(b"made by " + FIELD.encode())  # placeholder for the image while the video is planned
 
 
 @listing_loras_once()
 def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, Family]) -> Plan:
-    """Plan a request. `families` are the models that may generate its first frame. Raises InvalidRequestError if a
-    model cannot do its part.
+    """Plan a request. If it has `first_frame_model`, that model must be among the served `families`.
+
+    Raises InvalidRequestError if either model cannot do its part.
     """
     if not isinstance(request, FromImage) or (name := request.first_frame_model) is None:
         return request.plan(family)
@@ -33,13 +34,14 @@ def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, 
         raise InvalidRequestError(f"{FIELD} {name!r} is not served; the models are {', '.join(families)}", field=FIELD)
     if not makes_stills(families[name]):
         raise InvalidRequestError(f"{FIELD} {name} makes no pictures from text alone; name another model", field=FIELD)
-    rest = request.model_copy(update={FIELD: None, "image": FirstFrame(picture=LATER)}).plan(family)
+    # Plan the video as if the image had been uploaded, then put the image's plan before it in place of that upload.
+    rest = request.model_copy(update={FIELD: None, "image": FirstFrame(picture=PLACEHOLDER_IMAGE)}).plan(family)
     try:
         still = _still(request, families[name]).plan(families[name])
     except InvalidRequestError as error:
         kind = LoraChangingError if isinstance(error, LoraChangingError) else InvalidRequestError
         raise kind(f"{FIELD} {name} cannot make the first frame: {error.message}", field=FIELD) from error
-    return begin_with(rest, still, name=STILL, instead_of=LATER)
+    return begin_with(rest, still, name=STILL, instead_of=PLACEHOLDER_IMAGE)
 
 
 def makes_stills(family: Family) -> bool:

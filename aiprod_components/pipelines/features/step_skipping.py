@@ -10,17 +10,18 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.magnitudes import Magnitudes, find_table
 from aiprod_components.plan import Call, Plan, parts_of
 
-# Samplers that allow skipping: they evaluate the network once per step and add no noise, which would invalidate a
-# stored residual. None stands for a model's own sampler.
+# The samplers that allow skipping. They evaluate the network once per step, and add no new noise, which would
+# invalidate a stored residual. None stands for a model's own sampler.
 SAMPLERS = (None, "unipc", "euler", "dpmpp_2m", "gradient_estimation")
 
 
 def with_skips(plan: Plan, family: Family) -> Plan:
-    """Return the plan with the skips that the family's tables allow in stage 1."""
+    """Return the plan with the forward passes of stage 1 marked that the family's MagCache tables allow it to skip."""
     return replace(plan, steps=tuple(replace(step, call=_with_table(step.call, family)) for step in plan.steps))
 
 
 def _with_table(call: Call[Any], family: Family) -> Call[Any]:
+    """Return a sampling call with the skips of the best table, or any call unchanged if nothing can be skipped."""
     if not isinstance(call, Denoise | Sample) or skipping_error(call, family):
         return call
     guided = guided_steps(call, family)
@@ -32,6 +33,7 @@ def _with_table(call: Call[Any], family: Family) -> Call[Any]:
 
 
 def _tables_for(call: Denoise | Sample, family: Family) -> tuple[Magnitudes, ...]:
+    """Return the tables that may apply: the operator's first, then those that come with AIPROD."""
     return (*family.magnitudes, *family.shipped_magnitudes(call))
 
 
@@ -39,10 +41,12 @@ def choose_skips(call: Denoise | Sample, family: Family, table: Magnitudes) -> S
     """Return the passes of a call that a table lets it skip."""
     second_from = family.first_transformer_steps(call) if isinstance(call, Sample) else None
     skips = table.choose_skips(guided_steps(call, family), second_from=second_from)
+    # A model that computes both guidance passes as rows of one batch can only skip them together.
     return replace(skips, unconditional=skips.conditional) if family.guides_in_rows and table.is_guided else skips
 
 
 def set_skips(call: Denoise | Sample, skips: Skips) -> Denoise | Sample:
+    """Return a copy of the call with these skips."""
     if isinstance(call, Sample):
         return replace(call, schedule=replace(call.schedule, skips=skips))
     return replace(call, sampling=replace(call.sampling, skips=skips))

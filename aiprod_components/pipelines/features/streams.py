@@ -12,8 +12,9 @@ from aiprod_components.plan import Plan, Ref, Step
 
 
 def with_parts(plan: Plan) -> Plan:
-    """Add the steps that encode the stream's parts. A video of one chunk gets none: it has nothing to show before its
-    end.
+    """Add one step for each chunk, which encodes the chunk as a part of the stream.
+
+    A video of one chunk gets none, since nothing could be shown before it is finished.
     """
     calls = {step.name: step.call for step in plan.steps}
     video = calls[plan.output]
@@ -23,7 +24,8 @@ def with_parts(plan: Plan) -> Plan:
     encode = EncodeTinyPart if isinstance(video, DecodeTiny) else EncodePart
     steps, begins = list(plan.steps), [0]  # each chunk's first frame in the whole video
     for number, clip in enumerate(video.clips):
-        # Every call that yields a chunk has its shape in `video`.
+        # The step that makes this chunk is not always a `Refine`, but every such call has the chunk's shape in its
+        # field `video`.
         shape = cast(Refine, calls[cast(Ref[Any], clip).step]).video
         name, audio, audio_start = f"part_{number + 1}", video.sound, 0.0
         if isinstance(whole_audio, DecodeAudio):
@@ -36,6 +38,8 @@ def with_parts(plan: Plan) -> Plan:
             audio_start = plan.grid.audio_latent(begins[first], frame_rate=shape.frame_rate) / plan.grid.audio_rate
         chunk = type(video)((clip,), shape, sound=audio, decoded=video.decoded[number : number + 1])
         chunk = replace(chunk, kept_frames=video.kept_frames, kept_audio=video.kept_audio)
+        # The frames that overlap the previous chunk are left out of this part. A chunk that was decoded earlier lacks
+        # them already.
         repeated = video.overlap if number else 0
         part = encode(number, chunk, begins[number] + repeated, 0 if chunk.decoded else repeated, audio_start, clip == video.clips[-1])
         steps.append(Step(name, part, is_aside=True))

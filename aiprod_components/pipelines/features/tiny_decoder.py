@@ -10,8 +10,8 @@ from aiprod_components.plan import Plan
 def with_tiny_decoder(plan: Plan, family: Family) -> Plan:
     """Replace the final decoder, unless the family has no tiny decoder or the result has no frames.
 
-    The frames that a long video's next chunk starts from still come from the VAE. They are not shown, so that all
-    chunks look alike.
+    In a long video, the VAE still decodes the frames that each next chunk starts from. Those frames are not reused for the
+    final video, so that all chunks come from the same decoder and look alike.
     """
     *earlier, last = plan.steps
     if family.tiny_decoder is None or not isinstance(last.call, DecodeVideo):

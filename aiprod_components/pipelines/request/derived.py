@@ -18,16 +18,17 @@ def remix_request(request: VideoRequest, *, prompt: str) -> VideoRequest:
 
 
 def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, family: Family) -> VideoRequest:
-    """Return the request for a longer video: the request's own chunks, then `num_frames` more with `prompt`.
+    """Return the request for a longer video: the request's own chunks, then `num_frames` more frames with `prompt`.
 
-    `num_frames` is rounded down to the family's grid, and counts frames before `double_frame_rate`. Raises
-    InvalidRequestError if that leaves no frames, if the video would be too long, or for an invalid prompt.
+    `num_frames` is rounded down to whole latent frames, and counts frames before `double_frame_rate` doubles them.
+    Raises InvalidRequestError if the rounding leaves no frames, if the video would be too long, or for an invalid
+    prompt.
     """
     if not request.has_images:
         raise InvalidRequestError("extends: a sound file cannot be extended; ask for a longer one with the same seed", field="extends")
     if not isinstance(request, Chunked):
         raise InvalidRequestError(f"extends: a video of {request.pipeline} cannot be extended; ask for a longer one", field="extends")
-    prompt = remix_request(request, prompt=prompt).prompt  # validated
+    prompt = remix_request(request, prompt=prompt).prompt  # only to validate the prompt
     check_text(prompt, family=family, field="prompt")
     more, max_added = num_frames - num_frames % family.grid.time, family.limits.max_frames - request.num_frames
     if not family.grid.time <= more <= max_added:

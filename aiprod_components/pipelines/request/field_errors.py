@@ -10,7 +10,7 @@ from pydantic_core import ErrorDetails
 
 from aiprod_components.errors import InvalidRequestError, Subcode, shown
 
-# The names that other servers and libraries use for each of our fields.
+# For each of our fields, the names that other servers and libraries use for it, separated by spaces.
 OTHER_NAMES: dict[str, str] = {
     "prompt": "text description caption input_text",
     "negative_prompt": "negative neg_prompt uncond_prompt",
@@ -29,8 +29,9 @@ OTHER_NAMES: dict[str, str] = {
     "output_format": "format file_format",
     "webhook_url": "webhook callback callback_url",
 }
-NOTHING: Mapping[str, str] = {}
+NOTHING: Mapping[str, str] = {}  # an empty mapping, as a default argument
 MAX_LISTED = 8  # max fields that an error lists; `GET /v1/models` has them all
+# Advice for unknown fields that clients often send, and that have no counterpart to suggest.
 WAYS_OUT: dict[str, str] = {
     "n": "a request makes one video; leave it out, and send a request for each",
     "draft": "only a video that this server denoises itself can stop early and go on later; leave it out",

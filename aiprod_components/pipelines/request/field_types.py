@@ -25,6 +25,8 @@ from aiprod_components.values import Footage, InputAudio, InputImage
 
 
 def _as(kind: type, what: str) -> Callable[[Any], Any]:
+    """Return a validator that accepts only instances of `kind`. Its error says that the value must be `what`."""
+
     def check(value: Any) -> Any:
         if isinstance(value, kind):
             return value
@@ -34,6 +36,7 @@ def _as(kind: type, what: str) -> Callable[[Any], Any]:
 
 
 def _check_prompt(text: str) -> str:
+    """Refuse a prompt that has only spaces and control characters."""
     if all(unicodedata.category(character) in ("Zs", "Zl", "Zp", "Cc", "Cf") for character in text):  # spaces and control characters
         raise ValueError("says nothing; describe what the video shows")
     return text
@@ -58,6 +61,7 @@ class OneOf:
         return value
 
 
+# How media fields appear in the JSON schema.
 IMAGE_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "image/png"}
 FOOTAGE_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "video/mp4"}
 AUDIO_SCHEMA = {"type": "string", "contentEncoding": "base64", "contentMediaType": "audio/wav"}
@@ -71,7 +75,7 @@ FrameRate = Annotated[float, Field(ge=1, le=120, allow_inf_nan=False)]
 Strength = Annotated[float, Field(gt=0, le=1, allow_inf_nan=False)]
 
 
-# For each upscale factor from draft to video: its numerator, its denominator and its upsampler network.
+# For each factor by which stage 1's result can be upscaled: its numerator, its denominator and its upsampler network.
 UPSCALES: dict[float, tuple[int, int, str]] = {
     2.0: (2, 1, "upsampler"),
     1.5: (3, 2, "upsampler_3_2"),

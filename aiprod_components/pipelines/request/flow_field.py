@@ -1,4 +1,4 @@
-"""Validate the request field `flow`, and plan its use as a guide.
+"""Validate the request field `flow`, and add it to a plan as a guide: extra latents that condition the denoiser.
 
 The field is an optical flow: for each frame, a grid of how far the pixels move until the next frame.
 """
@@ -16,6 +16,7 @@ from aiprod_components.values import VideoShape
 
 
 def _check_file(text: str) -> str:
+    """Validate that a text is a NumPy file of flow in base64. Raises ValueError."""
     read_flow(text)
     return text
 
@@ -32,6 +33,6 @@ def check_flow(flow: str, video: VideoShape) -> None:
 
 
 def guide_by_flow(steps: PlanBuilder, flow: str, chunk: Chunk, size: VideoShape, *, control: str, strength: float) -> Guide:
-    """Add the step that draws and encodes a chunk's flow at this `size`, and return it as a guide."""
+    """Add the step that draws a chunk's flow as a colour video of this `size` and encodes it. Return the result as a guide."""
     call = EncodeFlow(flow, chunk.start, size.height / chunk.video.height, size, control)
     return Guide(steps.add(chunk.name("reference"), call), size, 0, strength)

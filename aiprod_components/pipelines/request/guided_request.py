@@ -40,6 +40,7 @@ class GuidedRequest(Prompted, frozen=True):
     )
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
+        """Drop the model's default guidance settings where guidance is off, unless the client has `given` those fields."""
         skip = self.skip_guidance if self.skip_guidance is not None and self.skip_guidance.scale else None
         fields: dict[str, Any] = {"skip_guidance": skip}
         if self.negative is None and "negative_prompt" not in given:

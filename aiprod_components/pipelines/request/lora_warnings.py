@@ -10,14 +10,17 @@ from aiprod_components.values import Loss
 
 
 def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Iterator[str]:
-    """Yield the warnings. `refines`: the pipeline has a second stage."""
+    """Yield the warnings about the LoRAs with these names. `refines` says whether the pipeline has a stage 2."""
     loras = {name: family.lora(name) for name in names}
     for name, lora in loras.items():
+        # If a LoRA that was trained on this server has the same name, `other` tells the client how to ask for that
+        # one.
         if other := family.other_lora(name):
             yield f"lora {name!r} is the one that {family.name} was started with{other}"
         if warning := family.warn_of_lora(lora):
             yield warning
         yield from skipped_layers(lora, field="loras")
+        # `taken_for` is set if only the kind of LoRA that the file's name suggests keeps it out of stage 2.
         if refines and lora.taken_for is not None and name != DISTILLED:
             yield (
                 f"lora {name!r} is left out of the refiner, because its name says that it is {lora.taken_for}; "
@@ -36,6 +39,7 @@ def skipped_layers(lora: LoraFile, *, field: str) -> list[Loss]:
 
 
 def _warn_of_pairs(loras: Sequence[LoraFile]) -> Iterator[str]:
+    """Warn about LoRAs for a model with one transformer for high noise and one for low noise. Such LoRAs come in pairs."""
     for lora in loras:
         is_alone = all(other.noise in (lora.noise, "both") for other in loras)
         is_guessed = lora.noise != "both" and not lora.states_noise and "noise" not in lora.path.stem.lower()

@@ -1,8 +1,8 @@
 """Define the mixins from which a pipeline inherits groups of request fields, each with its checks.
 
 A field is declared here, or in the one pipeline that has it. The HTTP schemas and the playground's form are generated
-from the declaration, whose `title` labels it in the form. gRPC (`settings`), the client (`more`) and the command line
-(`--set`) pass any field on by its name.
+from the declaration; a field's `title` is its label in the form. A new field needs no change to gRPC, the Python client or
+the command line: they pass any field on by name, through `settings`, `more` and `--set`.
 """
 
 from collections.abc import Sequence
@@ -31,12 +31,12 @@ if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import PromptEmbeds
 
 MAX_LORAS = 8
-MAX_DRAFTS = 8
-RATE_SLACK = 0.02  # tolerance for frame rates, so that 23.976 counts as 24
+MAX_DRAFTS = 8  # max value of `best_of`, the number of stage 1 results to choose from
+RATE_SLACK = 0.02  # relative tolerance for frame rates, so that 23.976 counts as 24
 TEMPORAL = "temporal_upsampler"  # the network that doubles the frame rate
 
-CONTAINERS = ("mp4", "png", "webp", "jpeg")
-AUDIO_ALONE = " (m4a and wav are made by pipeline text_to_audio)"
+CONTAINERS = ("mp4", "png", "webp", "jpeg")  # the values of `output_format`
+AUDIO_ALONE = " (m4a and wav are made by pipeline text_to_audio)"  # added to the error for another `output_format`
 
 
 class Sized(VideoRequest, frozen=True):
@@ -78,15 +78,17 @@ class Prompted(VideoRequest, frozen=True):
             family.language_model()
 
     def warnings_for(self, family: Family) -> list[str]:
-        said: list[str] = []
+        warnings: list[str] = []
         for field, text in self.own_texts(family):
-            said += [*unread_end(text, field=field, family=family), *warn_of_syntax(text, field=field)]
+            warnings += [*unread_end(text, field=field, family=family), *warn_of_syntax(text, field=field)]
         trained = family.frame_rates
         is_moving = self.has_images and self.num_frames > 1
         if is_moving and trained and not any(abs(self.frame_rate / rate - 1) < RATE_SLACK for rate in trained):
             rates = ", ".join(f"{rate:g}" for rate in trained)
-            said.append(f"{family.name} was trained at {rates} frames per second; at {self.frame_rate:g} {self.effect_of_rate(trained[0])}")
-        return said
+            warnings.append(
+                f"{family.name} was trained at {rates} frames per second; at {self.frame_rate:g} {self.effect_of_rate(trained[0])}"
+            )
+        return warnings
 
     def own_texts(self, family: Family) -> list[tuple[str, str]]:
         """Return each text that the client wrote and the model reads, after its field."""
@@ -192,16 +194,16 @@ class WithCamera(WithLoras, frozen=True):
         return choose_camera(self.camera, prompt=self.prompt, named=named, family=family)
 
     def warnings_for(self, family: Family) -> list[str]:
-        said = super().warnings_for(family)
+        warnings = super().warnings_for(family)
         if any(family.lora(lora.name).camera for lora in self.loras):
-            return said
+            return warnings
         if self.camera != "auto":
             chosen = self.camera_lora((), family)
-            return said if chosen is None else [*said, *skipped_layers(chosen, field="camera")]
+            return warnings if chosen is None else [*warnings, *skipped_layers(chosen, field="camera")]
         for guess in (guess_camera(text, family) for text in dict.fromkeys(self.prompts)):
-            said += [] if guess.note is None else [guess.note]
-            said += [] if guess.lora is None else skipped_layers(guess.lora, field="camera")
-        return said
+            warnings += [] if guess.note is None else [guess.note]
+            warnings += [] if guess.lora is None else skipped_layers(guess.lora, field="camera")
+        return warnings
 
 
 class AsMp4(Sized, frozen=True):
@@ -313,10 +315,10 @@ class Chunked(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=Tru
                 )
 
     def warnings_for(self, family: Family) -> list[str]:
-        said = super().warnings_for(family)
+        warnings = super().warnings_for(family)
         if self.draft and (shown := self.spans(family)[0][1]) < self.num_frames:
-            said.append(f"the draft shows the first {shown} of {self.num_frames} frames; the others are made when it is finished")
-        return said
+            warnings.append(f"the draft shows the first {shown} of {self.num_frames} frames; the others are made when it is finished")
+        return warnings
 
     def chunk_cameras(self, family: Family) -> list[Self]:
         """Return for each chunk the request whose LoRAs it has. A later prompt that says nothing of the camera keeps the move."""

@@ -9,9 +9,9 @@ from itertools import product
 Size = tuple[int, int]  # width and height
 
 SAME_SHAPE = 0.05  # aspect ratios count as equal if their logarithms differ by at most this
-SHAPE_WEIGHT = 2  # cropping 1 % of an upload is as bad as losing 2 % of the area
+SHAPE_WEIGHT = 2  # when a size is chosen for an upload, cropping 1 % of the upload counts as much as a 2 % change of the area
 LARGE_CROP = 0.15  # a crop counts as large from this fraction of the width or height
-MAX_GROWTH = 3  # max factor by which an area may grow if it is too small for any size of the upload's shape
+MAX_GROWTH = 3  # max factor by which the area may grow if no size within it has nearly the upload's aspect ratio
 # OpenAI's clients offer only these sizes, so they get the nearest supported size even if they exceed a model's limits.
 OPENAI_SIZES = {
     *((1280, 720), (1536, 1024), (1792, 1024)),
@@ -34,7 +34,7 @@ class Sizes:
     max_pixels: int
 
     def covers(self, width: int, height: int) -> bool:
-        """Return whether a size is between the smallest and the largest, on the grid or not."""
+        """Return whether a size is within the supported range, whether or not it is one of the supported sizes."""
         return (
             self.widths[0] <= width <= self.widths[-1]
             and self.heights[0] <= height <= self.heights[-1]
@@ -42,7 +42,10 @@ class Sizes:
         )
 
     def nearest(self, width: int, height: int) -> Size:
-        """Return the nearest size of about this aspect ratio, or else one with the nearest aspect ratio."""
+        """Return the supported size with the nearest area among those of about this aspect ratio.
+
+        If there are none, return the size with the nearest aspect ratio.
+        """
 
         def distance(size: Size) -> tuple[float, float]:
             shape = _apart(size[0] / size[1], width / height)
@@ -52,9 +55,9 @@ class Sizes:
         return min((size for size in pairs if math.prod(size) <= self.max_pixels), key=distance)
 
     def shaped(self, aspect: float, *, area: int) -> Size:
-        """Return the size that best fills an area with this width over height.
+        """Return the size that comes closest to `area` pixels and to the ratio `aspect` (width over height).
 
-        It exceeds the area, for which the GPU's memory was planned, only if all sizes do, or all in it need a large crop.
+        GPU memory was planned for `area`, so the result is larger only if all sizes are, or if all smaller ones need a large crop.
         """
 
         def loss(size: Size) -> float:
@@ -80,4 +83,5 @@ class Sizes:
 
 
 def _apart(one: float, other: float) -> float:
+    """Return how far apart two positive numbers are, as the absolute logarithm of their ratio."""
     return abs(math.log(one / other))

@@ -7,24 +7,33 @@ from aiprod_components.errors import shown
 from aiprod_components.families.base import Family
 from aiprod_components.values import Loss
 
-WEIGHTS = "weights are not supported; stress a thing in words"
-CHOICES = "choices are not supported; write one of them"
-SETTINGS = "give settings as fields, such as size, seconds or seed"
-# Patterns of other tools' syntax, each with advice. Lengths are bounded, so that no text makes a search slow.
+# Advice that several patterns share.
+WEIGHTS_HINT = "weights are not supported; stress a thing in words"
+CHOICES_HINT = "choices are not supported; write one of them"
+SETTINGS_HINT = "give settings as fields, such as size, seconds or seed"
+# Patterns of other tools' syntax, each with advice. Repetitions are bounded, so that no prompt can make a search
+# slow.
 SYNTAX = {
+    # <lora:name:0.8>, and embedding:name
     r"(?i:<(lora|lyco|hypernet):[^<>]{1,200}>)": "name a LoRA in loras",
     r"\bembedding:[\w.-]+": "embeddings are not supported; describe it in words",
-    r"(?<![^\s,;])--[A-Za-z][A-Za-z_-]{0,30}[ =]\d[\d:.x]*(?![\w-])": SETTINGS,
-    r"(?<![^\s,;])(--|—|–)(ar|fps|seed|steps|cfg|motion) ?\d[\d:.]*": SETTINGS,
-    r"(?<![^\s,;])--(style \w+|raw|tile|loop|niji|turbo|video)(?=\s*$|\s+--)": SETTINGS,
+    # Command-line options, such as --ar 16:9, --style raw or --no text
+    r"(?<![^\s,;])--[A-Za-z][A-Za-z_-]{0,30}[ =]\d[\d:.x]*(?![\w-])": SETTINGS_HINT,
+    r"(?<![^\s,;])(--|—|–)(ar|fps|seed|steps|cfg|motion) ?\d[\d:.]*": SETTINGS_HINT,
+    r"(?<![^\s,;])--(style \w+|raw|tile|loop|niji|turbo|video)(?=\s*$|\s+--)": SETTINGS_HINT,
     r"(?<![^\s,;])--(no|n|neg|negative|negative[_-]prompt) [^\s-]+(?![^-\d]{0,200}\w--)": "say what to avoid in negative_prompt",
+    # Pasted settings, such as "Negative prompt:" or "Steps: 20,"
     r'(?i:(?<!")\bnegative[ _]prompt\s*[:=])': "say what to avoid in negative_prompt",
-    r"\bSteps: \d+,|(?i:\b(seed|cfg|cfg[ _]scale)\s*[:=]\s*\d+)": SETTINGS,
-    r"[(（][^()（）]{0,200}[^\s\d(（:：][:：](-?\d?\.\d+|-?\d| [01]\.\d+)[)）]": WEIGHTS,
-    r"\({2,}[^()\d]{1,200}\){2,}|\([^()]{1,200}\)(\+{1,9}|[01]\.\d+)(?![^\s,.])": WEIGHTS,
-    r"[^\W\d]{1,40} ?::-?\d[\d.]*": WEIGHTS,
-    r'\{[^{}"|]{0,200}\|[^{}"]{0,400}\}|\[[^\[\]"|:\d]{1,100}\|[^\[\]":\d]{1,200}\]': CHOICES,
+    r"\bSteps: \d+,|(?i:\b(seed|cfg|cfg[ _]scale)\s*[:=]\s*\d+)": SETTINGS_HINT,
+    # Weights, such as (word:1.2), ((word)), (word)++ or word::2
+    r"[(（][^()（）]{0,200}[^\s\d(（:：][:：](-?\d?\.\d+|-?\d| [01]\.\d+)[)）]": WEIGHTS_HINT,
+    r"\({2,}[^()\d]{1,200}\){2,}|\([^()]{1,200}\)(\+{1,9}|[01]\.\d+)(?![^\s,.])": WEIGHTS_HINT,
+    r"[^\W\d]{1,40} ?::-?\d[\d.]*": WEIGHTS_HINT,
+    # Choices, such as {red|blue} or [red|blue]
+    r'\{[^{}"|]{0,200}\|[^{}"]{0,400}\}|\[[^\[\]"|:\d]{1,100}\|[^\[\]":\d]{1,200}\]': CHOICES_HINT,
+    # Wildcards, such as __colours__
     r"(?<!\w)__[^\W_][\w/-]{0,100}__(?!\w)": "wildcards are not supported; write one of their lines",
+    # Prompt editing, such as [cat:dog:0.5]
     r"\[[^\[\]:\d]{0,100}:([^\[\]:\d]{0,100}:)?0?\.\d+\]": "a prompt cannot change between steps; write one text",
     r"(?<=[a-z,.]\s)BREAK(?=\s[a-z(])": "leave it out",
 }

@@ -8,21 +8,22 @@ from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.values import Footage, LatentGrid, Loss
 
-STEREO = 2
-SMALL_CUT = 0.1  # encoders pad audio by up to this many seconds, so cutting them loses nothing
+STEREO = 2  # number of channels
+SMALL_CUT = 0.1  # seconds; encoders pad audio by up to this much, so cutting that off loses nothing
 
 
 def covering_length(frames: int, grid: LatentGrid) -> int:
-    """Return the smallest frame count on the latent grid that is at least `frames`."""
+    """Round a frame count up to the next length that the latent grid allows."""
     minimum = grid.frames_in(1)
     return minimum + max(math.ceil((frames - minimum) / grid.time), 0) * grid.time
 
 
 def longest_for(footage: Footage, *, frame_rate: float, grid: LatentGrid) -> int:
-    """Return the max frame count of a video made from a clip. The clip's last frame is repeated up to the next valid
-    length.
+    """Return the max frame count of a video that is made from this clip.
+
+    That is the clip's length rounded up to a length that the latent grid allows; the clip's last frame is repeated to fill it.
     """
-    covered = probe_footage(footage).frames_at(frame_rate)  # one more than its real frames
+    covered = probe_footage(footage).frames_at(frame_rate)  # one more than the frames that the clip really has
     return max(covered, covering_length(covered - 1, grid))
 
 
@@ -45,10 +46,10 @@ def audio_warnings(footage: Footage, *, field: str = "reference_video") -> list[
     shape, name = probe_footage(footage), field.partition(".")[0]
     if shape.sound_tracks and not shape.sound_seconds:
         return [Loss(f"{field}: its sound cannot be decoded, so it counts as silent; save the clip with AAC sound", field=name)]
-    said: list[str] = []
+    warnings: list[str] = []
     if shape.sound_tracks > 1:
         tracks = f"only one of its {shape.sound_tracks} sound tracks is kept, the first that can be decoded; remove the others"
-        said.append(Loss(f"{field}: {tracks}", field=name))
+        warnings.append(Loss(f"{field}: {tracks}", field=name))
     if shape.sound_channels > STEREO:
-        said.append(f"{field}: the {shape.sound_channels} channels of its sound are mixed down to stereo")
-    return said
+        warnings.append(f"{field}: the {shape.sound_channels} channels of its sound are mixed down to stereo")
+    return warnings

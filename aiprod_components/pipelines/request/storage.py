@@ -12,8 +12,11 @@ from aiprod_components.pipelines import PIPELINES, with_defaults
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.values import Footage, InputAudio, InputImage
 
+# The key under which each type of upload is stored. An upload becomes {KEY: its SHA-256, "known": its measured
+# properties}.
 MEDIA: dict[str, type[InputImage | Footage | InputAudio]] = {"picture": InputImage, "footage": Footage, "sound": InputAudio}
-# Stored jobs may hold these fields although their pipeline does not have them; they then have no effect.
+# Fields that a stored job may hold although its pipeline does not have them. They are then ignored when the job is
+# loaded.
 IN_ANY_RECORD = (
     *("height", "width", "image", "first_frame_model", "loras", "camera", "double_frame_rate", "next_prompts", "extends"),
     *("enhance_prompt", "best_of", "quality_threshold", "output_format", "modality_guidance_scale", "audio_guidance"),
@@ -35,7 +38,7 @@ STORED_IF_USED = (
 
 
 def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes]]:
-    """Return the request as JSON, and the bytes of its media by their SHA-256, which replaces them in the JSON."""
+    """Return the request as JSON, and the bytes of its uploads by SHA-256. In the JSON, each upload is replaced by that hash."""
     media: dict[str, bytes] = {}
     record = _dump(request, media)
     for name, field in type(request).model_fields.items():
@@ -45,17 +48,18 @@ def dump_request(request: VideoRequest) -> tuple[dict[str, Any], dict[str, bytes
 
 
 def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], family: Family) -> VideoRequest:
-    """Load what `dump_request` returned. `media` returns bytes by their SHA-256. Newer fields than the record's get the family's defaults.
+    """Load what `dump_request` returned. `media` returns an upload's bytes by their SHA-256.
 
-    Raises UnknownModelError or InvalidRequestError when the pipeline or a field does not exist any more, and what `media` raises.
+    Fields that the record lacks get the family's defaults. Raises UnknownModelError or InvalidRequestError if the
+    pipeline or a field no longer exists, and whatever `media` raises.
     """
     name = record.get("pipeline")
     if name not in PIPELINES:
         raise UnknownModelError(f"pipeline {shown(name)} is unknown; the pipelines are {', '.join(PIPELINES)}", field="pipeline")
-    # A job that is older than `camera` was made without such LoRAs, and so must its extensions be.
-    # One without `acceleration` is exact, whatever the model's default is.
+    # Three missing fields do not get the family's defaults. A job without `camera` was made without camera LoRAs, and
+    # its extensions must be too. A job without `acceleration` is exact. `keep_sound` is stored only if it is true.
     own = PIPELINES[name].model_fields
-    unkept = {"keep_sound": False} if "keep_sound" in own else {}  # it is stored if it is true
+    unkept = {"keep_sound": False} if "keep_sound" in own else {}
     fields = {"camera": "none", "acceleration": EXACT, **unkept, **_load(record, media)}
     applicable = {field: value for field, value in fields.items() if field in own or field not in IN_ANY_RECORD}
     return with_defaults(name, applicable, family=family)

@@ -1,4 +1,4 @@
-"""Validate the request field `tracks`, and plan its use as a guide.
+"""Validate the request field `tracks`, and add it to a plan as a guide: extra latents that condition the denoiser.
 
 A track is the path that an object should follow, as a list of (frame, x, y) points.
 """
@@ -15,10 +15,11 @@ from aiprod_components.pipelines.features.chunks import Chunk
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import InputImage, Track, VideoShape
 
-MOVED = 4  # guide images per chunk, in which the objects have been moved along their tracks
+IMAGES_PER_CHUNK = 4  # the number of images per chunk that `guide_by_images` makes
 MAX_TRACKS, MAX_POINTS = 16, 1000
 
 Coordinate = Annotated[float, Field(allow_inf_nan=False)]
+# One track: its (frame, x, y) points.
 Points = Annotated[
     tuple[tuple[Annotated[int, Field(ge=0)], Coordinate, Coordinate], ...], Field(min_length=1, max_length=MAX_POINTS, fail_fast=True)
 ]
@@ -38,16 +39,19 @@ def check_tracks(tracks: tuple[Track, ...], video: VideoShape) -> None:
 
 
 def guide_by_lines(steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, strength: float) -> Guide:
-    """Guide a chunk by drawn tracks, for a LoRA that follows them. `size` is that of the drawing."""
+    """Add the step that draws and encodes the tracks, and return the guide for a LoRA that follows them.
+
+    `size` is the shape of the drawn video.
+    """
     return Guide(steps.add(chunk.name("reference"), EncodeTracks(_within(tracks, chunk, size), size)), size, 0, strength)
 
 
 def guide_by_images(
     steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, picture: InputImage, strength: float
 ) -> tuple[Guide, ...]:
-    """Guide a chunk by the first frame, in which things have moved along their tracks. Needs no LoRA."""
+    """Return guides that need no LoRA: copies of the first frame `picture` in which the objects are moved along their tracks."""
     here, still, last = _within(tracks, chunk, size), replace(size, num_frames=1), size.num_frames - 1
-    frames = sorted({last * number // MOVED for number in range(1, MOVED + 1)} - {0})
+    frames = sorted({last * number // IMAGES_PER_CHUNK for number in range(1, IMAGES_PER_CHUNK + 1)} - {0})
     calls = {frame: EncodeMoved(picture, here, frame, size.height, size.width) for frame in frames}
     return tuple(Guide(steps.add(chunk.name(f"moved_to_{frame}"), call), still, frame, strength) for frame, call in calls.items())
 

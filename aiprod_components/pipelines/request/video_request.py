@@ -20,14 +20,14 @@ from aiprod_components.values import Footage, InputAudio, InputImage, VideoShape
 
 MAX_SEED = 2**63 - 1
 
-MediaByField = dict[str, InputImage | Footage]
+MediaByField = dict[str, InputImage | Footage]  # uploads by the name of their request field
 
 
 class VideoRequest(BaseModel, frozen=True):
     """A request for a video. Each pipeline is a subclass with its own name, mixins, fields and `record` method.
 
-    Defaults, including the seed, are filled in when a request is created. So it can be planned again identically after
-    a crash.
+    Defaults, including the seed, are filled in when a request is created, so that the request gives the same plan again
+    after a crash.
     """
 
     model_config = ConfigDict(extra="forbid", hide_input_in_errors=True)  # a logged error must not quote the prompt
@@ -63,7 +63,7 @@ class VideoRequest(BaseModel, frozen=True):
 
     @property
     def space_multiple(self) -> int:
-        """Height and width must be multiples of this many latents."""
+        """The number of latents that height and width must be a multiple of."""
         return 1
 
     @abstractmethod
@@ -86,7 +86,11 @@ class VideoRequest(BaseModel, frozen=True):
         return family.required_fields.intersection(cls.model_fields)
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
-        """Reset defaults of the family that have no effect beside the `given` fields, which would be refused otherwise."""
+        """Return the request without those of the family's defaults that have no effect with the fields that the
+        client has `given`.
+
+        `check` would otherwise refuse such a default.
+        """
         return self
 
     @classmethod
@@ -141,7 +145,7 @@ class VideoRequest(BaseModel, frozen=True):
         return Sizes(widths, heights, family.limits.max_pixels)
 
     def framed_media(self) -> MediaByField:
-        """Return the media that are cropped to the video's frame. The first one gives it its shape."""
+        """Return the uploads that are cropped to the video's frame. The first one sets the default aspect ratio."""
         return {}
 
     def size_for_media(self, family: Family) -> Size | None:

@@ -1,8 +1,10 @@
 """Save synchronization between ranks: vote once for all all-to-all exchanges of a forward pass, instead of before each.
 
-Ranks vote to learn whether one of them has failed (`rank_votes.py`). They know a pass's exchanges from earlier passes, and with one
-vote each rank promises to take part in all of them. A rank that fails keeps its promise with a spare buffer, and reports the failure
-at the next vote, before any result is used. If a pass deviates from the promise, all ranks first fulfil it in that way, then continue.
+Before an exchange, ranks vote to learn whether one of them has failed (`rank_votes.py`). But earlier passes show which
+exchanges a pass will make, so with a single vote each rank can promise to take part in all of them. A rank that then fails
+keeps its promise by exchanging meaningless data from a spare buffer. It reports the failure at the next vote, before any
+result is used. If a pass needs another exchange than the promised one, all ranks first make the promised ones with the
+spare buffer, and then continue.
 """
 
 import math
@@ -34,7 +36,10 @@ class Exchange(NamedTuple):
 
 
 class PromisedExchanges:
-    """Tracks one rank's known and promised exchanges. All ranks learn the same passes, from calls that all of them finished."""
+    """Tracks the exchanges that one rank has seen in earlier passes, and those that it has promised.
+
+    All ranks remember the same passes, because they learn only from calls that all of them have finished.
+    """
 
     def __init__(self) -> None:
         self._known = deque[list[Exchange]](maxlen=KNOWN_PASSES)
@@ -54,7 +59,10 @@ class PromisedExchanges:
         return True
 
     def foresee(self, device: torch.device) -> list[Exchange]:
-        """Return what follows in all known passes that began like this one, and reserve the spare buffer."""
+        """Predict the remaining exchanges of this pass: those on which all known passes that began like this one agree.
+
+        Also allocates a spare buffer that is large enough for any of them.
+        """
         made = self._passes[-1]
         endings = [known[len(made) :] for known in self._known if known[: len(made)] == made]
         following: list[Exchange] = []
@@ -62,7 +70,8 @@ class PromisedExchanges:
             if any(other != first for other in others):
                 break
             following.append(first)
-        # A first pass reserves it too, so that the second needs no more memory.
+        # Allocate the buffer in the very first pass too, although nothing is promised then, so that the second pass
+        # needs no more memory.
         nbytes = max(each.nbytes for each in (made[-1], *following))
         if nbytes > len(self._spare):
             self._spare = torch.empty(nbytes, dtype=torch.uint8, device=device)

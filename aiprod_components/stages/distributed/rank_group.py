@@ -1,10 +1,12 @@
 """Run one network on several GPUs, with one process (rank) for each.
 
-Rank 0 is the stage's process. It starts the others and sends them every call, which all ranks execute together. Between calls ranks wait
-without limit, within a call at most `timeout`. If a rank runs out of device memory or refuses the call, only that call fails
-(`rank_votes.py`). Any other error on one rank alone ends the whole group, so that no rank waits for ever.
-Subgroups can take the sampler steps of different videos at once (`subgroup_steps.py`).
-The stages of a shared process have one group, which they use in turn (`OneGroup`).
+Rank 0 is the stage's process. It starts the other ranks and sends them every call, which all ranks execute together. Between
+calls the ranks wait without a time limit; within a call they wait for each other for at most `Ranks.timeout`. If a rank runs
+out of device memory or refuses the call, only that call fails (`rank_votes.py`). Any other error on a single rank ends the
+whole group, so that no rank waits forever.
+
+Subgroups of the ranks can take the sampler steps of different videos at once (`subgroup_steps.py`). Stages that share a
+process also share one group, and take turns using it (`OneGroup`).
 """
 
 import gc
@@ -41,10 +43,10 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 LEAVE_TIMEOUT = 10.0  # seconds that ranks get to exit
-NO_PEER_ACCESS = "peer access is not supported"  # CUDA's error 217
-LOCAL = "127.0.0.1"  # all ranks are on one node: each block exchanges too much data for a network between nodes
+NO_PEER_ACCESS = "peer access is not supported"  # the text of CUDA's error 217
+LOCALHOST = "127.0.0.1"  # all ranks are on one node, because the blocks exchange too much data for a network between nodes
 
-_is_eager = ContextVar("is_eager", default=False)
+_is_eager = ContextVar("is_eager", default=False)  # true inside `without_compiling`
 
 
 @contextmanager
@@ -60,7 +62,10 @@ def without_compiling() -> Iterator[None]:
 
 @runtime_checkable
 class Shared(Protocol):
-    """The object that every rank holds a copy of, usually a network. It calls `agree` before each collective operation."""
+    """The object of which every rank holds a copy, usually a network.
+
+    It must call `rank_votes.agree` before each collective operation, to learn whether another rank has failed.
+    """
 
     def share(self, group: dist.ProcessGroup) -> None:
         """Compute only this rank's shard from now on. Raises AiprodError when this many ranks cannot share the work."""
@@ -73,12 +78,12 @@ Factory = Callable[[torch.device], Shared]
 
 @dataclass(frozen=True)
 class RankSetup:
-    """What a rank needs to join its group: its number, the number of ranks, rank 0's port on this node, and the timeout in seconds."""
+    """What a process needs to join its group."""
 
-    rank: int
-    count: int
-    port: int
-    timeout: float
+    rank: int  # this process's number
+    count: int  # the number of ranks in the group
+    port: int  # of rank 0's TCPStore, on this node
+    timeout: float  # seconds that the ranks wait for each other within a call
 
 
 @runtime_checkable
@@ -129,7 +134,7 @@ class Ranks:
 
 @dataclass(frozen=True)
 class Held:
-    """One of the shared objects of a group: its number on every rank, and rank 0's."""
+    """One of a group's `Shared` objects: the number by which every rank knows it, and rank 0's copy of it."""
 
     number: int
     local: Any
@@ -154,7 +159,7 @@ class RankWorker:
 
     def join(self) -> None:
         self._whole = _meet(self._setup, self._device)
-        self._board = ActivityBoard(LOCAL, self._setup.port)
+        self._board = ActivityBoard(LOCALHOST, self._setup.port)
         self._member = SubgroupMember(self._made[0], self._whole)
         self._share(0)
 
@@ -217,7 +222,7 @@ class RankGroup:
         self.count = ranks.count
         self._asking = [threading.Lock() for _ in range(ranks.count)]  # each is held while its rank has a call
         self._whole: Subgroup | None = None
-        listening = socket.create_server((LOCAL, 0))  # unreachable from other machines
+        listening = socket.create_server((LOCALHOST, 0))  # unreachable from other machines
         setups = [RankSetup(rank, ranks.count, listening.getsockname()[1], ranks.timeout) for rank in range(ranks.count)]
         self._others: list[RankHandle] = []
         try:
@@ -226,7 +231,7 @@ class RankGroup:
             self._wait(timeout=None)  # loading weights can take long
             self._send("join")
             self._whole = _meet(setups[0], device, listening)
-            self._board = ActivityBoard(LOCAL, setups[0].port)
+            self._board = ActivityBoard(LOCALHOST, setups[0].port)
             self._member = SubgroupMember(self.local, self._whole)
             self.local.share(self._whole.group)
             self._wait(timeout=self._timeout)
@@ -495,7 +500,7 @@ def _meet(setup: RankSetup, device: torch.device, listening: socket.socket | Non
     keep_on_loopback()
     limit = timedelta(seconds=setup.timeout)
     store = dist.TCPStore(  # pyright: ignore[reportPrivateImportUsage]  # public by PyTorch's documentation
-        LOCAL,
+        LOCALHOST,
         setup.port,
         is_master=listening is not None,
         wait_for_workers=False,

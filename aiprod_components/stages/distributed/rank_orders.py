@@ -1,4 +1,7 @@
-"""Send a call's arguments from rank 0 to all other ranks: tensors by broadcast, and the rest pickled in an `Order`."""
+"""Send a method call from rank 0 to all other ranks.
+
+The arguments' tensors are broadcast, which is faster than pickling them. Everything else is sent as an `Order`.
+"""
 
 import io
 import pickle
@@ -17,13 +20,13 @@ Arguments = tuple[tuple[Any, ...], dict[str, Any]]  # positional and keyword arg
 
 @dataclass(frozen=True)
 class Order:
-    """A call for all ranks. `arguments` are pickled without tensors, which rank 0 broadcasts separately because that is faster."""
+    """A method call that rank 0 tells the other ranks to make on their copy of a network."""
 
     method: str
-    arguments: bytes
-    tensors: tuple[tuple[torch.Size, torch.dtype], ...]
-    is_eager: bool = False
-    number: int = 0  # which of the group's shared objects is called
+    arguments: bytes  # pickled, with an index in place of each tensor
+    tensors: tuple[tuple[torch.Size, torch.dtype], ...]  # shape and dtype of each tensor that rank 0 will broadcast
+    is_eager: bool = False  # whether compiled code must run uncompiled
+    number: int = 0  # which of the group's networks is called, if several stages share the ranks
 
 
 def pack_order(method: str, arguments: Arguments, *, number: int, is_eager: bool, device: torch.device) -> tuple[Order, list[Tensor]]:
@@ -46,7 +49,7 @@ def receive_arguments(order: Order, device: torch.device) -> Arguments:
 
 def broadcast(tensors: Sequence[Tensor]) -> None:
     """Send tensors from rank 0 to all others, as bytes because not every backend supports every dtype."""
-    agree()
+    agree()  # raises if a rank has failed, for example to allocate its tensors
     for tensor in tensors:
         dist.broadcast(tensor.view(-1).view(torch.uint8), src=0)
 

@@ -1,7 +1,8 @@
 """Let all ranks abandon a call together when one of them fails, so that none hangs in a collective operation.
 
-A rank that runs out of device memory or refuses the call tells the others at their next vote (`agree`).
-Ranks vote before each exchange of tensors, or once for a whole forward pass whose exchanges they know (`promised_exchanges.py`).
+A vote (`agree`) is an all-reduce of each rank's status on the CPU. A rank that runs out of device memory or refuses the call
+says so at the next vote, and all ranks then raise an error. Ranks vote before each exchange of tensors, or only once for a
+whole forward pass whose exchanges they can predict (`promised_exchanges.py`).
 """
 
 from collections.abc import Callable
@@ -18,7 +19,7 @@ from aiprod_components.stages.distributed.subgroups import Subgroup, computing_s
 
 T = TypeVar("T")
 
-WELL, REFUSES, FULL = range(3)  # a rank's vote: healthy, refuses the call, or out of memory; the highest wins
+HEALTHY, REFUSES, OUT_OF_MEMORY = range(3)  # a rank's vote: healthy, refuses the call, or out of memory; the highest wins
 
 
 class RankMemoryError(torch.OutOfMemoryError):
@@ -26,12 +27,13 @@ class RankMemoryError(torch.OutOfMemoryError):
 
 
 def agree(group: dist.ProcessGroup | None = None) -> None:
-    """Wait until every rank has all that it needs for the next exchange. Raises RankMemoryError or RankRefusalError when one has not.
+    """Vote that this rank is ready for the next exchange, and wait for all others.
 
-    Between this and the exchange no rank may take device memory. The vote goes from host to host, so it does not wait for the device.
+    Raises RankMemoryError or RankRefusalError if another rank has failed. No rank may allocate device memory between
+    this call and the exchange. The vote runs on the CPU, so it does not wait for the device.
     """
     _settle()
-    if (worst := _vote(group, WELL)) == FULL:
+    if (worst := _vote(group, HEALTHY)) == OUT_OF_MEMORY:
         raise RankMemoryError("another rank ran out of device memory")
     if worst == REFUSES:
         raise RankRefusalError("another rank refused the call, as when a LoRA is replaced while the ranks read it; try again")
@@ -48,6 +50,8 @@ def all_to_all(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], rece
     subgroup = computing_subgroup()
     if subgroup is None or subgroup.group is not group:
         agree(group)
+    # An exchange that was promised needs no vote. Any other gets one, which also covers the exchanges predicted after
+    # it.
     elif not subgroup.exchanges.take(exchange):
         following = subgroup.exchanges.foresee(parts.device)
         agree(group)
@@ -57,7 +61,11 @@ def all_to_all(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], rece
 
 
 def together(subgroup: Subgroup, work: Callable[[], T]) -> T:
-    """Run this rank's part of a call. The others learn of its failure at their next `agree`, at the latest when the call ends."""
+    """Run `work`, this rank's part of a call, and return its result once all ranks have succeeded.
+
+    If `work` runs out of memory or refuses the call, the other ranks learn so at their next `agree`, at the latest
+    when the call ends.
+    """
     try:
         with computing_with(subgroup):
             answer = _work_and_agree(subgroup, work)
@@ -80,7 +88,7 @@ def _work_and_agree(subgroup: Subgroup, work: Callable[[], T]) -> T:
         if not is_full and not isinstance(error, AiprodError):
             raise
         _settle()
-        if _vote(group, FULL if is_full else REFUSES) == FULL:
+        if _vote(group, OUT_OF_MEMORY if is_full else REFUSES) == OUT_OF_MEMORY:
             raise RankMemoryError(str(error.__cause__ or error)) from error
         raise
     agree(group)

@@ -5,9 +5,10 @@ from functools import cache
 
 @cache
 def subgroup_sizes(count: int) -> tuple[int, ...]:
-    """Return the sizes of a group's subgroups in rising order: 1, then its halvings, then itself.
+    """Return the possible subgroup sizes for `count` ranks, in rising order: (1, 2, 4, 8) for 8, and (1, 3, 6) for 6.
 
-    Each size divides the next, so subgroups always fit together if their sizes add up to `count` at most.
+    These are 1, the results of halving `count` while it is even, and `count`. Each size divides the next, so
+    subgroups always fit together if their sizes add up to at most `count`.
     """
     if count == 1:
         return (1,)

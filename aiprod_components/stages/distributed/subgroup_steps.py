@@ -1,8 +1,8 @@
-"""Run sampler steps on a subgroup of ranks, which holds the request's state between steps and sends rank 0 only what it needs.
+"""Run sampler steps on a subgroup of ranks, which keeps the request's state between steps.
 
-Every rank of the subgroup runs the whole step, and they share its passes. So a step needs nothing from rank 0's device,
-which may be computing for another video. States travel through RAM. The GPUs idle meanwhile, so a state's tensors
-are sent only when rank 0 reads them.
+Every rank of the subgroup runs the whole sampler step, and the ranks divide its forward passes among them. So a step needs
+nothing from rank 0's GPU, which may be computing for another video. States travel between processes through RAM, and the
+GPUs idle meanwhile. So a state's tensors are sent to rank 0 only when rank 0 needs their values.
 """
 
 import io
@@ -24,24 +24,27 @@ from aiprod_components.stages.offloaded_state import OffloadedState
 
 log = logging.getLogger(__name__)
 
-Message = NDArray[np.uint8]  # a pickle; Ray hands an array to another process without the copy that it makes of bytes
+Message = NDArray[np.uint8]  # pickled bytes; as an array, because Ray passes arrays between processes without a copy
 
 
 class Stepping(Protocol):
-    """The object that every rank of a sampling stage has."""
+    """The sampler of a denoiser or refiner, of which every rank has a copy."""
 
     def step(self, states: Sequence[Any]) -> list[Any]:
-        """Take one step for each state, as one of the ranks that compute at the moment."""
+        """Take one sampler step for each state, together with the other ranks of the current subgroup."""
         ...
 
     def lighten(self, state: Any) -> Any:
-        """Return a state without the large tensors that only its next step reads, or the same one if it has none."""
+        """Return the state without the large tensors that only its next step reads, or the same object if it has none."""
         ...
 
 
 @dataclass(frozen=True)
 class Stepped:
-    """A state after a step. Unless it `is_whole`, no step can begin from it."""
+    """A state after a step, as it is sent to rank 0.
+
+    `is_whole` is false if tensors or their values were left out. No further step can start from such a state.
+    """
 
     state: OffloadedState
     is_whole: bool
@@ -71,7 +74,7 @@ def _from_bytes(data: Any, dtype: torch.dtype, shape: torch.Size) -> torch.Tenso
 
 
 class SubgroupMember:
-    """One rank's part in the steps of its subgroups. Only a subgroup's first rank answers."""
+    """Takes one rank's part in the steps of its subgroups. Only a subgroup's first rank returns the new state."""
 
     def __init__(self, made: Stepping, whole: Subgroup) -> None:
         self._made = made
@@ -80,7 +83,10 @@ class SubgroupMember:
 
     @torch.inference_mode()
     def step(self, size: int, given: OffloadedState | None, needs_values: bool) -> Stepped | None:
-        """Take a step from the given state, or else from the one that is held. After a failure that one is as before."""
+        """Take a step on this rank's subgroup of `size` ranks, from the `given` state or else from the one held here.
+
+        The answer has only the tensors' shapes, unless `needs_values`. If the step fails, the held state is unchanged.
+        """
         subgroup = self._whole.of_size(size)
         step = partial(self._step, given, answers=subgroup.group.rank() == 0, needs_values=needs_values)
         self._state, answer = together(subgroup, step)

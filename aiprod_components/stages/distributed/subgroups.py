@@ -17,13 +17,13 @@ from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes, 
 
 @dataclass(eq=False)
 class Subgroup:
-    """A process group that this rank belongs to. `smaller` is the rank's subgroup of the next smaller size."""
+    """A process group that this rank belongs to, linked to this rank's subgroup of the next smaller size (`smaller`)."""
 
     group: dist.ProcessGroup
     device: torch.device
     smaller: "Subgroup | None"
-    is_connected: bool = False
-    exchanges: PromisedExchanges = field(default_factory=PromisedExchanges)
+    is_connected: bool = False  # whether NCCL has allocated its buffers, which it does at the first exchange
+    exchanges: PromisedExchanges = field(default_factory=PromisedExchanges)  # the all-to-alls that need no vote
 
     def descend(self) -> Iterator["Subgroup"]:
         """Yield this subgroup and all smaller ones."""
@@ -35,14 +35,16 @@ class Subgroup:
         return next(each for each in self.descend() if each.group.size() == size)
 
     def abort(self) -> None:
-        """Abort this subgroup and all smaller ones at the same time. One alone may wait for a kernel that is stuck in another."""
+        """Abort this subgroup and all smaller ones in parallel. A single abort may wait for a kernel that is stuck in
+        another group.
+        """
         groups = [each.group for each in self.descend()]
         with ThreadPoolExecutor(len(groups), "abort") as threads:
             for aborted in [threads.submit(group.abort) for group in groups]:
                 aborted.result()
 
 
-_computing = ContextVar[Subgroup | None]("computing", default=None)
+_computing = ContextVar[Subgroup | None]("computing", default=None)  # the subgroup with which this thread is computing
 
 
 def make_subgroups(whole: dist.ProcessGroup, device: torch.device, *, timeout: timedelta) -> Subgroup:
