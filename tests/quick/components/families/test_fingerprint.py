@@ -198,14 +198,14 @@ def test_four_megabytes_count_anywhere_in_a_large_checkpoint(checkpoint, place):
 def test_the_fingerprint_covers_what_stages_execute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     def fingerprint_without(name: str) -> str:
         code = tmp_path / f"without {Path(name).stem}"
-        for file in {"diffusion/samplers.py", "models/languages.toml", "training/trainer.py", "pipelines/distilled.py"} - {name}:
+        for file in {"diffusion/samplers.py", "models/text/languages.toml", "miniature/prompts.py", "pipelines/distilled.py"} - {name}:
             write(code / file, "steps = 8")
         monkeypatch.setattr(fingerprint, "CODE", code)
         return make_family("miniature").fingerprint
 
     whole = fingerprint_without("")
-    assert fingerprint_without("training/trainer.py") == fingerprint_without("pipelines/distilled.py") == whole
-    assert len({whole, fingerprint_without("diffusion/samplers.py"), fingerprint_without("models/languages.toml")}) == 3
+    assert fingerprint_without("miniature/prompts.py") == fingerprint_without("pipelines/distilled.py") == whole
+    assert len({whole, fingerprint_without("diffusion/samplers.py"), fingerprint_without("models/text/languages.toml")}) == 3
 
 
 def test_another_version_of_torch_is_another_fingerprint_but_another_build_is_not(monkeypatch: pytest.MonkeyPatch):
