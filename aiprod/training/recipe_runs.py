@@ -14,14 +14,17 @@ from aiprod_components.files.user_files import check_folder, replacing, write_fi
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 
 DEFAULT_OUTPUT = Path("runs/miniature-weights")
-SETTINGS = "settings.json"
-WAY = "output_from_here"  # key in settings.json: the output's path, relative to the run's folder
-BEFORE = "before"  # subfolder with a backup of the weights that the run replaces
-MACHINE = ("device", "threads", "precision", "checkpointing", "offloaded", "cache")
+SETTINGS = "settings.json"  # the file in a run's folder that records its recipe
+RELATIVE_OUTPUT_KEY = "output_from_here"  # key in settings.json: the output's path, relative to the run's folder
+BACKUP_FOLDER = "before"  # subfolder with a backup of the weights that the run replaces
+# Recipe fields that may differ when a run resumes, and are not recorded.
+MACHINE_FIELDS = ("device", "threads", "precision", "checkpointing", "offloaded", "cache")
 
 
 def default_output() -> Path:
-    """Return a copy of the installed weights, which the first recipe makes and the next ones go on with."""
+    """Return the default output folder. On first use it is created as a copy of the installed weights, and later
+    recipes build on it.
+    """
     if not DEFAULT_OUTPUT.exists():
         DEFAULT_OUTPUT.parent.mkdir(exist_ok=True)
         with replacing(DEFAULT_OUTPUT) as partial:
@@ -30,24 +33,30 @@ def default_output() -> Path:
 
 
 def begin_run(settings: dict[str, Any], *, folder: Path, output: Path, step: int) -> None:
-    """Note a run that has saved this `step`. Raises InvalidRequestError where the folder is not that of this recipe and output."""
+    """Record a run's settings in `folder`, and back up the weights that it will replace. `step` is its last saved step, or 0.
+
+    Raises InvalidRequestError if the folder holds a run with another recipe or another output folder.
+    """
     if (folder / "recipe.yaml").is_file():
         raise InvalidRequestError(f"{folder} is the run of a LoRA or a new model; name another --folder", field="folder")
-    check_folder(folder, names=("log.jsonl", BEFORE), marks=(SETTINGS, "checkpoint.pt"), field="folder")
-    now = {name: value for name, value in settings.items() if name not in MACHINE} | {"output": str(output.resolve())}
-    way = os.path.relpath(output.resolve(), folder.resolve())
+    check_folder(folder, names=("log.jsonl", BACKUP_FOLDER), marks=(SETTINGS, "checkpoint.pt"), field="folder")
+    now = {name: value for name, value in settings.items() if name not in MACHINE_FIELDS} | {"output": str(output.resolve())}
+    relative_output = os.path.relpath(output.resolve(), folder.resolve())
     if step and (folder / SETTINGS).is_file():
         then = json.loads((folder / SETTINGS).read_bytes())
-        if then.get(WAY) == way or not Path(then["output"]).exists():  # the project was copied, or the weights were moved
+        if (
+            then.get(RELATIVE_OUTPUT_KEY) == relative_output or not Path(then["output"]).exists()
+        ):  # the project was copied, or the weights were moved
             then["output"] = now["output"]
+        # The schedule may change as long as steps are left.
         changeable = ("schedule",) if step < settings["schedule"]["steps"] else ()
         if name := next((name for name in now if name not in changeable and then.get(name, now[name]) != now[name]), None):
             message = f"{folder} has taken {step} steps with {name} {then[name]}, and not {now[name]}; name another --folder"
             raise InvalidRequestError(message, field="folder")
     folder.mkdir(parents=True, exist_ok=True)
-    write_file(folder / SETTINGS, json.dumps(now | {WAY: way}, indent=2))
-    if not (folder / BEFORE).exists():
-        with replacing(folder / BEFORE) as partial:
+    write_file(folder / SETTINGS, json.dumps(now | {RELATIVE_OUTPUT_KEY: relative_output}, indent=2))
+    if not (folder / BACKUP_FOLDER).exists():
+        with replacing(folder / BACKUP_FOLDER) as partial:
             (partial / "loras").mkdir(parents=True)
             for file in (*output.glob(f"{settings['component']}.*"), *output.glob("loras/*.safetensors")):
                 shutil.copyfile(file, partial / file.relative_to(output))

@@ -19,40 +19,35 @@ from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod.training.pretrain.recipe import ModelRecipe
 
-ProgressBar = AbstractContextManager[Callable[[int], None]]
+ProgressBar = AbstractContextManager[Callable[[int], None]]  # yields a function that takes the number of steps done
 
 
 @dataclass(frozen=True)
 class PartToTrain:
-    """Describes a network that has steps left. `train` loads it, takes them under the progress bar, and writes the result.
+    """Describes a part (a network or a training phase) that has steps left."""
 
-    Experiment trackers show it by its `name`, after the `earlier_steps` of other parts.
-    """
-
-    name: str
-    title: str
-    folder: Path
+    name: str  # prefix of the part's metrics in experiment trackers
+    title: str  # shown on the progress bar
+    folder: Path  # for the part's checkpoints and log
     steps: int
-    earlier_steps: int
-    train: Callable[[Observer, ProgressBar], None]
+    earlier_steps: int  # steps of the parts before it, by which trackers offset its step numbers
+    train: Callable[[Observer, ProgressBar], None]  # loads the network, trains it, and writes the result
 
 
 @dataclass(frozen=True)
 class Training:
-    """Holds a planned run, which can be sent to workers. If it `is_elastic`, it fits in GPU memory with any number of workers.
-
-    One process calls `note` to record the start. Every rank then iterates over `parts`, which finishes the run after the last
-    one.
-    """
+    """Holds a planned run, in a form that can be sent to workers."""
 
     name: str
     folder: Path
     recipe: TuningRecipe | ModelRecipe
-    note: Callable[[Watcher], None]
+    note: Callable[[Watcher], None]  # records the start in the run's folder; only one process calls it
+    # Every rank iterates over this; after the last part, it finishes the run.
     parts: Callable[[Watcher], Generator[PartToTrain]]
-    is_elastic: bool = False
+    is_elastic: bool = False  # the run fits in GPU memory with any number of workers
 
     def train_alone(self, watcher: Watcher) -> None:
+        """Train the whole run in this process."""
         check_device(self.recipe.device)  # the plan may be one for another machine
         self.begin(watcher)
         self.train_parts(watcher)

@@ -15,14 +15,17 @@ from aiprod_components.errors import DamagedCacheError, DecoderKilledError, Inva
 
 T = TypeVar("T")
 
-SILENT_SECONDS = 900.0  # min time without progress before a hang is reported
-SILENT_FACTOR = 5  # or this many times the longest pause so far, such as one for samples
+# A hang is reported after a pause without progress that is at least SILENT_SECONDS long, and also SILENT_FACTOR times
+# as long as the longest earlier pause, such as one for making samples.
+SILENT_SECONDS = 900.0
+SILENT_FACTOR = 5
 
 
 def outlast_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
-    """Start a run again when one of its inputs fails: planning leaves a damaged clip out, and what the cache lacks is encoded.
+    """Call `plan_and_train`, and call it again whenever a damaged clip or cache file makes it fail.
 
-    Raises the error if it comes a second time.
+    Planning again leaves out a damaged clip, and encodes whatever the cache lacks. An error that occurs a second time
+    is raised.
     """
     seen = set[str]()
     while True:
@@ -33,7 +36,7 @@ def outlast_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
                 raise
             seen.add(error.message)
             watcher.say(f"warning: {error.message}. The run checks its clips again, and resumes from its last checkpoint")
-        # Or the next plan would take the memory of this attempt for another program's.
+        # Free this attempt's GPU memory. Otherwise the next plan would count it as used by another program.
         gc.collect()
         torch.cuda.empty_cache()
 

@@ -15,7 +15,11 @@ from torch import Tensor
 
 @dataclass(frozen=True)
 class Conditioning:
-    """Clean latents to start from. `denoise_mask` scales each position's noise level: 0 keeps it as it is, 1 generates it freely."""
+    """Holds the clean latents that sampling starts from.
+
+    `denoise_mask` scales each position's noise level: at 0 the position keeps its clean value, and at 1 it is
+    generated freely.
+    """
 
     clean: Float[Tensor, "1 C T *space"]
     denoise_mask: Float[Tensor, "1 1 T *space"]
@@ -23,7 +27,7 @@ class Conditioning:
 
 @dataclass(frozen=True)
 class GuideTokens:
-    """Tokens that the network sees in addition to the video's, with their own positions. `levels` are their noise levels (0: clean)."""
+    """Holds extra tokens that the network sees beside the video's, with their own positions and noise `levels` (0 is clean)."""
 
     values: Float[Tensor, "B N C"]
     positions: Float[Tensor, "B N 3"]
@@ -33,7 +37,11 @@ class GuideTokens:
 def guide_tokens(
     latents: Float[Tensor, "B C T H W"], positions: Float[Tensor, "N 3"], *, level: float = 0.0, patch: int = 1
 ) -> GuideTokens:
-    """Turn the latents of a guide into tokens. Rows are padded, so that no group of `patch` tokens spans two rows."""
+    """Turn a guide's latents into tokens at the noise level `level`.
+
+    A network may merge each `patch` neighbouring tokens of a row. Rows are padded to a multiple of `patch`, so that
+    no such group spans two rows.
+    """
     _, _, frames, height, width = latents.shape
     values = whole_patches(rearrange(latents, "b c t h w -> b (t h w) c"), width=width, patch=patch)
     padded_positions = whole_patches(repeat(positions, "n c -> b n c", b=len(latents), n=frames * height * width), width=width, patch=patch)
@@ -59,7 +67,10 @@ def whole_patches(tokens: Float[Tensor, "B N C"], *, width: int, patch: int) -> 
 
 
 def pin_latents(free: Float[Tensor, "1 C T *space"], pins: Iterable[tuple[Float[Tensor, "1 C _ *space"], int, float]]) -> Conditioning:
-    """Write each pin (latents, first latent in time, strength) over `free`, from which all other positions start."""
+    """Write pinned latents over `free`, the latents from which all other positions start.
+
+    Each pin is (latents, index of its first latent frame, strength). At strength 1 the pinned latents get no noise.
+    """
     clean = free.clone()
     denoise_mask = torch.ones_like(free[:, :1])
     for latents, start, strength in pins:

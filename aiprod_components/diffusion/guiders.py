@@ -12,18 +12,27 @@ from aiprod_components.calls import Guidance, Pass, Projection
 
 @dataclass(frozen=True)
 class Guided:
-    """The guided estimate of the clean latents, and the accumulated guidance for the next step (None without projection)."""
+    """Holds the guided estimate of the clean latents.
+
+    `momentum` is the running sum of guidance that adaptive projected guidance (APG) carries to the next step; None
+    without APG.
+    """
 
     denoised: Float[Tensor, "B *shape"]
     momentum: Float[Tensor, "B *shape"] | None
 
 
 def combine(guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Tensor | None, free: Tensor | None = None) -> Guided:
-    """Move the conditional estimate away from the others, separately for each sample of the batch.
+    """Move the conditional estimate away from the other passes' estimates, separately for each sample of the batch.
 
-    `free` marks where a sample is still noisy (None: everywhere). Only these positions count in norms and deviations, so that pinned
-    frames, where all estimates are equal, do not change how the rest is guided. (Classifier-free guidance, Ho & Salimans 2022;
-    spatiotemporal skip guidance, Hyung et al. 2024; guidance in an interval, Kynkäänniemi et al. 2024.)
+    `denoised` has each pass's estimate of the clean latents: "conditional" with the prompt, "unconditional" with the
+    negative prompt, "perturbed" with blocks skipped, and "isolated" without attention between audio and video.
+
+    `free` marks the positions that are being generated (None: all). Only these count in norms and deviations. So
+    pinned frames, where all estimates are equal, do not change how the rest is guided.
+
+    See classifier-free guidance (Ho & Salimans 2022), spatiotemporal skip guidance (Hyung et al. 2024), and guidance
+    in an interval (Kynkäänniemi et al. 2024).
     """
     conditional = denoised["conditional"]
     if len(denoised) == 1:
@@ -33,7 +42,7 @@ def combine(guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Te
     if "unconditional" in denoised:
         difference = conditional - denoised["unconditional"]
         if guidance.projection is not None:
-            # The sum of earlier steps. With a negative factor it dampens what all steps have in common.
+            # Add the earlier steps' guidance. With a negative factor, this dampens what all steps have in common.
             momentum = difference if momentum is None else difference + guidance.projection.momentum * momentum
             difference = bounded(momentum, guidance.projection, counted=counted)
             difference = projected(difference, conditional, parallel=guidance.projection.parallel, counted=counted)
@@ -48,7 +57,7 @@ def combine(guidance: Guidance, denoised: Mapping[Pass, Tensor], *, momentum: Te
 def bounded(
     difference: Float[Tensor, "B *shape"], projection: Projection, *, counted: Float[Tensor, "B *shape"] | None
 ) -> Float[Tensor, "B *shape"]:
-    """Limit each sample's root mean square to `threshold` (0: no limit)."""
+    """Scale each sample down so that its RMS is at most `projection.threshold` (0: no limit). `counted` masks the positions."""
     if projection.threshold == 0:
         return difference
     size = _mean(difference.square(), counted).sqrt()
@@ -58,7 +67,9 @@ def bounded(
 def projected(
     difference: Float[Tensor, "B *shape"], along: Float[Tensor, "B *shape"], *, parallel: float, counted: Float[Tensor, "B *shape"] | None
 ) -> Float[Tensor, "B *shape"]:
-    """Multiply the part that is parallel to `along`, which causes oversaturation, by `parallel` (Sadat et al. 2024)."""
+    """Scale the component of `difference` along `along` by `parallel`. That component causes oversaturation (Sadat et
+    al. 2024).
+    """
     length = _mean(along.square(), counted)
     coefficient = torch.where(length > 0, _mean(difference * along, counted) / length, 0.0)
     return difference + (parallel - 1) * coefficient * along

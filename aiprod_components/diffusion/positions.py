@@ -15,6 +15,8 @@ def grid_positions(video: VideoShape, *, grid: LatentGrid) -> Float[Tensor, "N 3
     """
     _, frames, height, width = grid.shape_of(video)
     index = torch.arange(frames, dtype=torch.float32)
+    # For each latent frame: the index of the first video frame that it covers, and the number of frames that it
+    # covers.
     first_of_group = (index - 1).clamp(min=0) * grid.time + (index > 0)
     size_of_group = torch.where(index > 0, float(grid.time), 1.0)
     seconds = (first_of_group + (size_of_group - 1) / 2) / video.frame_rate
@@ -23,14 +25,17 @@ def grid_positions(video: VideoShape, *, grid: LatentGrid) -> Float[Tensor, "N 3
 
 
 def guide_positions(guide: VideoShape, *, video: VideoShape, frame: int, grid: LatentGrid) -> Float[Tensor, "N 3"]:
-    """Return the positions of a guide that starts at frame `frame` of `video`. A smaller guide is stretched to cover
-    the whole frame.
+    """Return the token positions of a guide (a keyframe or a reference video) that starts at frame `frame` of `video`.
+
+    A guide with a lower resolution is stretched to cover the whole frame.
     """
     stretch = torch.tensor([1.0, video.height / guide.height, video.width / guide.width])
     return grid_positions(guide, grid=grid) * stretch + torch.tensor([frame / video.frame_rate, 0.0, 0.0])
 
 
 def audio_positions(count: int, *, rate: float) -> Float[Tensor, "L 3"]:
-    """Return the time of each audio latent's centre. Audio has no spatial position, so the other two coordinates are 0."""
+    """Return the positions of `count` audio latents at `rate` latents per second: each centre's time, and 0 for both
+    spatial axes.
+    """
     seconds = (torch.arange(count, dtype=torch.float32) + 0.5) / rate
     return torch.stack([seconds, torch.zeros(count), torch.zeros(count)], dim=-1)

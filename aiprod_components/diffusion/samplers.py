@@ -5,10 +5,11 @@ velocity  noise - data, which the network predicts ("v-prediction" or "flow" els
 data      the current estimate of the clean latents ("x0" or "denoised" elsewhere)
 level     the sigma of one token: sigma broadcasts against x, so tokens can have different levels
 
-A sampler is a generator: it yields a `Query` and is sent the velocity there. So it does not depend on networks, guidance or batches. Tokens
-that go from 0 to 0 (pinned ones) stay exactly as they are, and steps may start at level 1, where log-SNR is infinite.
+A sampler is a generator: it yields a `Query`, and is sent the velocity there. So it knows no networks, guidance or batches. Pinned
+tokens (given frames, at level 0 throughout) stay exactly as they are. Steps may start at level 1, where log-SNR is infinite.
 
-On this flow every method is a step towards an estimate D of the data: x' = (sigma'/sigma) x + (1 - sigma'/sigma) D.
+In rectified flow, every sampler steps from x at sigma to x' at sigma', towards some estimate D of the data:
+x' = (sigma'/sigma) x + (1 - sigma'/sigma) D.
 """
 
 from collections.abc import Callable, Generator
@@ -19,9 +20,9 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-X = Float[Tensor, "*shape"]
+X = Float[Tensor, "*shape"]  # latents
 Levels = Float[Tensor, "*levels"]  # noise levels, broadcastable against x
-DrawNoise = Callable[[], Tensor]
+DrawNoise = Callable[[], Tensor]  # returns fresh noise in the shape of the latents
 
 
 class Query(NamedTuple):
@@ -47,7 +48,7 @@ class Point:
     memory: Memory | None
 
 
-Step = Generator[Query, Tensor, Point]
+Step = Generator[Query, Tensor, Point]  # one step in progress: yields queries, is sent their velocities, and returns the result
 
 
 class Sampler(Protocol):
@@ -57,7 +58,7 @@ class Sampler(Protocol):
 
 
 def advance(step: Step, *, velocity: Callable[[Tensor, Tensor], Tensor]) -> Point:
-    """Take a step, with `velocity(x, sigma)` as the network."""
+    """Run a sampler's step to its end, answering each query with `velocity(x, sigma)`."""
     query = next(step)
     while True:
         answer = velocity(query.x, query.sigma)

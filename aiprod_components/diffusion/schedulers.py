@@ -20,9 +20,11 @@ class Scheduler(Protocol):
 
 @dataclass(frozen=True)
 class TokenShift:
-    """How far log-SNR is shifted: linear in the number of tokens, because more tokens need more steps at high noise.
+    """Gives the schedule's shift as a linear function of the number of tokens, since more tokens need more steps at high noise.
 
-    (Esser et al. 2024, section 5.3.2; the line through two points is LTX-Video's, HaCohen et al. 2024.)
+    The line runs through (`few_tokens`, `few_shift`) and (`many_tokens`, `many_shift`). A shift is added to the
+    log-odds of each sigma. See Esser et al. 2024, section 5.3.2; the line through two points follows LTX-Video
+    (HaCohen et al. 2024).
     """
 
     few_tokens: int
@@ -36,25 +38,28 @@ class TokenShift:
 
 
 def shifted_flow(num_inference_steps: int, *, shift: float) -> tuple[float, ...]:
-    """Shift the log-odds of evenly spaced times t in (0, 1]: sigma = 1 / (1 + (1/t - 1) e^-shift); then 0."""
+    """Return sigma = 1 / (1 + (1/t - 1) e^-shift) for evenly spaced times t from 1 down, and a final 0. This shifts
+    t's log-odds.
+    """
     times = [1 - step / num_inference_steps for step in range(num_inference_steps)]
     return (*(1 / (1 + (1 / t - 1) * math.exp(-shift)) for t in times), 0.0)
 
 
 def stretched_flow(num_inference_steps: int, *, shift: float, last: float = 0.1) -> tuple[float, ...]:
-    """Stretch `shifted_flow` so that it falls from 1 to `last`, then to 0 (LTX-Video, HaCohen et al. 2024).
+    """Stretch `shifted_flow` so that it falls from 1 to `last`, and then to 0 (LTX-Video, HaCohen et al. 2024).
 
-    Computed in float32 in the same order as in diffusers, so that results are equal bit by bit. At the shifts of very large videos that
-    rounds levels to 1, and stretching divides by zero: there the same formula is computed from the odds.
+    This is computed in float32 and in the same order as in diffusers, so that the results are equal bit for bit. At
+    the large shifts of very large videos, float32 rounds the sigmas to 1, and stretching would divide by zero. An
+    equivalent formula is used there.
     """
     if num_inference_steps == 1:
         return (1.0, 0.0)  # nothing to stretch
     times = np.linspace(1.0, 1 / num_inference_steps, num_inference_steps)
     with np.errstate(all="ignore"):
-        remains = 1 - math.exp(shift) / (math.exp(shift) + (1 / times.astype(np.float32) - 1) ** 1.0)
-    if not np.all(np.diff(remains) > 0):
-        remains = (odds := 1 / times - 1) / (1 + odds * math.exp(-shift))
-    stretched = 1 - remains / (remains[-1] / (1 - last))
+        one_minus_sigma = 1 - math.exp(shift) / (math.exp(shift) + (1 / times.astype(np.float32) - 1) ** 1.0)
+    if not np.all(np.diff(one_minus_sigma) > 0):
+        one_minus_sigma = (odds := 1 / times - 1) / (1 + odds * math.exp(-shift))
+    stretched = 1 - one_minus_sigma / (one_minus_sigma[-1] / (1 - last))
     return (*(float(sigma) for sigma in stretched), 0.0)
 
 

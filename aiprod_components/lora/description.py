@@ -28,18 +28,18 @@ from aiprod_components.lora.names import find_halves, stage_1_kind, steps_in_nam
 from aiprod_components.media.controls import KNOWN
 
 DISTILLED = "distilled"  # name of the LoRA for few-step sampling
-REFERENCE_FACTOR = "reference_downscale_factor"  # LTX-2's name for `downscale`
+REFERENCE_FACTOR = "reference_downscale_factor"  # the header field in which LTX-2's in-context LoRAs state `downscale`
 COMPONENTS = ("denoiser", "refiner")  # the stages whose networks take LoRAs
 
-# Header fields that NAME.json may override.
+# The header fields that the NAME.json beside a LoRA may override.
 BESIDE = ("component", "refines", "control", "downscale", "camera", "transformer")
 BOTH = "both"
-NOISES = ("high", "low", BOTH)
+NOISES = ("high", "low", BOTH)  # which transformer a LoRA is for, in models with one for high noise and one for low noise
 ANSWERS = {"yes": True, "true": True, "no": False, "false": False}  # accepted values of the field `refines`
 DIGITS = 12  # hex digits of a LoRA's digest
 
 SAMPLERS = tuple(dict.fromkeys((*OWN_SAMPLERS, *EVALUATIONS)))
-MOTION_TRACK = "motion-track"
+MOTION_TRACK = "motion-track"  # in the file name of LTX-2's in-context LoRA that follows point tracks
 SEVERAL = "+"  # separates several controls, or several required LoRAs, in one field
 
 
@@ -57,10 +57,10 @@ class Settings(BaseModel, allow_inf_nan=False):
 
 @dataclass(frozen=True)
 class LoraFile:
-    """A LoRA of a family, and the reason why it cannot be used, if there is one.
+    """Describes one of a family's LoRAs.
 
-    A LoRA with a `control` makes the denoiser follow a reference video. That video is converted to control images, and
-    is `downscale` times smaller than the draft.
+    A LoRA with a `control`, such as edges, makes the denoiser follow a reference video. The reference is converted to
+    control images, whose sides are those of stage 1's video divided by `downscale`.
     """
 
     name: str
@@ -68,19 +68,19 @@ class LoraFile:
     stages: tuple[str, ...]  # the stages that apply it
     control: str | None
     downscale: int
-    fault: str | None
-    taken_for: str | None = None  # the kind that its name suggests, if only that keeps it out of stage 2
+    fault: str | None  # why the LoRA cannot be used, or None
+    taken_for: str | None = None  # "distilled" or "in-context" if only its file name says so, which keeps it out of stage 2
     camera: str | None = None  # the camera move that it makes
     phrases: tuple[str, ...] = ()  # prompt phrases that ask for that move
     needs: tuple[str, ...] = ()  # the LoRAs that it was trained together with
-    noise: str = BOTH  # which of two transformers it changes: that for high noise, that for low noise, or both
-    states_noise: bool = False  # whether its file or NAME.json says so
-    partner: str | None = None  # the name of its other half, where only the two names together say so
+    noise: str = BOTH  # which of two transformers it changes: one of NOISES
+    states_noise: bool = False  # its header or NAME.json states `noise`
+    partner: str | None = None  # the other LoRA of a high/low-noise pair, if only the two names together reveal the pair
     skipped: tuple[str, ...] = ()  # the layers in its file that are not applied
-    few_steps: int | None = None  # the unguided step count that its name states
+    few_steps: int | None = None  # for a few-step LoRA: the number of unguided steps that its name states
     settings: Mapping[str, Any] = field(default_factory=dict[str, Any], compare=False)  # defaults of requests that name it
-    origin: HubName | None = None  # its name on the hub; then `path` may hold only its header
-    changing: str | None = None  # why its file seems to be still being copied
+    origin: HubName | None = None  # its name on the hub, if it is from there; `path` may then hold only the header
+    changing: str | None = None  # why its file seems to be still being copied, or None
 
     @property
     def component(self) -> str:

@@ -16,12 +16,17 @@ from aiprod_components.lora.layers import LayerNames
 from aiprod_components.lora.weight_changes import Bias, Change, Decomposed, Difference, Kronecker, KroneckerRows, LowRank
 from aiprod_components.models.tensor_file import TensorFile
 
-BY_OUTPUT = ("up", "diff", "bias", "magnitude")  # kinds of tensors that have one row for each output of their layer
+# The roles (see `headers.ROLES`) of tensors that have one row per output of their layer.
+BY_OUTPUT = ("up", "diff", "bias", "magnitude")
 
 
 @dataclass(frozen=True, eq=False)
 class Lora:
-    """A loaded LoRA: its low-rank `factors` by module name, and its `others` changes (LoKr, DoRA, differences) with their modules."""
+    """Holds a loaded LoRA.
+
+    `factors` has the low-rank pairs by module name. `others` lists all other changes (LoKr, DoRA, differences) as
+    (module, change).
+    """
 
     name: str
     factors: Mapping[str, LowRank]
@@ -49,17 +54,19 @@ def read_lora(path: Path, naming: LayerNames | None = None) -> Lora:
 
 
 def lora_of(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, path: Path) -> Lora:
-    """Build a file's LoRA; `tensor` reads a tensor by its key. Raises CheckpointError for values that are not finite."""
+    """Build the LoRA of the file at `path`. `tensor` reads a tensor by its key. Raises CheckpointError if a value is
+    not finite.
+    """
     return _assemble(layout, lambda key: _checked(tensor(key), key, path), alphas, path)
 
 
 def outline_tensors(path: Path) -> dict[str, Tensor]:
-    """Return tensors with the shapes in a file's header, which take no memory."""
+    """Return placeholder tensors with the shapes in a file's header. They take no memory."""
     return {key: torch.ones((), dtype=torch.bfloat16).expand(shape) for key, shape in TensorFile(path).shapes.items()}
 
 
 def outline_lora(layout: Layout, tensors: Mapping[str, Tensor], path: Path) -> Lora:
-    """Make a LoRA of `outline_tensors`, which takes as much work as the file's."""
+    """Build a placeholder LoRA from `outline_tensors`. Applying it takes as much computation as applying the real one."""
     return _assemble(layout, tensors.__getitem__, Alphas({}, {}, None, rank_stabilized=False), path)
 
 

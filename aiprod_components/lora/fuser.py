@@ -17,13 +17,16 @@ from aiprod_components.lora.hooks import LayerHooks
 from aiprod_components.lora.placement import Placed, PlacedLoras
 from aiprod_components.lora.weight_changes import Bias, Change, Difference
 
-LAYERS = (nn.Linear, nn.Conv2d, nn.Conv3d)  # unfused LoRAs hook these layers; other parameters are small, and are replaced
+# Unfused LoRAs hook these layers; any other parameter is small, and is temporarily replaced by a changed copy.
+LAYERS = (nn.Linear, nn.Conv2d, nn.Conv3d)
 
 
 class LoraFuser:
-    """Applies LoRAs, and restores the network exactly. `device` and `dtype` are where it computes; by default where its weights are.
+    """Applies LoRAs to a network, and restores its original weights exactly.
 
-    `lean` is explained at `LayerHooks`, and `max_bytes` at `PlacedLoras`. Stages that share a network share its fuser.
+    `fuse` adds LoRAs into the weights, and `beside` applies them through hooks. `device` and `dtype` say where the
+    network computes; by default that is where its weights are. See `LayerHooks` for `lean`, and `PlacedLoras` for
+    `max_bytes`. Stages that share a network share its fuser.
     """
 
     def __init__(
@@ -40,18 +43,21 @@ class LoraFuser:
         self._device = device
         self._dtype = dtype
         self._lean = lean
-        self._originals: dict[str, Tensor] = {}  # copies: subtracting a LoRA again would accumulate rounding errors
+        # Copies of the weights before fusing; subtracting a LoRA again would accumulate rounding errors.
+        self._originals: dict[str, Tensor] = {}
+        # The fused LoRAs with their scales; None after fusing has failed midway.
         self._fused: list[tuple[Lora, float]] | None = []
-        self._has_written = False
+        self._has_written = False  # weights have changed since the last `take_written`
         self._hooks: dict[str, LayerHooks] = {}
-        self._owners: dict[str, tuple[nn.Module, str]] = {}  # cached, since a pass looks up a thousand modules while the device waits
+        # Cache for `_owner`; each pass looks up a thousand modules while the GPU waits.
+        self._owners: dict[str, tuple[nn.Module, str]] = {}
         self._is_compiled = False
 
     @torch.no_grad()
     def fuse(self, loras: Sequence[tuple[Lora, float]]) -> None:
-        """Set the network to its original weights plus the factors of these LoRAs, each with its scale, whatever was fused before.
+        """Set the weights to the original ones plus these LoRAs, each times its scale. This replaces whatever was fused before.
 
-        Raises CheckpointError when a LoRA does not fit the network.
+        Raises CheckpointError if a LoRA does not fit the network.
         """
         if list(loras) == self._fused:
             return

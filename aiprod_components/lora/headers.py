@@ -1,7 +1,8 @@
 """Parse and validate a LoRA file from its header alone: which layers it changes, in which shapes, and how strongly.
 
-A key is a prefix, a layer's name and one of `ROLES`. Alphas are tensors, fields of the header, or PEFT's config in the header or in a JSON
-file beside it. Planning reads these, so nothing here imports torch.
+A tensor's key consists of a prefix, a layer's name, and a suffix that gives the tensor's role, such as the `down`
+factor. Alphas may be stored as tensors, as fields of the header, or in PEFT's config (in the header or in a JSON file
+beside it). Planning uses this module, so it does not import torch.
 """
 
 import json
@@ -18,8 +19,11 @@ from aiprod_components.files.file_changes import cut_off_error
 from aiprod_components.lora.layers import LayerNames, Shape, Shapes, is_of_other_part
 from aiprod_components.models.tensor_file import TensorFile
 
-# The usual prefixes, which messages and PEFT's patterns leave out. `LayerNames` finds a layer behind any other, too.
+# The usual prefixes of keys. They are stripped for messages, and before matching PEFT's patterns. `LayerNames` copes
+# with any other prefix.
 PREFIXES = re.compile(r"^(base_model\.model\.|transformer\.|pipe\.dit\.|(model\.)?diffusion_model\.)+")
+# The role of each key suffix, as the various trainers spell it. "magnitude" is DoRA's, "diff" a full difference to
+# the weight, and the "w" roles are LoKr's.
 ROLES = {
     **dict.fromkeys(("lora_A", "lora.down", "lora_down", "lora_linear_layer.down"), "down"),
     **dict.fromkeys(("lora_B", "lora.up", "lora_up", "lora_linear_layer.up"), "up"),
@@ -31,14 +35,15 @@ ROLES = {
     "lora_rank": "rank",  # redundant with the factors' shapes
 }
 NUMBERS = ("alpha", "rank")  # roles that are scalars, not weight changes
-PLAIN = ("down", "up", *NUMBERS)
-ADAPTER = r"(\.(?P<adapter>(?!weight$|bias$)[^.]+))?"  # PEFT's adapter name, such as `default`
+PLAIN = ("down", "up", *NUMBERS)  # the roles of a plain low-rank LoRA
+ADAPTER = r"(\.(?P<adapter>(?!weight$|bias$)[^.]+))?"  # matches PEFT's optional adapter name in a key, such as `.default`
 KEY = re.compile(rf"(?P<layer>.+)\.(?P<role>{'|'.join(map(re.escape, ROLES))}){ADAPTER}(\.weight)?")
-# Not kohya's `ss_network_alpha`: its files have a tensor for each alpha, and converters that fold those in may keep the header.
+# Header fields with an alpha for the whole file. kohya's `ss_network_alpha` is deliberately missing: kohya's files
+# have an alpha tensor per layer, and converters that fold those into the factors may leave the field in the header.
 ALPHA_FIELDS = ("lora_alpha", "alpha", "network_alpha")
-CONFIG_KEY = "lora_adapter_metadata"  # diffusers' name for it
+CONFIG_KEY = "lora_adapter_metadata"  # the header field in which diffusers stores PEFT's config
 
-Rows = slice | list[int]
+Rows = slice | list[int]  # selects rows of a tensor
 
 
 @dataclass(frozen=True)
@@ -53,7 +58,9 @@ class Layer:
 
 @dataclass(frozen=True)
 class Layout:
-    """The layers that a file changes, by the network's names, and the file's names of those that are skipped."""
+    """Holds the `layers` that a file changes, by the network's names. `skipped` has the file's names of layers that
+    are not applied.
+    """
 
     layers: Mapping[str, Layer]
     skipped: tuple[str, ...] = ()

@@ -14,10 +14,11 @@ Scales = tuple[float, ...]  # one scale for each batch row, or a single one for 
 
 
 class LayerHooks:
-    """Adds the `active` changes to a layer's result, as PEFT does.
+    """Adds the `active` changes to a layer's output, as PEFT does.
 
-    With `lean`, low-rank changes of a linear layer move less memory, but round differently. If the input is larger than the weight,
-    they are merged into a temporary copy of the weight. Otherwise their second matmul accumulates into the layer's result.
+    With `lean`, low-rank changes of a linear layer use less memory bandwidth, but round differently. If the input is
+    larger than the weight, the changes are merged into a temporary copy of the weight. Otherwise their second matmul
+    accumulates directly into the layer's output.
     """
 
     def __init__(self, layer: nn.Module, *, lean: bool) -> None:
@@ -29,14 +30,16 @@ class LayerHooks:
         layer.register_forward_hook(self._add, prepend=True)
 
     def _merge(self, layer: Any, given: tuple[Tensor, ...]) -> None:
-        """Shadow the weight with a merged copy. The parameter itself is not replaced, since offloading tracks it by identity."""
-        if not self.active or torch.compiler.is_compiling():  # compiled code would not see that attribute
+        """Shadow the weight with a merged copy, where that is cheaper. The parameter is not replaced, since
+        offloading tracks it by identity.
+        """
+        if not self.active or torch.compiler.is_compiling():  # compiled code would not see the shadowing attribute
             return
         weight: Tensor = layer.weight
         is_dense = type(layer) is nn.Linear and weight.itemsize > 1 and weight.is_contiguous()
-        are_sums = all(isinstance(change, LowRank | Bias) and len(scales) == 1 for change, scales in self.active)
+        are_mergeable = all(isinstance(change, LowRank | Bias) and len(scales) == 1 for change, scales in self.active)
         tokens = given[0].numel() // layer.in_features
-        if not (is_dense and are_sums) or tokens < min(weight.shape):
+        if not (is_dense and are_mergeable) or tokens < min(weight.shape):
             return
         merged = {"weight": weight, "bias": layer.bias}
         for change, (scale,) in self.active:
@@ -48,7 +51,11 @@ class LayerHooks:
         self._is_merged = True
 
     def unmerge(self, layer: nn.Module) -> None:
-        """Give the layer its own weight again. Call it after an error too: a hook with `always_call` would compile each block apart."""
+        """Remove the merged copy of the weight.
+
+        The caller must also call this after an error. A hook with `always_call` could do that, but would make
+        torch.compile compile each block separately.
+        """
         if self._is_merged:
             del vars(layer)["weight"], vars(layer)["bias"]
             self._is_merged = False

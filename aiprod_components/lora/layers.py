@@ -12,16 +12,19 @@ Shape = tuple[int, ...]
 Shapes = Mapping[str, Shape]
 Words = tuple[str, ...]
 
-WORD = re.compile(r"([._/]*)([^._/]+)")  # with the separator before it
-# What torch.compile, checkpointing, FSDP, DDP and PEFT put between the parts of a name.
+WORD = re.compile(r"([._/]*)([^._/]+)")  # matches a word of a name, and captures the separator before it
+# Words that torch.compile, checkpointing, FSDP, DDP and PEFT insert into a module's name. They are ignored.
 WRAPPER = re.compile(r"(?<![^._])(orig_mod|(checkpoint|fsdp)_wrapped_module|module|base_layer)(?![^._])")
-FLATTENED = ("lora_", "lycoris_")  # these trainers join their prefix to a name by underscores
-# Prefixes of these words alone name the same network, so a file may mix them.
+# Names with these prefixes are joined by underscores only, so nothing marks where the prefix ends.
+FLATTENED = ("lora_", "lycoris_")
+# Words that are common in prefixes, and do not indicate a different network. One file may mix prefixes that are made
+# of them.
 USUAL = {"base", "model", "diffusion", "transformer", "pipe", "dit", "unet", "lora", "lycoris"}
-# These words change which layer a name means: `vace_blocks` are not `blocks`.
+# Words that belong to the layer's name, not to the prefix: `vace_blocks` are not `blocks`.
 QUALIFIERS = {"single", "double", "audio", "vace", "refiner", "temporal", "spatial"}
-SECOND = re.compile(r"(?<![a-z])(transformer|dit)_?2(?![^._])")  # diffusers' and DiffSynth's name of the transformer for low noise
-# The other parts of a model, to which LoRAs are not applied.
+# How diffusers and DiffSynth name a model's second transformer, the one for low noise.
+SECOND = re.compile(r"(?<![a-z])(transformer|dit)_?2(?![^._])")
+# Matches the names of a model's other parts, such as its text encoder. LoRAs are not applied to those.
 OTHER_PARTS = re.compile(
     r"(?<![^_])(text_(encoders?|model|embedding_projection)|te\d?|clip_[lg]|u?m?t5(xxl)?|gemma\d?|language_model"
     r"|connectors?|vae|vocoder|controlnet)(?![^_])"
@@ -30,29 +33,32 @@ OTHER_PARTS = re.compile(
 
 @dataclass(frozen=True)
 class _Match:
+    """Holds the network's layer that a name in a file matches."""
+
     layer: str
-    network: Words  # the unusual words of its prefix
+    network: Words  # the words of the name's prefix that are not in USUAL; they tell networks apart
 
 
 @dataclass(frozen=True)
 class LayerNames:
-    """Finds a file's layers among those of a network, which has the `known` weights.
+    """Matches the layer names in a LoRA file with the layers of a network."""
 
-    `aliases` maps the names in the model's original code to the network's. `fixed` are weights of the network that no LoRA changes.
-    `optional` matches the layers in which versions of the model differ, with underscores for dots.
-    With `takes_only_pairs`, the network supports only plain pairs of low-rank factors.
-    """
-
-    known: Shapes
+    known: Shapes  # the network's weights that a LoRA can change
+    # Maps names in the model's original code to the network's.
     aliases: Mapping[str, str] = field(default_factory=dict[str, str])
+    # Weights that no LoRA changes; a file's changes to them are skipped.
     fixed: Shapes = field(default_factory=dict[str, Shape])
+    # Matches layers that only some versions of the model have, written with underscores for dots. They are skipped if
+    # absent.
     optional: re.Pattern[str] | None = None
-    takes_only_pairs: bool = False
+    takes_only_pairs: bool = False  # the network supports only plain pairs of low-rank factors
 
     def find(self, layers: Shapes) -> dict[str, str | None]:
-        """Return the network's name of each layer, or None for one that is skipped. An unknown layer keeps the name that it has.
+        """Map each of a file's layer names to the network's name, or to None if the layer is skipped. Unknown names
+        map to themselves.
 
-        All layers must have the same prefix: another one leads to another network, whose layers may be called alike.
+        Only names with the same prefix are matched. Another prefix indicates another network, whose layers may have
+        the same names.
         """
         matches = {name: match for name in layers if (match := self._match(name)) is not None}
         network = min((match.network for match in matches.values()), key=len, default=())

@@ -19,13 +19,16 @@ from aiprod_components.lora.trained import LoraRun, find_run, key_of_weights, pu
 if TYPE_CHECKING:
     from aiprod_components.lora.files import Lora
 
-# LoRA listings by id(family); each holds its family, so that the id is not reused.
+# Inside `listing_loras_once`: each family's LoRAs, by id(family). An entry also holds the family itself, so that its
+# id cannot be reused.
 _listed = ContextVar[dict[int, tuple["LoraLookup", dict[str, LoraFile]]]]("listed")
 
 
 @contextmanager
 def listing_loras_once() -> Iterator[None]:
-    """List each family's LoRAs only once inside the block. Planning asks often, and each listing checks every file."""
+    """Cache each family's list of LoRAs inside the block. Planning asks for that list often, and each listing checks
+    every file.
+    """
     token = _listed.set(_listed.get({}))
     try:
         yield
@@ -38,9 +41,9 @@ class LoraLookup:
 
     architecture: ClassVar[Architecture[Any]]
     name: str
-    weights: Path | None
-    lora_folder: Path | None
-    named: Mapping[Path, HubName]
+    weights: Path | None  # the folder of the model's weights, if it has one
+    lora_folder: Path | None  # a folder with further LoRAs
+    named: Mapping[Path, HubName]  # the hub's name for each local file that stands for a LoRA on the hub
 
     @property
     def lora_files(self) -> dict[str, Path]:
@@ -53,7 +56,9 @@ class LoraLookup:
 
     @cached_property
     def lora_keys(self) -> tuple[str, ...]:
-        """The keys under which training publishes LoRAs for this model: its name, and a key of its weights."""
+        """The keys under which training publishes LoRAs for this model: the model's name, and a hash of where its
+        weights come from.
+        """
         if self.weights is None:
             return (self.name,)
         source = repository_of(self.weights) or str(self.weights.resolve())
@@ -61,12 +66,14 @@ class LoraLookup:
 
     @cached_property
     def lora_run(self) -> LoraRun | None:
-        """The training run that `lora_folder` belongs to. The name of its LoRA then means no other file."""
+        """The training run that `lora_folder` belongs to, if any. That run's LoRA name then refers only to a file in
+        `lora_folder`.
+        """
         return None if self.lora_folder is None else find_run(self.lora_folder)
 
     @property
     def trained_lora_files(self) -> dict[str, Path]:
-        """The newest version of each LoRA that was trained for it on this machine."""
+        """The newest version of each LoRA that was trained for this model on this machine."""
         return published(self.name, *self.lora_keys)
 
     @property

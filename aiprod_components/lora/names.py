@@ -12,21 +12,26 @@ from pathlib import Path
 
 Words = tuple[str, ...]
 
+# Splits a name at separators, digits and camelCase; each character of another script is a word.
 WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+|[^\W\d_A-Za-z]")
-# Always a word of its own, in any case, so that "LoRA" is not split into the mark "Lo" and "RA".
+# These are always one word, in any letter case. Otherwise "LoRA" would be split into the mark "Lo" and "RA".
 OWN_WORD = re.compile(r"(?i)noise|lo(ra|kr|ha|con)")
-IN_CHINESE = str.maketrans({"高": "_hi_", "低": "_lo_", "噪": "_noise_"})
+IN_CHINESE = str.maketrans({"高": "_hi_", "低": "_lo_", "噪": "_noise_"})  # translates Chinese "high", "low" and "noise"
 OTHER = {"high": "low", "low": "high"}
+# The noise range that each mark stands for.
 MARKS = {**dict.fromkeys(("high", "hi", "hn", "h"), "high"), **dict.fromkeys(("low", "lo", "ln", "l"), "low")}
 GLUED = re.compile(r"(.*?)(high|low|hi|lo)")  # a mark at the end of a longer word, as in "stylehigh"
-# Words that may follow `high` or `low` at the end of a name. Any other word makes the mark part of the subject, as in
-# low_angle.
+# Technical words that may follow a mark at the end of a name. If any other word follows, `high` or `low` is taken to
+# describe the subject, as in low_angle.
 TECHNICAL = {"lora", "model", "rank", "r", "v", "e", "epoch", "step", "steps", "fp", "bf", "wan", "t", "i", "a", "b"}
-SHORT = 2  # max letters of a word that merely tells two files apart, as in style_a and style_b
+SHORT = 2  # a word of at most this many letters only tells files apart, as in style_a and style_b, and is not their subject
 MAX_STEPS = 16  # max step count that a few-step LoRA's name can state
+# STEPS matches a step count in a name, such as "4steps", or lightx2v's `cfg_step_distill`, which implies
+# DISTILLED_STEPS.
 FEW = "|".join(str(steps) for steps in range(1, MAX_STEPS + 1))
 STEPS = re.compile(rf"(?<![a-z\d.])(?P<steps>{FEW})[ _-]?steps?(?![a-z\d])|cfg[_-]step[_-]distill")
-# Methods and authors of few-step LoRAs. A step count needs one of them: alone it may name a dance, as in texas_2_step.
+# Methods and authors of few-step LoRAs. A step count in a name is trusted only together with one of these, since
+# alone it may name a dance, as in texas_2_step.
 SPEEDERS = re.compile(
     r"distil(?!ler)|lightning|lightx2v|seko|turbo|causvid|accvid|fusionx|self.?forcing|fast.?(wan|video|h3)|schnell"
     r"|(?<![a-z])(hyper|flash|acc|lcm|pcm|tcd|tdm|rcm|dmd)(?![a-z])"
@@ -34,7 +39,8 @@ SPEEDERS = re.compile(
 # Numbers that describe training, not sampling steps.
 CHECKPOINT = re.compile(r"(epoch|rank|dim)[ _-]?\d+|[ _-]steps?[ _-]\d+")
 DISTILLED_STEPS = 4  # the steps of lightx2v's `cfg_step_distill` LoRAs
-# Names that mark a LoRA as for stage 1 only: the refiner is already distilled, and sees no reference video.
+# The kinds of LoRA that are for stage 1 only, with the pattern of their names. Stage 2 is already distilled, and sees
+# no reference video.
 FOR_STAGE_1 = {"distilled": re.compile(r"(?<!un)(?<!de)(?<!non.)distil(?!ler)"), "in-context": re.compile(r"(?<![a-z])ic[ _-]?lora")}
 
 
@@ -51,16 +57,16 @@ class Half:
 
 @dataclass(frozen=True)
 class _Mark:
-    """A word that may name a transformer. `is_clear` says that it does so even without the other half.
+    """Describes a word in a name that may indicate a transformer.
 
-    The other half's name has the same `rest`, and as many marks `before` its own: two versions of HIGH_low_angle are
-    not a pair.
+    Two names are a pair if they have opposite marks with equal `rest` and `before`. Comparing `before` keeps two
+    versions of HIGH_low_angle from being taken for a pair.
     """
 
     noise: str
-    rest: Words
-    before: int
-    is_clear: bool
+    rest: Words  # the name's other words, without marks, numbers and technical words
+    before: int  # number of marks before this one
+    is_clear: bool  # the word indicates the transformer even without a partner
 
 
 @lru_cache(maxsize=16)  # every request calls this

@@ -11,14 +11,14 @@ from aiprod_components.byte_cache import ByteCache
 from aiprod_components.lora.files import Lora, count_bytes
 from aiprod_components.lora.weight_changes import Change
 
-Placed = list[tuple[str, Change]]
+Placed = list[tuple[str, Change]]  # a LoRA's changes with their tensors on the device, each with its module's name
 
-_all = WeakSet["PlacedLoras"]()
+_all = WeakSet["PlacedLoras"]()  # all caches of this process; `_lock` guards the set
 _lock = Lock()
 
 
 class PlacedLoras:
-    """The LoRAs of one network on its device. Those of the latest pass may exceed `max_bytes`."""
+    """Caches one network's LoRAs on its device, up to `max_bytes`. The LoRAs of the latest forward pass stay even beyond that."""
 
     def __init__(self, max_bytes: float) -> None:
         self._cached = ByteCache[ref[Lora], Placed](max_bytes)
@@ -31,7 +31,7 @@ class PlacedLoras:
         self._needed = set(map(ref, loras))
 
     def get(self, lora: Lora, place: Callable[[Lora], Placed]) -> Placed:
-        """Return a LoRA on the device. Spare ones are evicted before it is copied there."""
+        """Return a LoRA's copy on the device. If it is not cached, evict spare LoRAs as needed, and call `place` to copy it."""
         if (placed := self._cached.get(ref(lora))) is None:
             self._cached.shrink(self._cached.max_bytes - lora.nbytes, needed=self._needed)
             placed = place(lora)
@@ -40,6 +40,7 @@ class PlacedLoras:
         return placed
 
     def count_spare(self) -> int:
+        """Return the bytes of the spare LoRAs."""
         return self._cached.count_spare(needed=self._needed)
 
     def drop(self, *, only_spare: bool = False) -> int:

@@ -1,8 +1,8 @@
 """Publish the LoRAs that `aiprod train` has finished, so that every server on this machine finds them at once.
 
-They are copied to the user's data folder as NAME@HASH.safetensors. Plans use that full name, so a video that was
-planned with an older version still gets it. Each of a family's `lora_keys` (its name, and a key of its weights) has a
-subfolder.
+Each is copied to the user's data folder as NAME@HASH.safetensors, which is called a version. Plans use that full
+name, so a video that was planned with an older version still gets that version. There is one subfolder for each of a
+family's `lora_keys`: its name, and a hash of where its weights come from.
 """
 
 import hashlib
@@ -20,7 +20,7 @@ from aiprod_components.files.private_files import make_private_folder
 from aiprod_components.files.user_files import replacing, write_file
 
 DIGITS = 12  # hex digits of HASH
-HOLDER = ".run"  # the file NAME.run holds the folder of the training run that owns the name
+HOLDER = ".run"  # ending of the file NAME.run, which records the folder of the training run that owns NAME
 RETENTION_SECONDS = 24 * 3600  # how long a replaced version stays, for videos that were planned with it
 
 
@@ -37,7 +37,9 @@ class LoraRun(NamedTuple):
 
 
 def find_run(folder: Path) -> LoraRun | None:
-    """Return the training run of a folder, which may be the run's own, its `checkpoints`, or one checkpoint."""
+    """Return the training run that `folder` belongs to, or None. `folder` may be the run's own, its `checkpoints`, or
+    one checkpoint.
+    """
     nearby = (folder, *(each.parent for each in (folder, folder.parent) if each.name == "checkpoints"))
     for path in nearby:
         if (path / "recipe.yaml").is_file() and (path / "data.jsonl").is_file():
@@ -46,12 +48,16 @@ def find_run(folder: Path) -> LoraRun | None:
 
 
 def key_of_weights(identity: str) -> str:
-    """Return a folder name for a model's weights that cannot collide with a model's name."""
+    """Return the subfolder's name for the weights from `identity`, a repository or a path. The @ keeps it apart from
+    model names.
+    """
     return f"@{hashlib.sha256(os.fsencode(identity)).hexdigest()[:DIGITS]}"
 
 
 def publish(file: Path, *, family: str, run: Path | None = None) -> None:
-    """Copy a LoRA to where running servers find it. `run` is the training run that owns its name from now on."""
+    """Copy a LoRA to where running servers find it. `family` is one of the `lora_keys`; `run` becomes the owner of
+    the LoRA's name.
+    """
     folder = _folder_of(family)
     for each in (folder.parents[1], folder.parent, folder):  # from the data folder down
         make_private_folder(each)
@@ -65,7 +71,7 @@ def publish(file: Path, *, family: str, run: Path | None = None) -> None:
 
 
 def holder_of(version: Path) -> Path | None:
-    """Return the folder of the run that a published file's name was last given to, if that is noted."""
+    """Return the folder of the run that owns a published version's name, or None if that is not recorded."""
     file = version.with_name(version.stem.rpartition("@")[0] + HOLDER)
     return Path(os.fsdecode(file.read_bytes())) if file.is_file() else None
 

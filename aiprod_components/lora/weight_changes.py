@@ -1,7 +1,10 @@
 """Define the ways in which a LoRA can change one layer: low rank, Kronecker product, and others.
 
-Each computes what it adds to the layer's output without using the layer's weight. So the weight may be quantized or offloaded, and
-removing a change leaves no trace.
+Each class has `placed`, which returns a copy that is ready on the layer's device, and `apply`, which returns what to
+add to the layer's output `made` for the input `x`. Most have `delta`, which returns the change of the weight.
+
+`apply` does not read the layer's weight. So the weight may be quantized or offloaded, and removing a change leaves no
+trace.
 """
 
 from collections.abc import Callable
@@ -16,7 +19,7 @@ from torch import Tensor, nn
 
 from aiprod_components.kernels.quantized import QuantizedLinear
 
-Place = Callable[[Tensor], Tensor]  # moves a tensor to where a layer computes, in its dtype
+Place = Callable[[Tensor], Tensor]  # moves a tensor to the device and dtype in which a layer computes
 
 
 @dataclass(frozen=True)

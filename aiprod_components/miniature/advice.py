@@ -1,5 +1,4 @@
-"""Warn a client about prompts that the miniature demo model cannot draw, and suggest one that it can, in the same
-language.
+"""Warn a client about prompts that the miniature demo model cannot draw, and suggest a better one in the same language.
 
 This module does not import torch.
 """
@@ -17,31 +16,38 @@ from aiprod_components.words import words_in
 # An example prompt and a sentence about the model, for each language.
 # `aiprod/training/miniature/playground_greetings.py` generates this file.
 EXAMPLES = Path(__file__).with_name("examples.json")
-FOR_SCENES, FOR_FOOTAGE = "wan2.2-5b", "ltx2.3"  # real models to recommend, by their catalogue names
-MAX_NAMED = 12
+FOR_SCENES, FOR_FOOTAGE = "wan2.2-5b", "ltx2.3"  # real models to recommend: for other subjects, and for input videos
+MAX_NAMED = 12  # max number of unknown words that a warning lists
 
 
 def one_of(words: Iterable[str]) -> str:
+    """Join words as in "a, b or c"."""
     *some, last = words
     return f"{', '.join(some)} or {last}"
 
 
 def serve_real(model: str) -> str:
+    """Return the end of a sentence that recommends serving `model`."""
     return f"a real model, on a GPU and with the extra diffusers: `aiprod serve {model}`"
 
 
 def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str | None:
-    """Return a warning about unknown words or several objects, or None. The words in the names of `loras` count as
-    known.
+    """Return a warning if the prompts have unknown words, several objects or impossible colours; otherwise None.
+
+    The words in the names of `loras` count as known.
     """
-    taught = {word.casefold() for name in loras for word in words_in(name)}
-    grounds = {prompt: list(other_grounds(prompt)) for prompt in prompts}
-    said = {prompt: read_prompt(prompt) for prompt in prompts}  # once, since finding the language may try a hundred lexicons
-    found = {word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt, said[prompt].language), *grounds[prompt])}
-    unknown = [word for plain, word in found.items() if plain not in taught]
+    lora_words = {word.casefold() for name in loras for word in words_in(name)}
+    # Phrases such as "red background", which ask for a colour that only objects can have.
+    bad_backgrounds = {prompt: list(other_grounds(prompt)) for prompt in prompts}
+    parsed = {prompt: read_prompt(prompt) for prompt in prompts}  # once, since finding the language may try a hundred lexicons
+    found = {
+        word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt, parsed[prompt].language), *bad_backgrounds[prompt])
+    }
+    unknown = [word for plain, word in found.items() if plain not in lora_words]
     problems = []
-    without_grounds = (reduce(lambda text, ground: text.replace(ground, ""), grounds[prompt], prompt) for prompt in prompts)
-    if any((said.get(text) or read_prompt(text)).has_several for text in without_grounds):
+    # Those phrases are removed here, so that their colour does not count as a second object's.
+    without_backgrounds = (reduce(lambda text, ground: text.replace(ground, ""), bad_backgrounds[prompt], prompt) for prompt in prompts)
+    if any((parsed.get(text) or read_prompt(text)).has_several for text in without_backgrounds):
         problems.append("cannot draw two things, nor a second colour")
     if thing := next((thing for prompt in prompts for thing in other_things(prompt)), None):
         problems.append(f"has no {thing}: a thing is {one_of(COLOURS)}")
@@ -50,7 +56,7 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
         problems.append(f"did not understand: {', '.join(unknown[:MAX_NAMED])}{more}")
     if not problems:
         return None
-    example = _examples()[said[prompts[0]].language if len(prompts) == 1 else language_of(" ".join(prompts))]
+    example = _examples()[parsed[prompts[0]].language if len(prompts) == 1 else language_of(" ".join(prompts))]
     draws = f"one {one_of(lexicons()['en']['shape'])} on a ground of {one_of(BACKGROUNDS)}"
     advice = f'It draws {draws}, such as "{example["idea"]}"; anything else needs {serve_real(FOR_SCENES)}'
     warning = f"This demo model {'. It '.join(problems)}. {advice}"
@@ -58,13 +64,14 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
 
 
 def warn_of_camera(prompt: str, *, is_given_plain: bool | None) -> str | None:
-    """Return a warning if a camera move would be invisible on a plain background, else None. `is_given_plain` is None
-    without an input image.
+    """Return a warning if a camera move would be invisible on a plain background; otherwise None.
+
+    `is_given_plain` says whether the input image has a plain background, and is None if there is no input image.
     """
-    said = read_prompt(prompt)
-    if is_given_plain is False or (is_given_plain is None and said.values("pattern")):
+    parsed = read_prompt(prompt)
+    if is_given_plain is False or (is_given_plain is None and parsed.values("pattern")):
         return None
-    patterns = (word if said.language == "en" else f'"{word}"' for word in patterns_in(said.language))
+    patterns = (word if parsed.language == "en" else f'"{word}"' for word in patterns_in(parsed.language))
     way_out = "Give a picture with a pattern" if is_given_plain else f"Make the background {one_of(patterns)}"
     return (
         f"This demo model cannot show a moving camera on a plain ground, where only the shape drifts. {way_out}, "

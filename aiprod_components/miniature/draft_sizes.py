@@ -10,20 +10,23 @@ from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
 
 MIN_SIDE = 48  # min side of a draft in pixels; at 32x32 most videos show only background, even with a first frame
-# The best and the max side of a draft, in pixels. Stage 1 was trained mostly at 64 and seldom at 128. An input image or
-# video stabilizes the shape, and so allows more.
+# The best and the max side of a draft in pixels: for a prompt alone, and with an input image or video. Stage 1 was
+# trained mostly at 64, and seldom at 128. An input stabilizes the shape, and so allows larger drafts.
 SIDES_FROM_TEXT, SIDES_FROM_MEDIA = (64, 96), (96, 128)
 
 
 def warn_of_draft(plan: Plan, *, video: VideoShape, sides: Sequence[int], has_media: bool) -> str | None:
-    """Return a warning if the draft's size spoils the video, else None. `sides` are the heights and widths that the
-    pipeline can make.
+    """Return a warning if the draft's size spoils the video; otherwise None.
+
+    `sides` are the heights and widths that the pipeline can make, in ascending order. `has_media` says that the
+    request has an input image or video.
     """
     draft = next((step.call.video for step in plan.steps if isinstance(step.call, Denoise) and step.other is None), None)
     if draft is None:
         return None
 
     def side_for(drawn: int) -> int:
+        """Return the smallest side of the final video for which the draft's side is at least `drawn`."""
         return next(side for side in sides if side * draft.width >= drawn * video.width)
 
     best, maximum = SIDES_FROM_MEDIA if has_media else SIDES_FROM_TEXT

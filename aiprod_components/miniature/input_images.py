@@ -17,23 +17,25 @@ from aiprod_components.miniature.advice import FOR_FOOTAGE, FOR_SCENES, one_of, 
 from aiprod_components.miniature.palette import BACKGROUNDS, COLOURS, lighter
 from aiprod_components.values import Footage, InputImage, Upload
 
-SIDE = 64  # uploads are checked at this size in pixels: enough for the dots of a pattern
-NEAR = 24.0  # max distance in 8-bit levels between a pixel and a known colour; JPEG shifts colours by about 10
-MIN_GROUND, MAX_OTHER = 0.5, 0.3  # fractions of pixels: background, and unknown colours (such as edges)
-MIN_TONE = 0.08  # min fraction of pixels for each tone of a patterned background
-FRAMES, SECONDS = 3, 2.0  # a video is checked in 3 frames of its first 2 s, since the first may be black
-MAX_CACHED = 1000
+SIDE = 64  # uploads are checked at this size in pixels, which still shows the dots of a pattern
+NEAR = 24.0  # max distance in 8-bit levels at which a pixel has a known colour; JPEG shifts colours by about 10
+# An upload passes if at least MIN_GROUND of its pixels are background, and at most MAX_OTHER have unknown colours, as
+# edges do.
+MIN_GROUND, MAX_OTHER = 0.5, 0.3
+MIN_TONE = 0.08  # a background is patterned if its dark and its light tone each cover this fraction of the pixels
+FRAMES, SECONDS = 3, 2.0  # a video is checked in this many frames of its first seconds, since its very first frame may be black
+MAX_CACHED = 1000  # max entries of `_verdicts`
 DRAWS = f"This demo model draws coloured shapes on a ground of {one_of(BACKGROUNDS)}"
 WARNING = f"{DRAWS}; photos need {serve_real(FOR_SCENES)}. It cannot continue a picture of anything else, which will fall apart"
 FOOTAGE_WARNING = f"{DRAWS}; real footage needs {serve_real(FOR_FOOTAGE)}. It cannot follow or retake a video of anything else"
 
 
 class _Verdict(NamedTuple):
-    is_known: bool
-    is_plain: bool
+    is_known: bool  # the upload looks like the training data
+    is_plain: bool  # and its background has no pattern
 
 
-_verdicts: dict[str, _Verdict] = {}  # results by digest: the playground plans again whenever a field changes
+_verdicts: dict[str, _Verdict] = {}  # cached by the upload's digest, since the playground plans again whenever a field changes
 
 
 def warn_of_images(images: Iterable[InputImage]) -> str | None:

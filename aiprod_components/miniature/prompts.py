@@ -1,5 +1,4 @@
-"""Parse a prompt for the miniature demo model: detect its language, and find the shapes, colours and patterns that it
-names.
+"""Parse a prompt for the miniature demo model: detect its language, and find the shapes, colours and patterns that it names.
 
 The words come from the files in `lexicon/`, one per language. This module does not import torch.
 """
@@ -13,11 +12,14 @@ from aiprod_components.miniature.vocabulary import JOINT, SMALL_WORDS, UNSPACED,
 from aiprod_components.models.text.languages import find_language
 from aiprod_components.words import WORDS
 
-# A language loses one point for each letter of the words that it does not know; short words match many languages by chance.
-# These points are added: for the detected language, for English, and for each letter that is not in a language's alphabet.
+# Scores for choosing a prompt's language when no lexicon knows all its words. A language loses one point per letter
+# of the words that it does not know. Since short words match many languages by chance, points are added: FOUND for
+# the language that `find_language` detects, ENGLISH for English, and FOREIGN_LETTER for each letter outside a
+# language's alphabet.
 FOUND, ENGLISH, FOREIGN_LETTER = 6, 4, -2
-# A slot is a category of phrases. If a phrase is in two slots, the later one wins. The first three are parsed only
-# because their phrases contain others: "dark blue", "in a circle".
+# The slots: the kinds of attribute that the lexicons have phrases for. If a phrase is in two slots, the later slot
+# wins. The phrases of the first slots must be parsed since they contain colours or shapes that are not meant as such,
+# as in "dark blue" and "in a circle".
 SLOTS = ("camera", "motion", "relation", "background", "pattern", "colour", "shape")
 
 
@@ -33,7 +35,9 @@ class ParsedPrompt:
 
     @property
     def has_several(self) -> bool:
-        """Whether it asks for more than one shape or colour. A shape that is named twice may be the same one."""
+        """Whether the prompt asks for more than one shape or colour. The same shape named twice counts only with a
+        relation, such as "above".
+        """
         shapes = self.values("shape")
         return len({*shapes}) > 1 or len({*self.values("colour")}) > 1 or (len(shapes) > 1 and bool(self.values("relation")))
 
@@ -45,13 +49,14 @@ def read_prompt(prompt: str) -> ParsedPrompt:
     longest, named, at = max(map(len, phrases)), list[tuple[str, str]](), 0
     while at < len(tokens):
         phrase = next((part for size in range(longest, 0, -1) if (part := tokens[at : at + size]) in phrases), ())
+        # A word that is no phrase may still be a colour with another grammatical ending.
         named += phrases.get(phrase) or _colour_stems(language).get(tokens[at][:-1], ())
         at += len(phrase) or 1
     return ParsedPrompt(language, tuple(named))
 
 
 def language_of(prompt: str) -> str:
-    """Return the lexicon's language that fits a prompt best, also one that the miniature does not understand."""
+    """Return the language whose lexicon fits a prompt best, even if the miniature does not understand the prompt."""
     text = unicodedata.normalize("NFC", prompt)
     runs, words = list(UNSPACED.finditer(text)), [plain(word) for word in WORDS.findall(UNSPACED.sub(" ", text)) if len(word) > 1]
     found, letters = find_language(text), _letters(text)

@@ -21,10 +21,13 @@ UNSPACED = re.compile(
     r"[\u0e01-\u0eff\u1000-\u1049\u1780-\u17d3"
     r"\u3005\u3040-\u30ff\u31f0-\u31ff\u3400-\u9fff\uff66-\uff9f\U00020000-\U0003ffff]+"
 )
+# Matches a template's placeholders, and the brackets and bars of its alternatives.
 TEMPLATE_MARKS = re.compile(r"(\{[^}]*\})|[][|]")
-SINDHI = "۽۾"  # "and" and "in", which Unicode classifies as symbols
-JOINT = "\0"  # marks a placeholder in a lexicon's template
+SINDHI = "۽۾"  # Sindhi's "and" and "in", which Unicode classifies as symbols, and which must not be reported as such
+JOINT = "\0"  # stands for a placeholder in a template's text, where another word is joined on
+# Matches a phrase such as "dark blue background". The groups are "dark", "blue background" and "blue".
 GROUND = re.compile(r"\b(?:(\w+) )?((\w+) (?:background|backdrop))\b", re.IGNORECASE)
+# Keys of a lexicon whose values are settings, not words.
 NOT_WORDS = ("name", "stop", "forms", "classes", "class", "rules", "paradigms", "capitals")
 # Stop words that count as known, in addition to the lexicons' words.
 SMALL_WORDS = {

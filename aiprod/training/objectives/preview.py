@@ -1,4 +1,8 @@
-"""Fit the linear map that turns latents into a quick preview, by least squares against the frames that the VAE decodes."""
+"""Fit the linear map that turns latents into a quick preview, by least squares against the frames that the VAE decodes.
+
+The map predicts a patch of pixels around each corner of the latent grid, from the four latents that meet at that
+corner.
+"""
 
 import random
 from collections.abc import Callable
@@ -24,10 +28,12 @@ from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.preview import LatentPreview, PreviewConfig, with_border
 from aiprod_components.values import LatentGrid
 
-SHOWN = 2  # which of a latent frame's four frames the preview shows; this one gives the best PSNR
+SHOWN = 2  # index of the frame, among a latent frame's four, that the preview shows; this one gives the best PSNR
 
 
 class PreviewRecipe(Strict):
+    """Configures the preview's fit."""
+
     component: Literal["preview"]
     model: PreviewConfig
     ridge: PositiveFloat  # L2 penalty, relative to the mean square of a latent
@@ -36,9 +42,10 @@ class PreviewRecipe(Strict):
 
 
 class PreviewObjective:
-    """Solves the normal equations in one pass over `batches` of the source.
+    """Fits the preview by solving the normal equations, after one pass over `batches` batches of the source.
 
-    The patch around a corner is split into quarters, since at the border of a frame only some of them have pixels to learn from.
+    Each quarter of a corner's patch is fitted separately, because at a frame's border some quarters lie outside the
+    frame.
     """
 
     def __init__(self, recipe: PreviewRecipe, workspace: Workspace, source: Source[Pixels], *, batches: int) -> None:
@@ -53,9 +60,9 @@ class PreviewObjective:
 
     @torch.no_grad()
     def train(self, folder: Path, *, watch: Callable[[int], None] = lambda done: None, observer: Observer | None = None) -> Figures:
-        """Compute the weights, write them, and return their error on held-out clips. Nothing resumes or is logged.
+        """Fit the weights, write them, and return their error on held-out clips.
 
-        Of several ranks, the first does it all.
+        The fit has no checkpoints and no log. In a distributed run, rank 0 does all the work.
         """
         if not is_first():
             return {}

@@ -13,7 +13,11 @@ from aiprod_components.values import VideoShape
 
 
 class Prompts(Protocol):
-    """Encodes captions. `learnt` has the text encoder's layers that are trained with the backbone (None: it is frozen)."""
+    """Encodes captions for a backbone.
+
+    `learnt` holds the text encoder's layers that are trained together with the backbone, or is None if the encoder is
+    frozen.
+    """
 
     @property
     def learnt(self) -> nn.Module | None: ...
@@ -26,7 +30,7 @@ class Prompts(Protocol):
 
 
 class FrozenPrompts:
-    """Runs a text encoder on every batch, for captions that never repeat."""
+    """Runs a frozen text encoder on every batch, without caching, for captions that never repeat."""
 
     learnt = None
 
@@ -45,5 +49,6 @@ class FrozenPrompts:
 
 
 def context_of(embeds: Tensor, mask: Tensor, *, video: VideoShape) -> Context:
+    """Build the backbone's context: the prompt embeddings, their mask, and the video's height, width and frame rate."""
     size = torch.tensor([[video.height, video.width, video.frame_rate]], device=embeds.device).float()
     return Context(embeds, mask, size.expand(len(embeds), -1))

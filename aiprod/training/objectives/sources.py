@@ -23,11 +23,11 @@ class Source(Protocol[T_co]):
     """Gives an objective its batches."""
 
     def draw(self, number: int, rng: random.Random) -> T_co:
-        """Return the batch of this number. It depends on nothing but the number and `rng`, so a resumed run draws the same."""
+        """Return the batch with this number. It depends only on the number and `rng`, so a resumed run draws the same batches."""
         ...
 
     def held_out(self) -> Sequence[T_co]:
-        """Return batches that are never drawn. They are the same every time."""
+        """Return the validation batches, which `draw` never returns. They are the same on every call."""
         ...
 
 
@@ -36,7 +36,7 @@ class NamingSource(Protocol):
     """Names the files of a batch, for warnings."""
 
     def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
-        """Return the clips of what `draw` returns for the same arguments, without reading them."""
+        """Return the names of the clips in the batch that `draw` returns for the same arguments, without reading the clips."""
         ...
 
 
@@ -57,7 +57,7 @@ class Clips(Protocol):
     def latents(self) -> Float[Tensor, "B C T H W"]: ...
 
     def captions(self, rng: random.Random) -> list[str]:
-        """Return a caption for each clip. Some are empty, since guidance steers away from the empty prompt."""
+        """Return a caption for each clip. Some are empty (caption dropout), which classifier-free guidance needs."""
         ...
 
     def halved(self) -> Float[Tensor, "B C T h w"]:
@@ -67,13 +67,13 @@ class Clips(Protocol):
     def first_frames(self) -> Float[Tensor, "B C 1 H W"]: ...
 
     def keyframes(self, count: int, rng: random.Random) -> dict[int, Float[Tensor, "B C 1 H W"]]:
-        """Return up to `count` frames after the first by their numbers, each encoded as an image."""
+        """Return up to `count` frames after the first, by frame index, each encoded as a still image."""
         ...
 
     def control(self, name: str, *, downscale: int) -> Float[Tensor, "B C T h w"]:
-        """Return the latents of what a control shows of the clips."""
+        """Return the latents of the clips' control videos, such as their edges."""
         ...
 
     def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Samples:
-        """Return what is heard from the first frame on."""
+        """Return the first `seconds` of each clip's audio, at the sample rate `rate`."""
         ...

@@ -16,18 +16,23 @@ from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.tiny_decoder import TinyDecoder, read_tiny_decoder, write_tiny_decoder
 from aiprod_components.models.tiny_decoder_file import OWN_FILE, TinyDecoderConfig
 
-GREY = 0.5
+GREY = 0.5  # initial bias of the output layer, so that an untrained decoder gives mid-grey frames
 
 
 class TinyDecoderRecipe(BaseRecipe):
+    """Configures the tiny decoder's training."""
+
     component: Literal["tiny_decoder"]
     model: TinyDecoderConfig
     start_from: Literal["tiny_decoder"] | None = None
     l1_weight: float
-    noise: float  # max standard deviation of the noise added to latents: a denoiser's differ a little from the encoder's
+    # Max standard deviation of the noise added to latents, since generated latents differ a little from encoded ones.
+    noise: float
 
 
 class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
+    """Trains the tiny decoder to match the frozen VAE's decoder."""
+
     def __init__(self, recipe: TinyDecoderRecipe, workspace: Workspace, source: Source[Pixels]) -> None:
         super().__init__(recipe, workspace)
         self.source = source
@@ -35,6 +40,7 @@ class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
         self.vae = load_model(VideoVAE, VideoVAEConfig, workspace.weights / "vae").to(self.device)
 
     def prepare(self) -> None:
+        """Initialize the weights: from the model's existing tiny decoder with `start_from`, or else with a grey output."""
         if self.recipe.start_from is not None:
             latents = make_family(FAMILY, weights=str(self.workspace.weights)).tiny_latents
             assert latents is not None

@@ -17,7 +17,9 @@ from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone
 
 @dataclass(frozen=True)
 class Trajectories:
-    """Holds the latents of a batch at each of the student's noise levels. `free` is 0 where a first frame was given."""
+    """Holds the latents of a batch at each of the student's K noise levels. `free` is 1 for generated frames, and 0
+    for given ones.
+    """
 
     latents: Float[Tensor, "B K C T H W"]
     free: Levels
@@ -25,17 +27,18 @@ class Trajectories:
 
 @dataclass(frozen=True)
 class Teacher:
-    """Takes `pace` steps of Euler's method between two of the student's `sigmas`."""
+    """Samples with the undistilled denoiser, taking `pace` guided Euler steps between each two of the student's `sigmas`."""
 
     backbone: HybridBackbone
     prompts: Prompts
     sigmas: Sequence[float]
     pace: int
     guidance_scale: float
-    pinned_share: float
+    pinned_share: float  # fraction of the clips whose first frame is given, as in image-to-video
 
     @torch.no_grad()
     def walk(self, batch: Clips, captions: list[str], rng: random.Random) -> Trajectories:
+        """Sample a trajectory from noise for each caption. `batch` supplies the video's shape and the given first frames."""
         shape = (len(captions), self.backbone.config.latent_channels, *GRID.shape_of(batch.video)[1:])
         x = torch.randn(shape, generator=generator_of(rng.getrandbits(62)))
         free = torch.ones_like(x[:, :1])

@@ -1,4 +1,8 @@
-"""Train a latent upsampler on pairs: latents of a clip at a low size or frame rate, and at a high one."""
+"""Train a latent upsampler on pairs: latents of a clip at a low size or frame rate, and at a high one.
+
+An upsampler may have a linear map beside its layers. That map is first fitted by least squares, to imitate bicubic
+upscaling.
+"""
 
 from collections.abc import Sequence
 from math import ceil
@@ -19,25 +23,30 @@ from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler, Upsamp
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
 
-RIDGE = 1e-6
+RIDGE = 1e-6  # L2 penalty of the linear map's fit
 FITTED_BATCHES = 32  # batches of latents on which the initial linear map is fitted
-SPREAD = 0.1  # standard deviation of the noise added to them, so that the fit covers all directions
-ROWS_AN_INPUT = 4  # rows of the least-squares fit per input dimension
+FIT_NOISE = 0.1  # standard deviation of the noise added to those latents, so that the fit covers all directions
+SAMPLES_PER_INPUT = 4  # the fit uses at least this many samples per input dimension
 
 
 class UpsamplerRecipe(BaseRecipe):
+    """Configures an upsampler's training."""
+
     model: UpsamplerConfig
     start_from: str | None = None  # component whose weights are the initial ones
-    blur: float  # standard deviation of noise on the low latents, since generated drafts are imperfect
+    blur: float  # standard deviation of the noise added to the input latents, since generated ones are imperfect
 
 
 class UpsamplerObjective(Objective[UpsamplerRecipe, LatentUpsampler]):
+    """Trains an upsampler with an L1 loss on latents."""
+
     def __init__(self, recipe: UpsamplerRecipe, workspace: Workspace, source: Source[Pair]) -> None:
         super().__init__(recipe, workspace)
         self.source = source
         self.begin(LatentUpsampler(recipe.model), recipe.start_from)
 
     def prepare(self) -> None:
+        """Fit the linear map, if the upsampler has one and is trained from scratch."""
         if self.recipe.model.linear_map and self.recipe.start_from is None:
             code = load_model(VideoVAE, VideoVAEConfig, self.workspace.weights / "vae").linear
             if code is None or self.model.steps != (1, 2, 2):
@@ -74,11 +83,11 @@ def interpolating_map(code: LinearCode, lows: Sequence[Latents]) -> Float[Tensor
 
     def rows(seed: int) -> tuple[Tensor, Tensor]:
         low = lows[seed % len(lows)]
-        low = low + SPREAD * torch.randn(low.shape, generator=torch.Generator().manual_seed(seed)).to(low.device)
+        low = low + FIT_NOISE * torch.randn(low.shape, generator=torch.Generator().manual_seed(seed)).to(low.device)
         frames = rearrange(code.decode(low, is_first=False), "b c t h w -> (b t) c h w")
         larger = rearrange(F.interpolate(frames, scale_factor=2, mode="bicubic"), "(b t) c h w -> b c t h w", b=len(low))
         high = rearrange(code.encode(larger, is_first=False), "b c t (h sh) (w sw) -> (b t h w) (sh sw c)", sh=2, sw=2)
         return with_neighbours(low).flatten(end_dim=-2), high
 
-    wanted = ROWS_AN_INPUT * AROUND * code.basis.shape[1]
+    wanted = SAMPLES_PER_INPUT * AROUND * code.basis.shape[1]
     return fit_map(map(rows, range(max(ceil(wanted / lows[0][:, 0].numel()), len(lows)))), ridge=RIDGE)

@@ -19,25 +19,31 @@ from aiprod_components.media.frames import to_unit
 from aiprod_components.models.aiprod_v2.linear_code import LinearCode, with_neighbours
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 
-RIDGE = 1e-4
-STATISTICS_STRIDE = 4  # the latents' statistics use every nth batch, since neighbouring ones come from the same clips
-FAINTEST = 1e-2  # floor on a principal component's standard deviation; plain clips have few components
+RIDGE = 1e-4  # L2 penalty of the linear code's fit
+STATISTICS_STRIDE = 4  # the latents' mean and deviation are measured on every nth batch, since consecutive batches share clips
+FAINTEST = 1e-2  # floor on a principal component's standard deviation, since simple clips leave many components near zero
 
 
 class VAERecipe(BaseRecipe):
+    """Configures the VAE's training."""
+
     component: Literal["vae"]
     model: VideoVAEConfig
     start_from: str | None  # component whose weights are the initial ones
-    frozen_encoder: bool = False  # train the decoder alone, so that latents stay what other networks were trained on
+    frozen_encoder: bool = False  # train only the decoder, so that the latents stay those that other networks were trained on
     mse_weight: float = 1.0
     l1_weight: float = 0.0
     kl_weight: float = 0.1
-    statistics_clips: PositiveInt = 256
+    statistics_clips: PositiveInt = 256  # clips on which the latents' mean and deviation are measured after training
     fitted_batches: PositiveInt = 256  # batches on which the linear code is fitted
 
 
 class VAEObjective(Objective[VAERecipe, VideoVAE]):
-    """Trains the VAE. The linear code and the latents' statistics use few batches, so they may come from a more `varied` source."""
+    """Trains the VAE on batches of `source`.
+
+    The linear code and the latents' statistics are computed from only a few batches. If given, `varied` supplies
+    those: a source that moves on to new clips sooner.
+    """
 
     def __init__(self, recipe: VAERecipe, workspace: Workspace, source: Source[Pixels], *, varied: Source[Pixels] | None = None) -> None:
         super().__init__(recipe, workspace)

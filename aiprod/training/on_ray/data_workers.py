@@ -20,14 +20,15 @@ from aiprod_components.extras import install_command
 T = TypeVar("T")
 R = TypeVar("R")
 
-MAX_SHARD_SIZE = 200  # max clips per task: a task loads its model once, and a lost worker costs one shard
+MAX_SHARD_SIZE = 200  # max clips per task: a task loads its model once, but the whole shard is repeated if its worker is lost
 
 
 @dataclass(frozen=True)
 class DataWorkers:
-    """Implements `MapShards` with `workers` concurrent tasks.
+    """Implements `MapShards` with `workers` concurrent Ray Data tasks.
 
-    A task that `runs_model` takes a GPU, if the cluster has any. Other tasks take one item each.
+    With `runs_model`, each task gets a shard of many items, and a GPU if the cluster has any. Otherwise each task
+    gets one item.
     """
 
     workers: int
@@ -47,7 +48,8 @@ class DataWorkers:
         with worker_cluster(self.workers, uses_gpu=False):
             ray.data.DataContext.get_current().enable_progress_bars = False
             logging.getLogger("ray.data").setLevel(logging.ERROR)
-            # Without `max_retries`, a shard that kills its worker would be tried for ever. Ray Data takes it until 2.63.
+            # Without `max_retries`, a shard that kills its worker would be retried for ever. Ray Data warns that
+            # passing this option is deprecated, but accepts it until 2.63.
             warnings.filterwarnings("ignore", message="`ray_remote_args` is deprecated")
             rows = [{"number": number, "shard": pickle.dumps(shard)} for number, shard in enumerate(shards)]
             results = ray.data.from_items(rows, override_num_blocks=len(rows)).map(

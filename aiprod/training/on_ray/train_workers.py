@@ -29,21 +29,23 @@ from aiprod_components.extras import install_command
 if TYPE_CHECKING:
     from ray.train.torch import TorchTrainer
 
-TIMEOUT = 2 * 3600  # seconds that workers wait for each other; long, since the first also makes the samples
-EVENT_LOG = "workers.jsonl"
+BARRIER_TIMEOUT_SECONDS = 2 * 3600  # seconds that workers wait for each other; long, since they also wait while rank 0 makes the samples
+EVENT_LOG = "workers.jsonl"  # the file in the run's folder through which workers report progress and errors to the command
 
 
 def carry_out_together(run: Run, *, workers: int, watcher: Watcher) -> Path:
-    """Train a LoRA or a denoiser with several workers, and return what `carry_out` returns."""
+    """Fine-tune with several workers, and return the LoRA's file or the folder of the weights, as
+    `finetune.run.carry_out` does.
+    """
     train_together(tuning_of(run), workers=workers, watcher=watcher)
     return result_of(run)
 
 
 def train_together(training: Training, *, workers: int, watcher: Watcher) -> None:
-    """Train a run with several workers, each on a GPU of its own where it uses GPUs.
+    """Train a run with several workers. If the run uses GPUs, each worker gets its own.
 
-    The cluster is the one that RAY_ADDRESS names, else one of this machine. Raises the run's own errors, ConfigError when the machine has
-    too few GPUs, and UnavailableError when workers are lost again and again.
+    The cluster is the one that RAY_ADDRESS names, or else a new one on this machine. Raises the run's own errors,
+    ConfigError if the machine has too few GPUs, and UnavailableError if workers keep failing without progress.
     """
     try:
         from ray.train import RunConfig, ScalingConfig, TrainingFailedError
@@ -55,31 +57,33 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
 
     folder, uses_gpu = training.folder.absolute(), training.recipe.device.startswith("cuda")
     folder.mkdir(parents=True, exist_ok=True)
-    losses, saved = 0, _last_save(folder)
+    failures, last_saved_at = 0, _last_save(folder)
     with (
         worker_cluster(workers, uses_gpu=uses_gpu),
         _EventReader(folder / EVENT_LOG, watcher) as events,
-        TemporaryDirectory(prefix=".ray-", dir=folder, ignore_cleanup_errors=True) as notes,  # Ray's own
-        TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True) as meeting,
+        TemporaryDirectory(prefix=".ray-", dir=folder, ignore_cleanup_errors=True) as ray_storage,  # Ray Train's own files
+        TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True) as rendezvous_folder,
     ):
-        joining = TorchConfig if "RAY_ADDRESS" in os.environ else partial(LocalTorchConfig, folder=Path(meeting))
+        make_torch_config = TorchConfig if "RAY_ADDRESS" in os.environ else partial(LocalTorchConfig, folder=Path(rendezvous_folder))
         training.begin(watcher)
         while True:
-            wanted = (1, workers) if losses and training.is_elastic else workers  # the lost one's node may not come back
+            # After a failure, accept fewer workers: the lost node may not come back.
+            num_workers = (1, workers) if failures and training.is_elastic else workers
             trainer = TorchTrainer(
                 partial(_train, training, folder, Path.cwd()),
-                scaling_config=ScalingConfig(num_workers=wanted, use_gpu=uses_gpu),
-                run_config=RunConfig(name="run", storage_path=notes),
-                torch_config=joining(timeout_s=TIMEOUT),
+                scaling_config=ScalingConfig(num_workers=num_workers, use_gpu=uses_gpu),
+                run_config=RunConfig(name="run", storage_path=ray_storage),
+                torch_config=make_torch_config(timeout_s=BARRIER_TIMEOUT_SECONDS),
             )
             try:
                 return _fit(trainer, events)
             except TrainingFailedError as error:
                 if events.error is not None:
                     raise events.error from error
-                losses, saved = (losses + 1 if saved == _last_save(folder) else 1), _last_save(folder)
-                if losses > LOSSES:
-                    raise UnavailableError(f"workers were lost {losses} times without a new checkpoint between; {error}") from error
+                # Count the consecutive failures. Saved progress since the last failure restarts the count.
+                failures, last_saved_at = (failures + 1 if last_saved_at == _last_save(folder) else 1), _last_save(folder)
+                if failures > LOSSES:
+                    raise UnavailableError(f"workers were lost {failures} times without a new checkpoint between; {error}") from error
                 watcher.say("a worker was lost; the run goes on from its last checkpoint")
 
 
@@ -115,8 +119,8 @@ def _fit(trainer: "TorchTrainer", events: "_EventReader") -> None:
 
 def _last_save(folder: Path) -> float:
     """Return when the run has last saved a checkpoint, ended a part, or encoded a clip."""
-    saved = (f"{depth}{name}" for depth in ("", "*/", "*/round-*/") for name in (CHECKPOINT, RESULT))
-    patterns = (*saved, "cache/latents/*/*/*")  # the folders of latents
+    last_saved_at = (f"{depth}{name}" for depth in ("", "*/", "*/round-*/") for name in (CHECKPOINT, RESULT))
+    patterns = (*last_saved_at, "cache/latents/*/*/*")  # the folders of latents
     return max((file.stat().st_mtime for pattern in patterns for file in folder.glob(pattern)), default=0.0)
 
 

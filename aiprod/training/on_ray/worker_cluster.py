@@ -12,12 +12,14 @@ from aiprod_components.errors import ConfigError
 from deployments.local.cluster import make_job_config, start_ray
 from deployments.local.worker_errors import wait_for_worker
 
-LOSSES = 3  # max workers lost in a row without progress; one more ends the command
-SMALL_STORE = 200_000_000  # bytes of object store; workers send each other next to nothing through Ray
+LOSSES = 3  # max number of times in a row that workers may die without progress; one more ends the command
+OBJECT_STORE_BYTES = 200_000_000  # size of Ray's object store in bytes; workers send almost nothing through it
 
 
 def enter_directory(directory: Path) -> None:
-    """Give a worker the command's directory, since paths may be relative. Raises ConfigError where its node lacks that."""
+    """Change a worker's working directory to the command's, since paths may be relative. Raises ConfigError if its
+    node lacks it.
+    """
     if not directory.is_dir():
         raise ConfigError(f"a worker's node has no {directory}; start the command on a disk that all nodes mount at the same path")
     os.chdir(directory)
@@ -25,23 +27,23 @@ def enter_directory(directory: Path) -> None:
 
 @contextmanager
 def worker_cluster(workers: int, *, uses_gpu: bool) -> Iterator[None]:
-    """Connect to the cluster, or start one of this machine alone."""
+    """Connect to the cluster for the duration of the block, or start a local one. Raises ConfigError if that has too few GPUs."""
     import ray
 
     with ExitStack() as stack:
         if "RAY_ADDRESS" in os.environ:
             with _keeping_sigterm():
-                ray.init(job_config=make_job_config(), log_to_driver=False)  # which would write to stdout
+                ray.init(job_config=make_job_config(), log_to_driver=False)  # workers' logs would clutter stdout
             stack.callback(ray.shutdown)
-            yield  # its autoscaler may add what it lacks
+            yield  # GPUs are not counted here, since the cluster's autoscaler may add more
             return
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="aiprod-", ignore_cleanup_errors=True)))
         cpus = max(usable_cores(), workers)
         with _keeping_sigterm():
-            logs = start_ray(folder, num_cpus=cpus, object_store_memory=SMALL_STORE, log_to_driver=False)
+            logs = start_ray(folder, num_cpus=cpus, object_store_memory=OBJECT_STORE_BYTES, log_to_driver=False)
         stack.callback(ray.shutdown)
-        if uses_gpu and (there := ray.cluster_resources().get("GPU", 0)) < workers:
-            raise ConfigError(f"{workers} workers need {workers} GPUs, and this machine has {there:g}; lower --workers")
+        if uses_gpu and (gpus := ray.cluster_resources().get("GPU", 0)) < workers:
+            raise ConfigError(f"{workers} workers need {workers} GPUs, and this machine has {gpus:g}; lower --workers")
         wait_for_worker(logs)
         yield
 

@@ -31,21 +31,24 @@ GAINS = (0.25, 2.0)  # range of an excerpt's random gain, so that the VAE learns
 
 @dataclass(frozen=True)
 class AudioStore:
+    """Caches each span's audio as a file in `folder`, at the sample rate `rate`."""
+
     folder: Path
     rate: int
 
     def read(self, span: Span, *, seconds: float, start: float = 0.0) -> Float[Tensor, "2 N"]:
-        """Return a piece of a span's audio, with silence after its end."""
+        """Return `seconds` of a span's audio from the second `start` on, padded with silence if the span ends earlier."""
         first, count = round(start * self.rate), round(seconds * self.rate)
         samples = read_entry(self._file(span), name=f"the sound of {span.file.name}")["samples"][:, first : first + count].float()
         return F.pad(samples, (0, count - samples.shape[1]))
 
     def is_damaged(self, span: Span) -> bool:
-        """Return whether a span that was added has no audio that could be decoded."""
+        """Return whether a span's cached audio is empty, which means that it could not be decoded."""
         try:
             with safe_open(self._file(span), "pt") as file:
                 return not file.get_slice("samples").get_shape()[1]
-        except (FileNotFoundError, SafetensorError):  # reading it says so, and makes it again
+        # A bad cache file is not this case: `read` reports it, and it is then cached again.
+        except (FileNotFoundError, SafetensorError):
             return False
 
     def missing(self, spans: Sequence[Span]) -> list[Span]:
@@ -54,6 +57,7 @@ class AudioStore:
     def add(
         self, spans: Sequence[Span], *, watch: Callable[[int], None], warn: Callable[[str], None] = logger.warning, threads: int = 1
     ) -> None:
+        """Decode and cache the audio of these spans, one clip at a time. `watch` gets the number of spans that are done."""
         clips = (sorted(group, key=lambda span: span.start) for _, group in groupby(spans, key=lambda span: span.file))
         done = 0
         with prefetching(partial(self._add_clip, warn=warn), clips, threads=threads) as coming:

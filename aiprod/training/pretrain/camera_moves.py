@@ -28,8 +28,8 @@ CROPS: Mapping[str, tuple[Box, Box]] = {
     "jib_down": (TOP, BOTTOM),
     "static": (WHOLE, WHOLE),
 }
-STILL = 0.1  # max travel of a still camera during a span, as a fraction of the frame's side
-MIN_STILL_FRACTION = 0.25  # this fraction of the calmest spans is used even if their camera moves
+STILL = 0.1  # a camera counts as still if it moves at most this fraction of the frame's side during a span
+MIN_STILL_FRACTION = 0.25  # at least this fraction of the spans is used: those with the least camera motion, even if not still
 
 
 class CameraMotion(NamedTuple):
@@ -45,7 +45,7 @@ class CameraMotion(NamedTuple):
 
 
 def with_move(frames: Frames, move: str) -> Frames:
-    """Return the frames at half resolution, as a camera with this move would see them in a flat scene."""
+    """Simulate a camera move by sliding or zooming a crop over the frames. The result has half their resolution."""
     _, height, width, _ = frames.shape
     boxes = np.linspace(*CROPS[move], len(frames)) * (width, height, width, height)
 
@@ -56,11 +56,14 @@ def with_move(frames: Frames, move: str) -> Frames:
 
 
 def camera_motion(flow: Float[Tensor, "T 2 H W"]) -> CameraMotion:
-    """Add up the optical flow of a clip. Medians leave out what moves by itself."""
+    """Estimate a clip's total camera motion from its optical flow. Medians over the pixels ignore objects that move
+    by themselves.
+    """
     _, _, height, width = flow.shape
     moves = rearrange(flow, "t xy h w -> t (h w) xy") / torch.tensor([width, height])
     positions = torch.cartesian_prod(torch.linspace(-0.5, 0.5, height), torch.linspace(-0.5, 0.5, width)).flip(1)
     shift = moves.median(dim=1, keepdim=True).values
+    # The zoom that each pixel implies: its motion, less the common shift, along its direction from the centre.
     zoom = ((moves - shift) * positions).sum(dim=2) / positions.square().sum(dim=1)
     right, down = shift.sum(dim=(0, 1)).tolist()
     return CameraMotion(right, down, zoom.nanmedian(dim=1).values.sum().item())

@@ -25,9 +25,12 @@ from aiprod_components.pipelines import parse_request
 
 
 def check_output(output: Path, progress: Progress, *, former: Path | None, is_copy: bool = False) -> None:
-    """Raise InvalidRequestError unless a run may write its model there. `former` is where it has written so far, if it has.
+    """Raise InvalidRequestError if the run's folder or its model folder `output` would overwrite anything that is not
+    the run's own.
 
-    A run that `is_copy` of another may leave that folder to the other.
+    `former` is the output folder of the run's previous start, or None for a new run. `is_copy` says that the run's
+    folder is a copy of another run's. Such a run may switch to a new output folder, and leave `former` to the
+    original.
     """
     folder = progress.folder
     if folder.resolve().is_relative_to(output.resolve()):
@@ -35,27 +38,31 @@ def check_output(output: Path, progress: Progress, *, former: Path | None, is_co
         raise InvalidRequestError(message, field="folder")
     if former is None:
         check_folder(folder, names=(*starts.NAMES, *NAMES), field="folder")
-    own = next((name for name in (*starts.NAMES, *NAMES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
-    if own is not None and (former is None or former.resolve() != output.resolve()):
-        raise InvalidRequestError(f"the run needs {folder / own} for itself; name another --output or --folder", field="output")
+    # The output must not lie in a subfolder that the run uses itself, unless it already did.
+    reserved = next((name for name in (*starts.NAMES, *NAMES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
+    if reserved is not None and (former is None or former.resolve() != output.resolve()):
+        raise InvalidRequestError(f"the run needs {folder / reserved} for itself; name another --output or --folder", field="output")
+    # A begun run may get another output folder only if its model is no longer in the former one, or if the run is a
+    # copy.
     is_moved = former is not None and former.resolve() != output.resolve()
     if former is not None and is_moved and not is_copy and _has_model_of(former, progress) and progress.has_begun("vae"):
         raise InvalidRequestError(f"{folder} is the run of {former}; name that as --output, or another --folder", field="output")
+    # The output folder must be empty, apart from unfinished temporary files, or hold this run's model.
     is_empty = not output.exists() or (output.is_dir() and all(PARTIAL.fullmatch(file.name) for file in output.iterdir()))
-    is_own = former is not None and _has_model_of(output, progress) and (not is_moved or progress.has_ended("vae"))
-    if not is_empty and not is_own:
+    has_own_model = former is not None and _has_model_of(output, progress) and (not is_moved or progress.has_ended("vae"))
+    if not is_empty and not has_own_model:
         way_out = "name an empty or new --output, or the --folder of the run that has made it"
         raise InvalidRequestError(f"{output} is not empty; {way_out}", field="output")
 
 
 def _has_model_of(output: Path, progress: Progress) -> bool:
-    """Return whether a folder has the model of this run, as far as its VAE tells."""
+    """Return whether `output` holds this run's model: a model whose VAE this run has written, or that has no VAE yet."""
     if not (output / MODEL_FILE).is_file():
         return False
     there = output / "vae.safetensors"
     parts = (folder for part in ("vae", UNTRAINED) for place in (part, f"{SET_ASIDE}/*/{part}") for folder in progress.folder.glob(place))
-    own = (file for folder in parts for file in folder.glob(f"**/{WEIGHTS}/vae.safetensors"))
-    return not there.is_file() or any(filecmp.cmp(there, file) for file in own)
+    reserved = (file for folder in parts for file in folder.glob(f"**/{WEIGHTS}/vae.safetensors"))
+    return not there.is_file() or any(filecmp.cmp(there, file) for file in reserved)
 
 
 def check_estimators(recipe: ModelRecipe, parts: Collection[str]) -> None:

@@ -1,6 +1,7 @@
-"""Assign clips to the denoiser's five training phases, from easy to hard.
+"""Assign spans (pieces of clips) to the denoiser's five training phases, from easy to hard.
 
-The user's folders decide if there are any. Otherwise clips are ranked by their motion, their light and the VAE's error.
+If the user has sorted the clips into folders named after the phases, those folders decide. Otherwise spans are ranked
+by their motion, their changes of light, and the VAE's error on them.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -15,10 +16,11 @@ from aiprod.training.pretrain.footage import Span
 from aiprod.training.pretrain.pixels import Frames
 from aiprod_components.media.frames import to_unit
 
-# The range of each phase's clips in that ranking, from the easiest (0) to the hardest (1). The ranges follow the specification's
-# split of 100 hours; phases 2 and 3 begin with the hardest ten hours of the phase before.
+# The slice of that ranking that each of the first four phases trains on, from the easiest span (0) to the hardest
+# (1). This follows how AIPROD v2's specification divides 100 hours of clips: phases 2 and 3 each repeat the hardest
+# tenth of all clips from the phase before.
 PHASE_RANGES = {"simple": (0.0, 0.3), "compound": (0.2, 0.5), "complex": (0.4, 0.8), "edge_cases": (0.8, 1.0)}
-BEST_FRACTION = 0.15
+BEST_FRACTION = 0.15  # fraction of the spans that the fifth phase trains on: those that the VAE reconstructs best
 CELLS = 4  # light is measured on a grid with this many cells per side
 
 
@@ -31,26 +33,29 @@ class Measures(NamedTuple):
 
 
 def measure(frames: Frames, decoded: Float[Tensor, "1 3 t H W"]) -> Measures:
-    """Measure a span, on the device of `decoded`. That is what the VAE has made of its first frames."""
+    """Measure a span's difficulty. `decoded` is the VAE's reconstruction of its first frames, and decides the device."""
     pixels = to_unit(frames[None].to(decoded.device))
     brightness = pixels[0].mean(dim=0)
     cells = F.adaptive_avg_pool2d(brightness, CELLS)
     return Measures(
         motion=brightness.diff(dim=0).abs().mean().item() if len(frames) > 1 else 0.0,
+        # The brightness varies among the grid's cells, and within each cell over time.
         light=(cells.mean(dim=0).std() + cells.std(dim=0, correction=0).mean()).item(),
         error=(decoded - pixels[:, :, : decoded.shape[2]]).square().mean().sqrt().item(),
     )
 
 
 def has_folders(folders: Mapping[str, frozenset[str]]) -> bool:
-    """Return whether the user has sorted the clips. A single folder with a phase's name may be chance."""
+    """Return whether the user has a folder for each of the first four phases. A single folder with such a name may be
+    a coincidence.
+    """
     return PHASE_RANGES.keys() <= folders.keys()
 
 
 def spans_of_phase(
     phase: str, spans: Sequence[Span], *, folders: Mapping[str, frozenset[str]], measures: Callable[[Span], Measures]
 ) -> list[Span]:
-    """Return the own spans of a phase, at least one."""
+    """Return the spans that a phase focuses on, at least one. `folders` has the digests of the clips in each phase's folder."""
     if has_folders(folders) and (own := [span for span in spans if span.digest in folders.get(phase, ())]):
         return own
     measured = torch.tensor([measures(span) for span in spans])

@@ -12,23 +12,28 @@ from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig
 
 
 class Design(Strict):
-    """The defaults are the specification's, for a run whose recipe names none. A new run begins with `RECOMMENDED`."""
+    """Holds the options. The defaults follow the specification, and apply to stored recipes without them; new runs
+    use `RECOMMENDED`.
+    """
 
-    skip: float = Field(default=0.9, gt=0, le=1)
-    cross_gate: bool = False
+    skip: float = Field(default=0.9, gt=0, le=1)  # weight of each block's input in its residual connection
+    cross_gate: bool = False  # give cross-attention a learnt gate that starts at zero
     scaled_input: bool = False  # multiply the backbone's input by its number of blocks
-    pixel_filter: bool = False
+    pixel_filter: bool = False  # add a `PixelFilter` after the VAE's linear code
 
     @staticmethod
     def of(backbone: BackboneConfig, vae: VideoVAEConfig) -> "Design":
+        """Return the design that a trained model's configs have."""
         is_scaled = backbone.input_scale != 1
         return Design(skip=backbone.skip, cross_gate=backbone.cross_gate, scaled_input=is_scaled, pixel_filter=vae.pixel_filter)
 
     def backbone(self, config: BackboneConfig) -> BackboneConfig:
+        """Return a backbone's config with this design applied."""
         scale = config.attention_blocks + config.convolution_blocks if self.scaled_input else 1
         return replace(config, skip=self.skip, cross_gate=self.cross_gate, input_scale=float(scale))
 
     def vae(self, config: VideoVAEConfig) -> VideoVAEConfig:
+        """Return a VAE's config with this design applied."""
         return replace(config, pixel_filter=self.pixel_filter)
 
 

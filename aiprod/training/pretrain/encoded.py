@@ -46,19 +46,20 @@ from aiprod_components.stages import make_stage
 from aiprod_components.stages.reference import PreparedFrames, apply_estimators
 from aiprod_components.values import VideoShape
 
-HALF = "half"
-FULL = "full"
+HALF = "half"  # the view at half resolution, for stage 1
+FULL = "full"  # the view at full resolution
 CAMERA_MOTION = "camera motion"  # a view that stores only the camera's measured motion, and no latents
-FLOW_STRIDE = 4  # that motion is measured on every nth frame
+FLOW_STRIDE = 4  # the camera's motion is measured on every nth frame
 KEYFRAMES = 4  # frames per span that are also encoded as still images
-MEASURED = 3  # latent frames that are decoded again, to measure the VAE's error
+MEASURED = 3  # number of a span's first latent frames that are decoded again, to measure the VAE's error
 
 
 class Encoded(NamedTuple):
-    """Holds a span's latents in one view. `stills` are those of the frames that `keyframe_numbers` returns."""
+    """Holds a span's latents in one view."""
 
     latents: Float[Tensor, "C T H W"]
-    stills: Float[Tensor, "K C 1 H W"] | None = None
+    stills: Float[Tensor, "K C 1 H W"] | None = None  # the frames that `keyframe_numbers` returns, each encoded as an image
+    # The span's `Measures` in the view HALF, or its `CameraMotion` in CAMERA_MOTION.
     measures: Float[Tensor, " 3"] | None = None
 
 
@@ -68,7 +69,7 @@ def keyframe_numbers(num_frames: int) -> list[int]:
 
 
 def encode(vae: VideoVAE, frames: Frames, *, device: torch.device) -> Float[Tensor, "1 C T H W"]:
-    """Encode in chunks and tiles, as the stage that serves does."""
+    """Encode frames in chunks and tiles, as the serving stage does."""
     tiling = fit_tiling(frames.shape[1] // 16, frames.shape[2] // 16)
 
     def load(chunk: Tensor) -> Tensor:
@@ -84,7 +85,10 @@ def decode(vae: VideoVAE, latents: Float[Tensor, "1 C T H W"]) -> Float[Tensor, 
 
 
 def seen_as(view: str, frames: Frames) -> Frames:
-    """Return the frames of a view, as far as the host computes them. Optical flow needs the device, and sides of 128 pixels."""
+    """Return a span's frames as prepared for a view on the CPU. Optical flow, depth and pose are computed later, on the device.
+
+    Optical flow needs sides of at least 128 pixels, so small frames are not halved for it.
+    """
     if view == CAMERA_MOTION:
         return seen_as("flow", frames[::FLOW_STRIDE])
     if view in CAMERAS:

@@ -16,7 +16,9 @@ from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, rea
 
 
 def fields_of_model(folder: Path) -> dict[str, Any]:
-    """Return the fields of a recipe that a trained model decides. Raises InvalidRequestError for any other folder."""
+    """Return the recipe fields that are fixed by the finished model in `folder`. Raises InvalidRequestError if it
+    holds no such model.
+    """
     model = ModelFile.read(folder)
     if model is None or not all((folder / f"{name}.safetensors").is_file() for name in ("vae", "denoiser", TEXT_ENCODER)):
         message = f"--weights {folder} is no model that --new-model has trained; name the --output of such a run"
@@ -31,7 +33,7 @@ def fields_of_model(folder: Path) -> dict[str, Any]:
 
 
 def check_fits(recipe: ModelRecipe, folder: Path) -> None:
-    """Raise InvalidRequestError unless the model in a folder has the recipe's networks."""
+    """Raise InvalidRequestError unless the model in `folder` has the design and the backbone that the recipe asks for."""
     if recipe.design != _design_of(folder):
         raise InvalidRequestError(
             f"a run with --weights keeps that model's design ({_design_of(folder)}); leave design out", field="design"
@@ -48,7 +50,11 @@ def check_fits(recipe: ModelRecipe, folder: Path) -> None:
 
 
 def copy_model(folder: Path, weights: Path, *, with_audio: bool, parts: Collection[str] = ()) -> None:
-    """Copy the networks that a run trains, and the tokenizer. An optional LoRA that is not among its `parts` would go out of date."""
+    """Copy the networks that a run trains, and the tokenizer, from the model in `folder` to the run's folder `weights`.
+
+    Optional LoRAs are copied only if they are among `parts`. The others would no longer match the further trained
+    denoiser.
+    """
     outdated = {*OPTIONAL_CONTROLS, *CAMERAS}.difference(parts)
     copied = (part for name, part in PARTS.items() if name not in outdated and (with_audio or not part.is_audio))
     networks = (TEXT_ENCODER, *(part.network for part in copied))

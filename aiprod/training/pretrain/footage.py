@@ -29,25 +29,25 @@ from aiprod_components.families.model_file import FAMILY
 from aiprod_components.models.text.languages import find_language
 from aiprod_components.values import VideoShape
 
-LEFT_OVER = 0.25  # a clip's remainder gets another span only if it is longer than this fraction of one
+LEFT_OVER = 0.25  # the frames left after a clip's whole spans get another span only if they exceed this fraction of a span
 MIN_UNCROPPED_FRACTION = 2 / 3  # warn if cropping leaves less than this fraction of a frame
-HELD_OUT_FRACTION = 0.1
+HELD_OUT_FRACTION = 0.1  # fraction of the videos that are held out
 MAX_HELD_OUT = 64  # max clips that are held out
-LANGUAGE_FRACTION = 0.1
+LANGUAGE_FRACTION = 0.1  # a language is listed in the model card if this fraction of the clips has a caption in it
 LANGUAGE_SAMPLE = 1000  # max clips that are sampled to find the captions' languages
-NUMBERED = re.compile(r"^\d+[-_ .]*")
-SHORTENED = "its caption is too long"
+NUMBERED = re.compile(r"^\d+[-_ .]*")  # a number at the start of a phase's folder name, as in 4-edge-cases
+SHORTENED = "its caption is too long"  # the note on a clip whose caption was shortened
 OTHER_NAMES = {"best": "refinement"}  # accepted aliases in the names of the phases' folders
 
 
 @dataclass(frozen=True)
 class Span:
-    """Describes consecutive frames of a clip at the model's size and rate. `start` counts frames at that rate."""
+    """Describes consecutive frames of a clip, at the model's size and frame rate."""
 
     file: Path
-    digest: str
+    digest: str  # hash of the file's content
     captions: tuple[str, ...]
-    start: int
+    start: int  # index of the first frame, counted at the model's frame rate
     video: VideoShape
     has_audio: bool
 
@@ -63,22 +63,18 @@ def names_of(spans: Iterable[Span]) -> tuple[str, ...]:
 
 @dataclass(frozen=True)
 class Footage:
-    """Holds a run's checked clips and their spans.
+    """Holds a run's checked clips and their spans."""
 
-    `clips` also has those that are left out. `folders` has the digests in each phase's folder. `unseen` has the digests of all
-    clips that must never be trained on; `held_out` are the spans of those that are used for validation.
-    """
-
-    clips: Sequence[Clip]
+    clips: Sequence[Clip]  # all clips, including those that are left out
     trained: Sequence[Span]
-    held_out: Sequence[Span]
-    folders: Mapping[str, frozenset[str]]
-    unseen: frozenset[str] = frozenset()
+    held_out: Sequence[Span]  # the spans that are used for validation
+    folders: Mapping[str, frozenset[str]]  # for each phase that has a folder, the digests of the clips in it
+    unseen: frozenset[str] = frozenset()  # digests of all clips that must never be trained on
     max_spans: int | None = None  # per clip
 
     @property
     def seconds(self) -> float:
-        """How long the trained clips last, without what spans overlap."""
+        """The total duration of the trained clips. Frames that several spans share count once."""
         return sum({span.digest: (span.start + span.video.num_frames) / span.video.frame_rate for span in self.trained}.values())
 
     @property

@@ -15,15 +15,18 @@ from aiprod.training.pretrain.text import count_terms
 from aiprod_components.hub.repositories import is_named
 from aiprod_components.models.text.video_vocabulary import NUM_TERMS
 
-# the model card's front matter, which the hub reads
+# The model card's YAML front matter, which the Hugging Face Hub reads.
 METADATA = {"license": "other", "pipeline_tag": "text-to-video", "tags": ["text-to-video", "image-to-video", "aiprod"]}
 
 
 def make_model_card(run: ModelRun, quality: Quality, videos: Sequence[str]) -> str:
-    """Return the model card. `videos` are the files that show the recipe's prompts."""
+    """Return the model card as Markdown. `videos` are the paths of the sample videos, one for each of the recipe's prompts."""
+    # `name` is a placeholder, which publishing replaces by the repository's name.
     recipe, size, name = run.recipe, run.recipe.sized, PLACEHOLDER.decode()
     backbone, spans = size.backbone, run.footage.trained
+    # How many terms of the text encoder's filming vocabulary occur in the captions.
     terms = count_terms(caption for span in spans for caption in span.captions)
+    # A text encoder from a local folder is not named, since that would reveal a path.
     encoder = as_code(recipe.text_encoder.partition("@")[0]) if is_named(recipe.text_encoder) else "one from a folder"
     beginning = "" if recipe.weights is None else ", beginning with an earlier model"
     prompt = shlex.quote(recipe.prompts[0] if recipe.prompts else "a prompt")

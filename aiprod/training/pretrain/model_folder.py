@@ -1,4 +1,8 @@
-"""Collect the weights of a pretraining run's finished parts: in the folder that the next part reads, and in the output folder."""
+"""Collect the weights of a pretraining run's finished parts (networks or training phases) into complete models.
+
+They are linked into the run's own model folder, from which the next part reads, and copied to the user's output
+folder.
+"""
 
 import filecmp
 import glob
@@ -14,18 +18,22 @@ from aiprod_components.families.model_file import MAGNITUDES_FILE, MODEL_FILE
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.files.user_files import PARTIAL, remove_partials, replacing, sync, write_file, write_new
 
-ROUNDS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/round-*")  # patterns of the folders in a run that have weights
+# Glob patterns, relative to a run's folder, of the folders in which parts have saved weights.
+ROUNDS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/round-*")
 
 
 def files_in(folders: Iterable[Path]) -> dict[Path, Path]:
-    """Return the files below these folders by their relative names. Of two with one name, the later one counts."""
+    """Return the files below these folders, by their path relative to the folder. If a path occurs twice, the later
+    folder wins.
+    """
     return {file.relative_to(folder): file for folder in folders for file in sorted(folder.rglob("*")) if file.is_file()}
 
 
 def link_all(folders: Iterable[Path], model: Path) -> None:
-    """Let `model` have exactly the networks of these folders, as hard links where the file system has them."""
+    """Make the folder `model` hold exactly the networks of `folders`: as hard links, or as copies where links are unsupported."""
     files = files_in(folders)
     for name, file in files_in([model]).items():
+        # A file is outdated if it differs from its source, or if it is a network's file that no longer has a source.
         is_outdated = not filecmp.cmp(files[name], file) if name in files else name.suffix in (".safetensors", ".json")
         if is_outdated or PARTIAL.fullmatch(name.name):
             file.unlink()
@@ -40,8 +48,11 @@ def link_all(folders: Iterable[Path], model: Path) -> None:
 
 
 class ModelFolder:
-    """Manages the output folder, which is served. Only files that the run has written there, and that nobody has edited, are
-    replaced or deleted."""
+    """Manages the output folder, from which the model is served.
+
+    A file there is replaced or deleted only if the run wrote it and nobody has edited it since. To tell, the run
+    records the digests of the files that it writes.
+    """
 
     def __init__(self, output: Path, progress: Progress) -> None:
         self._output = output
@@ -50,12 +61,14 @@ class ModelFolder:
         self._digests: dict[str, str] = json.loads(self._record.read_bytes()) if self._record.is_file() else {}
 
     def adopt(self) -> None:
-        """Begin the record, with what a release that kept none has last installed."""
+        """Create the record of digests if it is missing. Older releases kept none, so the run's current weights count
+        as installed.
+        """
         if not self._record.is_file():
             self._note({name.as_posix(): digest_of_file(file) for name, file in files_in([self._progress.model]).items()})
 
     def is_foreign(self, name: str) -> bool:
-        """Return whether the folder has a file of this name that the run has not written so."""
+        """Return whether the output has a file of this name that the run did not write, or that was edited since."""
         if not (file := self._output / name).exists():
             return False
         of_rounds = (own for place in ROUNDS for own in self._progress.folder.glob(f"{place}/{WEIGHTS}/{glob.escape(name)}"))

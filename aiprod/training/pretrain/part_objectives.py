@@ -37,24 +37,29 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
 
-CAPTION_DROPOUT = 0.1
-CONTROL_DROPOUT = 0.5  # caption dropout for controls: with the whole scene in its caption, one would ignore its reference
-WHOLE_FRAME_FRACTION = 0.5  # fraction of the upsampler's crops that may be whole frames, as its inputs are when serving
-FULL_TOKENS = 4  # tokens at full resolution, relative to half resolution
+CAPTION_DROPOUT = 0.1  # fraction of the clips that are trained with an empty caption
+# The same for control LoRAs; with the whole scene in the caption, they would learn to ignore the reference.
+CONTROL_DROPOUT = 0.5
+# Fraction of the upsampler's batches whose crops may be whole frames, as its inputs are when serving.
+WHOLE_FRAME_FRACTION = 0.5
+FULL_TOKENS = 4  # a clip has this many times more tokens at full resolution than at half resolution
 AUDIO_LATENTS = 32  # latent frames per training example of the audio VAE and the vocoder
-ENCODED_TOGETHER = 1000  # spans between two barriers; with only one at the end, a fast rank would time out
+# Ranks wait for each other after encoding this many spans; with one barrier at the end, a fast rank would time out.
+ENCODED_TOGETHER = 1000
 PREFETCHED = 4  # max batches that are prefetched
 
 
 class Trainable(Protocol):
+    """Trains one part in a folder, and returns its metrics on held-out clips."""
+
     def train(self, folder: Path, *, watch: Callable[[int], None], observer: Observer) -> Figures: ...
 
 
 class PartObjectives:
-    """Makes the objectives of a run. What they need of the footage is encoded into the folder `cache` when it is first asked
-    for.
+    """Builds the objectives of a run. A part is one network or training phase; a span is a piece of a clip.
 
-    Several ranks each encode a shard. `encoder` is the file of the VAE that decides the latents.
+    Spans are encoded into the folder `cache` when an objective first needs them, and the ranks share that work.
+    `encoder` is the file of the VAE whose encoder defines the latents; the cache is keyed by it.
     """
 
     def __init__(self, recipe: ModelRecipe, footage: Footage, *, cache: Path, encoder: Path, watcher: Watcher) -> None:
@@ -66,17 +71,17 @@ class PartObjectives:
         self._watcher = watcher
         self._size = recipe.sized
         self._device = torch.device(recipe.device)
-        self._unseen = spread(footage.held_out, HELD_OUT_SPANS)
-        # A trial encodes no more than its steps will see.
+        self._unseen = spread(footage.held_out, HELD_OUT_SPANS)  # the validation spans
+        # The spans that the denoiser's phases train on. A short run encodes no more spans than its steps will see.
         self._seen = spread(footage.trained, sum(recipe.parts[phase].steps * recipe.parts[phase].batch for phase in PHASES))
         self._audio_store = AudioStore(cache / "sounds", self._size.audio_vae.sample_rate)
 
     def count_steps(self, left: Round) -> int:
-        """Return the steps of a round. The previews are always fitted whole."""
+        """Return the number of steps of the round `left`. The preview is always fitted anew, with all its steps."""
         return self.recipe.parts[left.part].steps if left.part == "preview" else left.steps
 
     def objective(self, left: Round, workspace: Workspace) -> Trainable:
-        """Return the objective of a round, which goes on with its network if `workspace.weights` has that."""
+        """Return the objective of the round `left`. Training continues from the network in `workspace.weights`, if it exists."""
         makers: Mapping[str, Callable[[str, Any, Workspace], Trainable]] = {
             "vae": self._vae,
             **dict.fromkeys(PHASES, self._phase),

@@ -20,17 +20,21 @@ from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.models.configs import PreviewConfig
 from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
 
-GIVEN = Given(first=0.15, beginning=0.15, stills=0.2)
+GIVEN = Given(first=0.15, beginning=0.15, stills=0.2)  # how often frames are given as conditioning
+# Regex for the layers of a LoRA that covers the whole backbone; `leave` is its output layer.
 ALL_LAYERS = "attention|feed_forward|convolution|leave"
 FITTED_WINDOWS = 4096  # max crops on which the VAE's linear code is fitted
-STATISTICS_WINDOWS = 256
-TEACHER_PACE = 3
-ROUND_SEEDS = 1_000_000  # seed offset per round, so that a part that is trained further draws other clips and noise
-# The specification's KL weight of 0.1 would pull the VAE's linear code towards zero, and the encoder would learn to cancel it.
+STATISTICS_WINDOWS = 256  # max crops on which the latents' mean and deviation are measured
+TEACHER_PACE = 3  # in distillation, the teacher's steps per step of the student
+# Added to the seed for each further round of training a part, so that the round draws other clips and noise.
+ROUND_SEEDS = 1_000_000
+# The VAE's KL weight. The 0.1 of AIPROD v2's specification would pull the VAE's linear code (its PCA path) towards
+# zero, and the encoder would learn to cancel that path.
 KL_WEIGHT = 1e-6
 
 
 def vae_recipe(recipe: ModelRecipe, part: str) -> VAERecipe:
+    """Return the recipe of the video VAE."""
     return VAERecipe(
         component="vae",
         model=recipe.sized.vae,
@@ -44,7 +48,11 @@ def vae_recipe(recipe: ModelRecipe, part: str) -> VAERecipe:
 
 
 def phase_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
-    """A phase begins with the `denoiser` of the one before. The last trains a LoRA, which is added to it."""
+    """Return the recipe of one of the denoiser's five phases.
+
+    Each phase starts from the weights of the previous one. The last phase trains a LoRA, which is then merged into
+    the denoiser.
+    """
     size, is_last = recipe.sized, part == "refinement"
     return FlowRecipe(
         component="denoiser",

@@ -6,27 +6,23 @@ from dataclasses import dataclass
 from aiprod.training.engine.loss_weights import Stress
 from aiprod_components.families.cameras import MOVES
 
-DENOISER = ("simple", "compound", "complex", "edge_cases", "refinement")
-OPTIONAL_CONTROLS = ("depth", "pose", "detail")
-CAMERAS = {f"camera_{move}": move for move in MOVES}  # the camera move of each camera LoRA's part
+DENOISER = ("simple", "compound", "complex", "edge_cases", "refinement")  # the denoiser's five phases, in order
+OPTIONAL_CONTROLS = ("depth", "pose", "detail")  # control LoRAs that are trained only on request
+CAMERAS = {f"camera_{move}": move for move in MOVES}  # the name of each camera LoRA's part, and its camera move
 
 
 @dataclass(frozen=True)
 class Part:
-    """Describes a part, which trains the `network` of that file name. `batch` and `learning_rate` are for the size `specified`.
+    """Describes a part: one network of the model, or one phase of a network's training."""
 
-    `needs` are the parts whose weights it reads. When a part that it `runs_with` is trained further, it is trained again
-    briefly, to adapt. A run has a part that `is_optional` only once a command has named it.
-    """
-
-    title: str
-    network: str
-    needs: tuple[str, ...]
-    batch: int
+    title: str  # shown in messages and reports
+    network: str  # file name of the trained network, without its ending
+    needs: tuple[str, ...]  # the parts that must be finished first, since this part reads their weights
+    batch: int  # default for the full-size model (`specified`), as is `learning_rate`
     learning_rate: float
-    runs_with: tuple[str, ...] = ()
+    runs_with: tuple[str, ...] = ()  # if one of these parts is trained further, this part is briefly retrained to adapt to it
     is_audio: bool = False
-    is_optional: bool = False
+    is_optional: bool = False  # trained only once a command has named it
 
 
 def _optional_lora(name: str, title: str) -> Part:
@@ -35,14 +31,15 @@ def _optional_lora(name: str, title: str) -> Part:
 
 PARTS: Mapping[str, Part] = {
     "vae": Part("the VAE", "vae", (), 8, 1e-4),
-    # The five phases have the batches and rates of the specification.
+    # The five phases have the batch sizes and learning rates of AIPROD v2's specification.
     "simple": Part("phase 1, simple clips", "denoiser", ("vae",), 16, 1e-4),
     "compound": Part("phase 2, compound clips", "denoiser", ("simple",), 12, 5e-5),
     "complex": Part("phase 3, complex clips", "denoiser", ("compound",), 12, 5e-5),
     "edge_cases": Part("phase 4, edge cases", "denoiser", ("complex",), 8, 1e-5),
     "refinement": Part("phase 5, the best clips, by a LoRA", "denoiser", ("edge_cases",), 4, 1e-6),
     "upsampler": Part("the upsampler", "upsampler", ("vae",), 8, 1e-4),
-    # The phases also train the text encoder's last layers, whose output the refiner gets.
+    # The refiner must adapt to the phases, since they also train the text encoder's last layers, whose output it
+    # gets.
     "refiner": Part("stage 2", "refiner", ("refinement", "upsampler"), 4, 5e-5, runs_with=(*DENOISER, "upsampler")),
     "distilled": Part("the distilled variant", "loras/distilled", ("refinement",), 12, 5e-5, runs_with=DENOISER),
     "canny": Part("the control for edges", "loras/canny", ("refinement",), 8, 1e-4, runs_with=DENOISER),
@@ -57,7 +54,7 @@ PARTS: Mapping[str, Part] = {
     **{name: _optional_lora(name, f"the camera LoRA for {move.replace('_', ' ')}") for name, move in CAMERAS.items()},
 }
 REQUIRED = tuple(name for name, part in PARTS.items() if not part.is_optional)
-# What counts more in each phase: where things are, then their motion, then light, then hard clips, and at last detail.
+# What each phase's loss emphasizes: composition, then motion, then light, then hard clips, and finally detail.
 PHASES: Mapping[str, Stress] = {
     "simple": Stress(composition=0.5),
     "compound": Stress(motion=2.0),

@@ -25,33 +25,42 @@ from aiprod_components.byte_cache import ByteCache
 from aiprod_components.media.films import read_film
 
 FRAME_CACHE_BYTES = 4 * 2**30  # size of the cache of decoded frames
-# Crops that are cut from a span before it leaves a full cache. Decoding it takes as long as 50 steps of the VAE on an H100.
+# The number of crops ("windows") that are cut from a span, on average, before it makes way for another in the cache.
+# It is high, because decoding a span takes as long as 50 steps of the VAE on an H100.
 WINDOWS_A_SPAN = 128
-FITTED_WINDOWS_A_SPAN = 16  # the same for least-squares fits, which see few crops
-HELD_OUT_SPANS = 16
+FITTED_WINDOWS_A_SPAN = 16  # the same for least-squares fits, which use few crops and so must change spans sooner
+HELD_OUT_SPANS = 16  # max number of spans that validation uses
 READ_TOGETHER = 16  # max neighbouring spans of a clip that are decoded together
-MARGIN = 32  # pixels left free for a crop to move in: one latent at half resolution
+# Crops are at least this many pixels smaller than the frame, so that their position varies: one half-resolution
+# latent.
+MARGIN = 32
 
 Frames = UInt8[Tensor, "T H W 3"]
 
 
 def spans_at_once(pixels: int) -> int:
-    """Return how many spans of this size are in use at a time. The rest of the cached frames are those that come next."""
+    """Return how many spans of `pixels` pixels, over all frames, fit in half of the cache. The other half is for
+    decoding ahead.
+    """
     return max(FRAME_CACHE_BYTES // 2 // (3 * pixels), 1)
 
 
 class FrameReader:
-    """Decodes neighbouring spans together, up to `threads` groups at a time, and caches those that were used last. Threads may
-    share it."""
+    """Decodes spans in up to `threads` background threads, and keeps the frames in an LRU cache. It is thread-safe.
+
+    Neighbouring spans of a clip are decoded together, as a group.
+    """
 
     def __init__(self, spans: Sequence[Span], *, threads: int = 1) -> None:
         self._cache = ByteCache[str, Frames](FRAME_CACHE_BYTES)
         self._groups = _group_spans(spans)
         self.threads = min(threads, spans_at_once(max(span.video.pixels for span in spans)))
         self._decoders = ThreadPoolExecutor(self.threads, thread_name_prefix="decoder")
-        self._decoding: dict[str, Future[dict[str, Frames]]] = {}  # one that has failed stays, and is not tried for each batch
-        self._needed = set[str]()
-        self._bytes_in_work = 0
+        # Running decodes, by the group's first span; a failed one stays here, so that it is not retried for each
+        # batch.
+        self._decoding: dict[str, Future[dict[str, Frames]]] = {}
+        self._needed = set[str]()  # names of the spans that must not be evicted
+        self._bytes_in_work = 0  # size of the groups that are being decoded
         self._lock = Condition()
 
     def frames(self, span: Span) -> Frames:
@@ -63,7 +72,7 @@ class FrameReader:
             self._find(span)
 
     def keep(self, spans: Iterable[Span]) -> None:
-        """Let no other frames push these spans out, until the next call."""
+        """Protect these spans from eviction, until the next call."""
         self._needed = {span.name for span in spans}
 
     def close(self) -> None:

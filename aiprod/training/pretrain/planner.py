@@ -1,6 +1,8 @@
 """Plan a pretraining run: complete its recipe, check its clips, and find the parts that are left to train.
 
 `wishes` are the settings that the user gave. A folder that already holds a run is resumed, unless they contradict it.
+
+A "part" is one network or training phase of the model, and a "round" is one stretch of training a part.
 """
 
 import os
@@ -45,24 +47,25 @@ from aiprod_components.models.aiprod_v2.text_encoder import frozen_config
 
 # The fields that cannot change once a run has begun, since all parts depend on them.
 FIXED = ("new_model", "weights", "text_encoder", "size", "patch", "design", "seed", "sound", "time")
-# The parts that learn videos together with their captions.
+# The parts that are trained on videos together with their captions.
 CAPTIONED = {name for name, part in PARTS.items() if part.network in ("denoiser", "refiner") or part.network.startswith("loras/")}
-GONE = "is gone"
-ANEW = "begin another model with another --output"
+GONE = "is gone"  # the reason that is recorded for a held-out clip that is no longer in the dataset
+ANEW = "begin another model with another --output"  # the advice in errors about a run that cannot be changed
 
-Fit = Callable[[ModelRecipe, Footage, Mapping[str, Any]], ModelRecipe]  # adapts a recipe to a GPU; it also gets the user's settings
+# Adapts a recipe to a GPU, given the footage and the user's settings.
+Fit = Callable[[ModelRecipe, Footage, Mapping[str, Any]], ModelRecipe]
 
 
 @dataclass(frozen=True)
 class ModelRun:
-    """Describes a planned run. `left` are the parts that it trains now. `outdated` ones start over, because of the `named` ones."""
+    """Describes a planned pretraining run."""
 
     recipe: ModelRecipe
     footage: Footage
     folder: Path
-    left: Sequence[str]
-    outdated: Sequence[str]
-    named: Sequence[str] = ()
+    left: Sequence[str]  # the parts that this command trains
+    outdated: Sequence[str]  # begun parts that must start over: named ones, and those built on them
+    named: Sequence[str] = ()  # the parts that the user named with --part
 
     @property
     def output(self) -> Path:
@@ -74,7 +77,7 @@ class ModelRun:
 
     @property
     def rounds(self) -> dict[str, Round]:
-        """The rounds that the model lacks before the run has begun, also of parts that it does not train now."""
+        """The next round of every unfinished part, including parts that this command does not train."""
         return self.progress.rounds_left(self.recipe, anew=self.outdated)
 
 
@@ -94,10 +97,11 @@ def plan_model(
     anew: bool = False,
     workers: int = 1,
 ) -> ModelRun:
-    """Plan a run on clips, or the one that goes on in the folder `source`. `parts` are trained alone; empty means all.
+    """Plan a new run on the clips in `source`, or resume the run if `source` is a run's folder.
 
-    With `anew` they begin again. What is not wished stays as it was at the last start.
-    Raises InvalidRequestError when it cannot begin, or was begun with another size.
+    `parts` limits the training to those parts; empty means all. With `anew` they start over. Settings that are not in
+    `wishes` keep their values from the last start. Raises InvalidRequestError if the run cannot begin, or was begun
+    with another size.
     """
     named = named_parts(parts)
     if anew and not named:
@@ -110,7 +114,8 @@ def plan_model(
         folder = folder or Path("runs") / _output_of(wishes).name
     progress, noted = Progress(folder), _noted_in(folder)
     has_begun = any(map(progress.has_begun, PARTS))
-    begun = noted if has_begun or folder == source else None  # a start that has saved nothing binds no later command
+    # If a start saved nothing, a later command may ignore its settings.
+    begun = noted if has_begun or folder == source else None
     fields = _first_fields(wishes) if begun is None else begun.model_dump(mode="json")
     recipe = with_wishes(fields, wishes, chosen=named)
     check_device(recipe.device, gpu_is_elsewhere=True)

@@ -26,37 +26,33 @@ RESULT = "result.json"
 WEIGHTS = "weights"
 SAMPLES = "samples"
 MODEL = "model"
-SET_ASIDE = "set-aside"
+SET_ASIDE = "set-aside"  # folder for parts that were started over
 CACHE = "cache"
 CACHED = ("latents", "captions", "sounds")  # subfolders of the cache
 TRAJECTORIES = "trajectories"  # folder of the teacher's trajectories, beside the distilled part's weights
-NEW_MODEL_CARD = "card"  # folder for a new model card, if the user has edited the model's own
+NEW_MODEL_CARD = "card"  # folder for a new model card, used if the user has edited the one in the output folder
 INSTALLED = "installed.json"  # digests of the files that the run has written into the model's folder
-PATH_FILE = ".place"  # holds the run's path at its last start, by which a copy of the folder is recognized
+PATH_FILE = ".place"  # holds the run's own path at its last start, so that a copy of the folder can be recognized
 ANEW = "anew.txt"  # lists the parts of the last `--anew`
 UNTRAINED = "text"  # folder of the initial weights: the text encoder, or a whole model
-NAMES = (*PARTS, UNTRAINED, MODEL, CACHE, SET_ASIDE, ANEW, NEW_MODEL_CARD, INSTALLED, PATH_FILE)  # all that a run writes here
-ADAPTING_FRACTION = 0.1  # fraction of its steps that a part repeats when a network that it runs with has changed
+# Everything that pretraining adds to a run's folder.
+NAMES = (*PARTS, UNTRAINED, MODEL, CACHE, SET_ASIDE, ANEW, NEW_MODEL_CARD, INSTALLED, PATH_FILE)
+ADAPTING_FRACTION = 0.1  # fraction of its steps for which a part is retrained after a network that it works with has changed
 
 
 class Result(Strict):
-    """Records what a round of a part has reached.
+    """Records the result of a finished round of a part."""
 
-    `steps` are those of the recipe, for all rounds so far. `held_out` has the losses on held-out clips, and `psnr` and `ssim`
-    are a VAE's. `serial` counts the rounds of all parts in the order in which they ended; where it is equal, the order of the
-    parts decides.
-    """
-
-    steps: int
-    held_out: dict[str, float]
-    psnr: float | None = None
+    steps: int  # the part's total steps in the recipe, over all rounds so far
+    held_out: dict[str, float]  # the losses on held-out clips
+    psnr: float | None = None  # only for the VAE, as is `ssim`
     ssim: float | None = None
-    serial: int = 0
+    serial: int = 0  # position among the finished rounds of all parts; for equal values, the order of PARTS decides
 
 
 @dataclass(frozen=True)
 class Round:
-    """Describes the steps that a part takes next. `number` is 1 for its first round."""
+    """Describes a round that is still to be trained. `number` is 1 for a part's first round."""
 
     part: str
     number: int
@@ -66,10 +62,13 @@ class Round:
 
 @dataclass(frozen=True)
 class Progress:
+    """Reads and updates the progress of the run in `folder`."""
+
     folder: Path
 
     @property
     def model(self) -> Path:
+        """The folder with links to the latest weights of all parts."""
         return self.folder / MODEL
 
     def weights_of(self, part: str) -> Path:

@@ -34,8 +34,8 @@ from aiprod_components.tensors import Frames as Pixels
 from aiprod_components.tensors import Latents
 from aiprod_components.values import VideoShape
 
-SHOWN = 4  # held-out captions for which videos are made; FVD needs videos for all
-PAIRED = 64  # max held-out spans (pieces of clips), if FVD or LPIPS is computed
+SHOWN = 4  # number of held-out captions for which a video is generated; for FVD, all get one
+MAX_PAIRED_SPANS = 64  # max number of held-out spans (pieces of clips) that are measured, if FVD or LPIPS is computed
 
 
 class Likeness(NamedTuple):
@@ -50,23 +50,22 @@ class Likeness(NamedTuple):
 
 @dataclass(frozen=True)
 class Quality:
-    """Holds the mean metrics over `spans` held-out spans.
-
-    Three start from a span's half-resolution latents: decoded and `enlarged` bicubically, `upsampled`, and then `refined`. LPIPS
-    is of the VAE's reconstructions, and FVD of videos for the spans' captions; each is None without its weights.
-    """
+    """Holds the mean metrics over `spans` held-out spans."""
 
     spans: int
-    vae: Likeness
-    enlarged: Likeness
-    upsampled: Likeness
-    refined: Likeness
-    lpips: float | None
-    fvd: float | None
+    vae: Likeness  # the VAE's reconstruction
+    # The next three start from a span's half-resolution latents, and are compared with its full-resolution frames.
+    enlarged: Likeness  # decoded, and enlarged bicubically
+    upsampled: Likeness  # through the latent upsampler
+    refined: Likeness  # through the upsampler and the refiner
+    lpips: float | None  # of the VAE's reconstructions; None without AlexNet's weights
+    fvd: float | None  # of videos generated from the spans' captions; None without I3D's weights
 
 
 def likeness(ours: Frames, true: Frames) -> Likeness:
-    """Compare frame by frame: a whole clip in float32 would take gigabytes."""
+    """Return the PSNR and SSIM of `ours` against `true`. Frames are compared one by one, since a clip in float32
+    takes gigabytes.
+    """
     from torchmetrics.functional.image import structural_similarity_index_measure
 
     errors, similarities = list[float](), list[float]()
@@ -78,7 +77,9 @@ def likeness(ours: Frames, true: Frames) -> Likeness:
 
 
 class OneStage:
-    """Keeps only the stage that was used last: at the specified size, all of them together fill a GPU of 8 GB."""
+    """Provides stages by name, but keeps only the last one loaded. For the full-size model, all stages together fill
+    an 8 GB GPU.
+    """
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._make = partial(LocalStages, family, device=device)
@@ -136,7 +137,7 @@ def measure_quality(run: ModelRun, reader: FrameReader, watcher: Watcher) -> Qua
     """Measure the model, and write videos of held-out captions into the run's folder."""
     recipe, folder = run.recipe, run.folder / SAMPLES
     examiner = Examiner(run.output, device=torch.device(recipe.device), is_small=recipe.offloaded)
-    spans = spread(run.footage.held_out, PAIRED if recipe.i3d or recipe.alexnet else HELD_OUT_SPANS)
+    spans = spread(run.footage.held_out, MAX_PAIRED_SPANS if recipe.i3d or recipe.alexnet else HELD_OUT_SPANS)
     for file in (file for kind in ("true", "decoded", "made") for file in (folder / kind).glob("*")):
         if file.stem.isdigit():
             file.unlink()

@@ -1,4 +1,7 @@
-"""Define the recipe of a pretraining run: its settings, which are saved as recipe.yaml and read when it resumes."""
+"""Define the recipe of a pretraining run: its settings, which are saved as recipe.yaml and read when it resumes.
+
+A "part" is one network or training phase of the new model; `parts.py` lists them.
+"""
 
 from collections.abc import Collection, Mapping
 from dataclasses import replace
@@ -21,12 +24,15 @@ from aiprod_components.values import VideoShape
 
 SIDE = 32  # width and height are multiples of this: stage 1 has half resolution, and a latent covers 16 pixels
 SHORTEST_SIDE = 64
-MIN_FRAMES = 17  # min frames: a chunk of a long video begins with nine frames of the one before
+# A long video is made in chunks, and each must be longer than the nine frames that it repeats from the one before.
+MIN_FRAMES = 17
 OPTIONAL = tuple(name for name in PARTS if name not in REQUIRED)
-FIRST_SIGMAS = (0.75, 1.25)  # range of the refiner's starting noise level in training, relative to `refinement_sigmas[0]`
-# the recipe's field (and serving arg) that names each part's estimator
+# In training, the refiner's starting noise level lies between these multiples of `refinement_sigmas[0]`.
+FIRST_SIGMAS = (0.75, 1.25)
+# For each control that needs a model to compute its reference videos: the recipe's field that names that model. The
+# server's argument has the same name.
 ESTIMATORS = {"depth": "depth_estimator", "pose": "pose_estimator"}
-PATHS = ("data", "output", "weights", "held_out", "i3d", "alexnet")
+PATHS = ("data", "output", "weights", "held_out", "i3d", "alexnet")  # the recipe's fields that hold paths
 
 
 class PartSettings(Strict):
@@ -39,33 +45,36 @@ class PartSettings(Strict):
 
     @property
     def rows(self) -> int:
-        """The clips that are computed together: the most up to `at_once` by which the batch can be divided."""
+        """The micro-batch size: the largest divisor of `batch` that is at most `at_once`."""
         return max(rows for rows in range(1, min(self.at_once or self.batch, self.batch) + 1) if self.batch % rows == 0)
 
 
 class ModelRecipe(Strict):
-    """A run that trains a new model.
+    """The settings of a run that trains a new model.
 
-    `phase_share` of a phase's clips are its own, and the rest are any: a phase on its own clips alone forgets the others.
+    Each of the denoiser's phases focuses on a subset of the clips. `phase_share` is the fraction of its batches that
+    come from that subset. The rest come from all clips, since a phase that saw only its subset would forget the
+    others.
     """
 
     new_model: SizeName
     data: str
     output: str
-    weights: str | None = None  # a finished model that all parts begin with (None: untrained networks)
-    held_out: str | None = None  # clips that are only measured (None: some of `data`)
-    caption: str | None = None  # of clips that have none
+    weights: str | None = None  # a finished model from which all parts start (None: untrained networks)
+    held_out: str | None = None  # clips for validation only (None: some of `data` are held out)
+    caption: str | None = None  # used for clips that have no caption
     encoding: EncodingName | None = None  # of captions and tables that are not UTF-8
     text_encoder: str = DEFAULT_PARTS["pretrained"]
     depth_estimator: str = DEFAULT_PARTS["depth_estimator"]
     pose_estimator: str = DEFAULT_PARTS["pose_estimator"]
     size: VideoSize
-    patch: Literal[1, 2] = 2
+    patch: Literal[1, 2] = 2  # neighbouring latents of a row that the backbones merge into one token
     design: Design = Design()
     refinement_sigmas: Sigmas | None = None  # the noise levels of stage 2 (None: those of the size's `model`)
     sound: bool = True
     phase_share: float = Field(default=0.5, ge=0, le=1)
-    max_spans: PositiveInt | None = 16  # of a clip (None: all). Only runs that were begun without this field keep the limit
+    # Max spans per clip (None: all); new runs set None, so 16 applies only to stored recipes without this field.
+    max_spans: PositiveInt | None = 16
     seed: int = 0
     parts: dict[str, PartSettings]
     device: str
@@ -75,13 +84,15 @@ class ModelRecipe(Strict):
     offloaded: bool = False
     memory: PositiveFloat | None = None  # GB of the GPU that the run may use (None: what is free)
     card: str | None = Field(default=None, coerce_numbers_to_str=True)  # the GPU that the run is planned for (None: the device)
-    time: str | None = Field(default=None, coerce_numbers_to_str=True)  # such as "6 weeks", by which size and steps are chosen
-    hours: float | None = Field(default=None, gt=0, allow_inf_nan=False)  # of footage that the run is planned for (None: of the clips)
+    # A time budget such as "6 weeks", from which size and steps are chosen.
+    time: str | None = Field(default=None, coerce_numbers_to_str=True)
+    # The hours of footage to plan for (None: those of the actual clips).
+    hours: float | None = Field(default=None, gt=0, allow_inf_nan=False)
     save_every_seconds: PositiveFloat = 180
     report_to: tuple[TrackerName, ...] = ()
-    prompts: tuple[str, ...] = ()  # of the samples that the model card shows
-    i3d: str | None = None  # the file with which FVD is computed
-    alexnet: str | None = None  # and LPIPS
+    prompts: tuple[str, ...] = ()  # prompts of the model card's sample videos
+    i3d: str | None = None  # file with I3D's weights, for FVD
+    alexnet: str | None = None  # file with AlexNet's weights, for LPIPS
 
     @model_validator(mode="after")
     def _fits_the_latents(self) -> Self:

@@ -12,8 +12,9 @@ from aiprod.training.pretrain.progress import SAMPLES
 from aiprod.training.pretrain.quality import Quality
 from aiprod.training.pretrain.tables import Table, parts_table, quality_table, vae_table
 
+# The subfolders of sample videos, each with its label in the report.
 VIDEOS = {"true": "the held-out clip", "decoded": "through the VAE", "made": "made for its caption"}
-MAX_SHOWN = 8
+MAX_SHOWN = 8  # max number of held-out captions whose final videos are shown
 
 
 def write_report(run: ModelRun, quality: Quality | None = None) -> None:
@@ -21,6 +22,7 @@ def write_report(run: ModelRun, quality: Quality | None = None) -> None:
     recipe, progress = run.recipe, run.progress
     of_vae = vae_table(progress.result_of("vae")) if progress.has_ended("vae") else []
     tables = [of_vae if quality is None else quality_table(quality), parts_table(run)]
+    # The title of each round (one stretch of training a part), by the round's folder.
     rounds = {
         folder: PARTS[part].title if number == 1 else f"{PARTS[part].title}, round {number}"
         for part in recipe.trained_parts

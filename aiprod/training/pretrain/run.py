@@ -1,6 +1,7 @@
 """Carry out a planned pretraining run: train its parts in order, then write the model's folder, a report and a model card.
 
-A finished model in that folder stays as it is until all parts of its successor have ended.
+A part is one network or training phase. If the output folder already holds a finished model, that model is replaced
+only after all parts have ended.
 """
 
 import shutil
@@ -43,27 +44,29 @@ from aiprod_components.families.model_file import FAMILY, MAGNITUDES_FILE, MODEL
 from aiprod_components.files.user_files import is_foreign, write_editable, write_file
 from aiprod_components.pipelines import parse_request
 
-CALIBRATION_PROMPTS = 2  # prompts on which step skipping is calibrated; the result hardly depends on them
+CALIBRATION_PROMPTS = 2  # number of prompts on which step skipping is calibrated; the result hardly depends on the prompts
 
 
 def train_model(run: ModelRun, *, watcher: Watcher) -> bool:
-    """Train the parts that are left, each from where it was. Return whether the model is whole."""
+    """Train the remaining parts, each from its last checkpoint. Return whether all parts of the model are now finished."""
     training_of(run).train_alone(watcher)
     return not run.progress.rounds_left(run.recipe)
 
 
 def training_of(run: ModelRun) -> Training:
+    """Wrap a planned run in the `Training` interface, which pretraining shares with fine-tuning."""
     return Training(run.output.name, run.folder, run.recipe, partial(_note, run), partial(_parts, run), is_elastic=True)
 
 
 def _note(run: ModelRun, watcher: Watcher) -> None:
-    """Set outdated parts aside, and note the settings."""
+    """Prepare the run's folder: move outdated parts aside, record the settings, and write the initial weights."""
     progress = run.progress
-    if not any(map(progress.has_begun, PARTS)):  # its settings may have changed
+    # Nothing is trained yet, and the settings may have changed: drop the initial weights and the cache.
+    if not any(map(progress.has_begun, PARTS)):
         (run.folder / UNTRAINED / RESULT).unlink(missing_ok=True)
         for folder in (*(run.folder / CACHE / name for name in CACHED), progress.weights_of(UNTRAINED)):
             shutil.rmtree(folder, ignore_errors=True)
-    known = files_in(progress.latest_weights())
+    weights_before = files_in(progress.latest_weights())
     if run.outdated:
         place = progress.set_aside(run.outdated, named=run.named)
         watcher.say(f"set aside in {place}, to begin anew: {', '.join(run.outdated)}")
@@ -72,18 +75,21 @@ def _note(run: ModelRun, watcher: Watcher) -> None:
     _write_first_weights(run)
     output = ModelFolder(run.output, progress)
     output.adopt()
+    # Delete from an unfinished output the weights of the parts that were just moved aside.
     if not _is_finished(run.output):
-        output.remove(name.as_posix() for name in known.keys() - files_in(progress.latest_weights()).keys())
+        output.remove(name.as_posix() for name in weights_before.keys() - files_in(progress.latest_weights()).keys())
 
 
 def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
+    """Yield each round of training that is left, and finally install, measure and document the model."""
     recipe, progress = run.recipe, run.progress
     if is_first():
         _gather_weights(run)
     wait_for_all()
     objectives = PartObjectives(recipe, run.footage, cache=run.folder / CACHE, encoder=_first_vae(run), watcher=watcher)
     with closing(objectives.reader):
-        # A round with a checkpoint comes first: it would not see what an earlier part learns now.
+        # Rounds with a checkpoint are finished first. Resumed later, they would miss what the parts before them learn
+        # in this run.
         for only_begun in (True, False):
             rounds = [left for part, left in progress.rounds_left(recipe).items() if part in run.left]
             rounds = [left for left in rounds if list_checkpoints(left.folder) or not only_begun]

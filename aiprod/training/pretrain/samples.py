@@ -24,10 +24,10 @@ from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
 
-MEASURED = 4  # held-out spans (pieces of clips) on which the VAE is measured
-SHOWN = 2  # videos per sampling
-SAMPLINGS = 10  # max samplings per phase
-TRUE, DECODED = "true", "decoded"
+MEASURED = 4  # number of held-out spans (pieces of clips) on which the VAE is measured
+SHOWN = 2  # number of videos that are saved each time
+SAMPLINGS = 10  # a phase makes samples at most once in each of this many equal intervals, and at its end
+TRUE, DECODED = "true", "decoded"  # subfolders for the original clips and their reconstructions
 
 
 @torch.inference_mode()
@@ -45,16 +45,17 @@ def measure_vae(weights: Path, spans: Sequence[Span], reader: FrameReader, *, fo
 
 
 class PhaseSampler:
-    """Makes videos for held-out captions, at the size of stage 1, and always from the same noise."""
+    """Generates videos for held-out captions during a phase of the denoiser, at stage 1's size and always from the same noise."""
 
     def __init__(self, recipe: ModelRecipe, objective: FlowObjective, *, folder: Path) -> None:
         model = recipe.sized.model
         self._objective = objective
         self._folder = folder
+        # Distillation's teacher is reused as a plain guided sampler, with no given first frames.
         self._teacher = Teacher(objective.model, objective.prompts, model.distilled_sigmas, TEACHER_PACE, model.guidance_scale, 0.0)
 
     def sample_if_due(self, step: int) -> None:
-        """Make the videos of a step if it is the last, or the first that is asked for in its tenth of the phase."""
+        """Generate the videos if this is the phase's last step, or if the step's interval (see SAMPLINGS) has none yet."""
         steps = self._objective.recipe.schedule.steps
         made = [int(folder.name) for folder in self._folder.glob("[0-9]*")]
         if step >= steps or all(each * SAMPLINGS // steps != step * SAMPLINGS // steps for each in made):

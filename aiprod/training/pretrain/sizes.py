@@ -1,4 +1,7 @@
-"""Define the three sizes of a new model (tiny, small, specified): their networks, their videos, and the steps of each part."""
+"""Define the three sizes of a new model: their networks, their videos, and the steps of each part (network or training phase).
+
+The sizes are `tiny`, `small`, and `specified`, which is the full size in AIPROD v2's specification.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -24,7 +27,7 @@ SizeName = Literal["tiny", "small", "specified"]
 
 @dataclass(frozen=True)
 class Crop:
-    """Limits the crops that are cut from clips: their frames, and their side in pixels."""
+    """Holds the max size of the crops that are cut from clips: their number of frames, and their side in pixels."""
 
     num_frames: int
     side: int
@@ -32,18 +35,12 @@ class Crop:
 
 @dataclass(frozen=True)
 class Size:
-    """Describes a size of model.
+    """Describes a size of model, with its training defaults. A recipe's `design` changes the networks further.
 
-    `rate_factor` multiplies the parts' learning rates, which are given for the size `specified`. The refiner learns from at most
-    `full_spans` spans (pieces of clips) and each control from `control_spans`, since their latents are costly to store or to
-    make. A camera's LoRA takes `camera_spans`: from a few it would learn their content, and not the move. `full_fraction` of a
-    phase's batches have full resolution, at which the pipeline `ti2vid_one_stage` runs the denoiser.
-
-    A recipe's `design` changes the networks. `refinement_sigmas` are those of a new run, and replace those of `model` and
-    `drafts`.
+    A span is a piece of a clip that is one training example.
     """
 
-    model: ModelFile
+    model: ModelFile  # the model's defaults for serving
     vae: VideoVAEConfig
     backbone: BackboneConfig
     upsampler: UpsamplerConfig
@@ -51,22 +48,25 @@ class Size:
     vocoder: VocoderConfig
     sound_stream: AudioStreamConfig
     optimizer: Literal["muon", "adamw"]
-    rate_factor: float
-    steps: Mapping[str, int]
+    rate_factor: float  # multiplies the learning rates in `parts.py`, which are for the size `specified`
+    steps: Mapping[str, int]  # default steps of each part
     vae_crop: Crop
     upsampler_crop: Crop
-    sigmas: NoiseLevels
-    drafts: Drafts
-    rank: int
-    trajectories: int
-    full_fraction: float
+    sigmas: NoiseLevels  # the denoiser's noise levels in training
+    drafts: Drafts  # the refiner's inputs in training
+    rank: int  # of all LoRAs
+    trajectories: int  # max number that the teacher samples for distillation
+    full_fraction: float  # fraction of a phase's batches at full resolution, where `ti2vid_one_stage` runs the denoiser
+    # Max spans that are encoded at full resolution, and for each control, since those latents are costly to store or
+    # to compute.
     full_spans: int
     control_spans: int
-    camera_spans: int
+    camera_spans: int  # max spans for a camera LoRA; from only a few it would learn their content instead of the move
+    # The noise levels of stage 2 for a new run. They override the levels in `model` and `drafts`.
     refinement_sigmas: tuple[float, ...] = (0.4, 0.3, 0.21, 0.13, 0.06, 0.0)
 
     def spans_of(self, part: str) -> int:
-        """Return the most spans that the LoRA of a control or a camera learns from."""
+        """Return the max number of spans that a control or camera LoRA is trained on."""
         return self.camera_spans if part in CAMERAS else self.control_spans
 
 
@@ -124,7 +124,7 @@ TINY = Size(
     full_spans=2000,
     control_spans=32,
     camera_spans=1000,
-    refinement_sigmas=(0.1, 0.05, 0.0),  # from a higher level, so weak a refiner covers the video with a still texture
+    refinement_sigmas=(0.1, 0.05, 0.0),  # started at a higher level, this small refiner overlays a static texture
 )
 
 SPECIFIED = Size(

@@ -26,13 +26,19 @@ from aiprod_components.values import VideoShape
 
 @dataclass(frozen=True)
 class Stores:
+    """Holds the caches of the spans' latents and audio."""
+
     latents: LatentStore
     audio: AudioStore
 
 
 @dataclass(frozen=True)
 class SpanBatch:
-    """Holds a batch of spans of one length, in the view `HALF`, `FULL` or that of a camera. `dropout` is the caption dropout."""
+    """Implements `Clips` for spans of one length, by reading their cached latents.
+
+    `view` is the cached version that is trained on: `HALF` or `FULL` resolution, or a camera LoRA's name for the
+    spans with that simulated move. `dropout` is the caption dropout.
+    """
 
     stores: Stores
     view: str
@@ -55,7 +61,7 @@ class SpanBatch:
         return self._seen_as(HALF)
 
     def first_frames(self) -> Float[Tensor, "B C 1 H W"]:
-        return self.latents[:, :, :1]  # the VAE never looks ahead
+        return self.latents[:, :, :1]  # the VAE is causal, so the first latent frame encodes the first frame alone
 
     def keyframes(self, count: int, rng: random.Random) -> dict[int, Float[Tensor, "B C 1 H W"]]:
         numbers = keyframe_numbers(self.video.num_frames)

@@ -14,6 +14,7 @@ FVD_GOAL = 30
 
 
 def quality_table(quality: Quality) -> Table:
+    """Return the finished model's metrics beside their goals."""
     lpips = "not measured: alexnet=FILE names its weights" if quality.lpips is None else f"{quality.lpips:.3f}"
     fvd = "not measured: i3d=FILE names its weights" if quality.fvd is None else f"{quality.fvd:.1f}"
     return [
@@ -28,7 +29,7 @@ def quality_table(quality: Quality) -> Table:
 
 
 def vae_table(result: Result) -> Table:
-    """Return what the VAE has reached when its part ended; nothing if that was not measured."""
+    """Return the VAE's metrics from the end of its training, or an empty table if they were not measured."""
     if result.psnr is None or result.ssim is None:
         return []
     measured = Likeness(result.psnr, result.ssim).describe()
@@ -36,6 +37,7 @@ def vae_table(result: Result) -> Table:
 
 
 def parts_table(run: ModelRun) -> Table:
+    """Return the settings and the validation loss of each finished part (network or training phase)."""
     rows: Table = [("part", "steps", "batch", "learning rate", "held-out loss")]
     for part in filter(run.progress.has_ended, run.recipe.trained_parts):
         settings, result = run.recipe.parts[part], run.progress.result_of(part)

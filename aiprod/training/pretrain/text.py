@@ -1,4 +1,7 @@
-"""Set up a new model's text encoder: a frozen transformer, whose output is cached for each caption, and trained layers after it."""
+"""Set up a new model's text encoder: a frozen transformer, whose output is cached for each caption, and trained layers after it.
+
+The trained layers are a projection, and embeddings for a fixed vocabulary of filming terms (`video_vocabulary.py`).
+"""
 
 import hashlib
 import shutil
@@ -27,13 +30,16 @@ from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.models.text.video_vocabulary import NUM_TERMS, match_terms
 from aiprod_components.values import VideoShape
 
-NAME = "text_encoder"
+NAME = "text_encoder"  # the text encoder's file name, without its ending
 TOKENIZER = "tokenizer"  # subfolder beside the weights
 
 
 def write_untrained(name: str, folder: Path, *, seed: int) -> None:
-    """Write the encoder with a random projection, and its tokenizer. The embeddings of filming terms begin at zero, so those
-    that no caption has add nothing."""
+    """Write a text encoder based on the pretrained model `name`, and its tokenizer, into `folder`.
+
+    The projection is random. The embeddings of filming terms start at zero, so a term that no caption contains has no
+    effect.
+    """
     from transformers import logging
 
     logging.set_verbosity_error()  # it would report the T5's decoder, which is not needed, as unexpected
@@ -60,7 +66,7 @@ def _read_tokenizer(published: Path, *, name: str) -> Any:
 
 
 def count_terms(captions: Iterable[str]) -> int:
-    """Count the terms of filming that these captions teach."""
+    """Count the distinct filming terms that occur in these captions."""
     return len({match.term for caption in set(captions) for match in match_terms(caption)})
 
 

@@ -2,13 +2,13 @@
 
 import re
 
-UNITS = {"minute": 60, "hour": 3600, "day": 86_400, "week": 7 * 86_400}
+UNITS = {"minute": 60, "hour": 3600, "day": 86_400, "week": 7 * 86_400}  # seconds per unit
 SHORT_UNITS = {"min": "minute", "h": "hour", "d": "day", "w": "week"}
-TIME = re.compile(r"\s*(\d+(?:\.\d+)?)\s*([a-z]+?)s?\s*", re.IGNORECASE)
+TIME = re.compile(r"\s*(\d+(?:\.\d+)?)\s*([a-z]+?)s?\s*", re.IGNORECASE)  # a number and a unit, with an optional plural s
 
 
 def seconds_in(time: str) -> float:
-    """Return the seconds in a text such as `36h` or `6 weeks`. Raises ValueError for another."""
+    """Return the seconds in a text such as `36h` or `6 weeks`. Raises ValueError if the text is no positive duration."""
     match = TIME.fullmatch(time)
     unit = match[2].lower() if match else ""
     seconds = float(match[1]) * UNITS.get(SHORT_UNITS.get(unit, unit), 0) if match else 0
