@@ -9,9 +9,7 @@ from aiprod_components.families.training import Training
 
 
 def hooks_of(family: Family) -> Training[Family]:
-    """Return a family's training hooks. Raises InvalidRequestError, listing the trainable models, if the family
-    cannot be trained.
-    """
+    """Return a family's training hooks. Raises InvalidRequestError, listing the trainable models, if the family cannot be trained."""
     hooks = None if family.architecture.training is None else family.architecture.training.load()
     error = hooks and hooks.find_error(family)
     if hooks is None or error:

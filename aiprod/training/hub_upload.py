@@ -46,8 +46,7 @@ def upload(api: HfApi, repository: str, files: Mapping[str, Path | bytes], *, pu
     with TemporaryDirectory() as folder:
         remote = _Remote(api, info, Path(folder))
         written = remote.read_manifest()
-        # A remote file is foreign if its content is neither what is uploaded now nor what the manifest says was
-        # uploaded before.
+        # A remote file is foreign if its content is neither what is uploaded now nor what the manifest says was uploaded before.
         foreign = [] if replace else [name for name in files if remote.digest_of(name) not in (None, digests[name], written.get(name))]
     if others := [name for name in foreign if name != MODEL_CARD_FILE]:
         raise InvalidRequestError(

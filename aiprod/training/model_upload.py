@@ -28,11 +28,10 @@ PLACEHOLDER = b"USER/NAME"  # stands for the repository's name in the model card
 BESIDE_NETWORKS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES)
 REQUIRED = ("vae", "text_encoder", "denoiser")  # networks without which no video can be made
 OWN_TOKENIZER = "./tokenizer"  # how a config names a tokenizer that lies in the model's folder
-# JSON files from which paths are not removed, since their tokens may look like the fields below.
+# JSON files from which paths are not removed, since a token such as "file" would match PATH_FIELD.
 VOCABULARIES = ("tokenizer.json", "vocab.json", "added_tokens.json")
 PATH_FIELD = re.compile(r"(.*_)?(path|file|dir)")  # config fields in which transformers records local paths; they are removed
-# The fields of a LoRA's header that serving reads. All others are removed, since trainers put captions, paths and
-# user names there.
+# The fields of a LoRA's header that serving reads. All others are removed, since trainers put captions, paths and user names there.
 LORA_FIELDS = {*BESIDE, *ALPHA_FIELDS, CONFIG_KEY, REFERENCE_FACTOR, "family", "phrases", "needs", "format"}
 
 

@@ -22,8 +22,9 @@ MACHINE_FIELDS = ("device", "threads", "precision", "checkpointing", "offloaded"
 
 
 def default_output() -> Path:
-    """Return the default output folder. On first use it is created as a copy of the installed weights, and later
-    recipes build on it.
+    """Return the default output folder.
+
+    On first use it is created as a copy of the installed weights, and later recipes build on it.
     """
     if not DEFAULT_OUTPUT.exists():
         DEFAULT_OUTPUT.parent.mkdir(exist_ok=True)
@@ -44,9 +45,8 @@ def begin_run(settings: dict[str, Any], *, folder: Path, output: Path, step: int
     relative_output = os.path.relpath(output.resolve(), folder.resolve())
     if step and (folder / SETTINGS).is_file():
         then = json.loads((folder / SETTINGS).read_bytes())
-        if (
-            then.get(RELATIVE_OUTPUT_KEY) == relative_output or not Path(then["output"]).exists()
-        ):  # the project was copied, or the weights were moved
+        # Another output path is accepted if the whole project was copied, or if the weights were moved.
+        if then.get(RELATIVE_OUTPUT_KEY) == relative_output or not Path(then["output"]).exists():
             then["output"] = now["output"]
         # The schedule may change as long as steps are left.
         changeable = ("schedule",) if step < settings["schedule"]["steps"] else ()

@@ -67,9 +67,7 @@ def bounded(
 def projected(
     difference: Float[Tensor, "B *shape"], along: Float[Tensor, "B *shape"], *, parallel: float, counted: Float[Tensor, "B *shape"] | None
 ) -> Float[Tensor, "B *shape"]:
-    """Scale the component of `difference` along `along` by `parallel`. That component causes oversaturation (Sadat et
-    al. 2024).
-    """
+    """Scale the component of `difference` along `along` by `parallel`. That component causes oversaturation (Sadat et al. 2024)."""
     length = _mean(along.square(), counted)
     coefficient = torch.where(length > 0, _mean(difference * along, counted) / length, 0.0)
     return difference + (parallel - 1) * coefficient * along

@@ -15,8 +15,7 @@ def grid_positions(video: VideoShape, *, grid: LatentGrid) -> Float[Tensor, "N 3
     """
     _, frames, height, width = grid.shape_of(video)
     index = torch.arange(frames, dtype=torch.float32)
-    # For each latent frame: the index of the first video frame that it covers, and the number of frames that it
-    # covers.
+    # For each latent frame: the index of the first video frame that it covers, and the number of frames that it covers.
     first_of_group = (index - 1).clamp(min=0) * grid.time + (index > 0)
     size_of_group = torch.where(index > 0, float(grid.time), 1.0)
     seconds = (first_of_group + (size_of_group - 1) / 2) / video.frame_rate
@@ -34,8 +33,6 @@ def guide_positions(guide: VideoShape, *, video: VideoShape, frame: int, grid: L
 
 
 def audio_positions(count: int, *, rate: float) -> Float[Tensor, "L 3"]:
-    """Return the positions of `count` audio latents at `rate` latents per second: each centre's time, and 0 for both
-    spatial axes.
-    """
+    """Return the positions of `count` audio latents at `rate` latents per second: each centre's time, and 0 for both spatial axes."""
     seconds = (torch.arange(count, dtype=torch.float32) + 0.5) / rate
     return torch.stack([seconds, torch.zeros(count), torch.zeros(count)], dim=-1)

@@ -38,9 +38,7 @@ class TokenShift:
 
 
 def shifted_flow(num_inference_steps: int, *, shift: float) -> tuple[float, ...]:
-    """Return sigma = 1 / (1 + (1/t - 1) e^-shift) for evenly spaced times t from 1 down, and a final 0. This shifts
-    t's log-odds.
-    """
+    """Return sigma = 1 / (1 + (1/t - 1) e^-shift) for evenly spaced times t from 1 down, and a final 0. This shifts t's log-odds."""
     times = [1 - step / num_inference_steps for step in range(num_inference_steps)]
     return (*(1 / (1 + (1 / t - 1) * math.exp(-shift)) for t in times), 0.0)
 
@@ -99,8 +97,9 @@ def karras(
 
 
 def explicit(sigmas: Sequence[float]) -> tuple[float, ...]:
-    """Check a client's sigmas, which must fall at every step, from at most 1 to 0. Raises InvalidRequestError naming
-    the invalid one.
+    """Check a client's sigmas, which must fall at every step, from at most 1 to 0.
+
+    Raises InvalidRequestError naming the invalid one.
     """
     numbers = tuple(sigmas)
     if len(numbers) < 2:

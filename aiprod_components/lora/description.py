@@ -35,7 +35,7 @@ COMPONENTS = ("denoiser", "refiner")  # the stages whose networks take LoRAs
 BESIDE = ("component", "refines", "control", "downscale", "camera", "transformer")
 BOTH = "both"
 NOISES = ("high", "low", BOTH)  # which transformer a LoRA is for, in models with one for high noise and one for low noise
-ANSWERS = {"yes": True, "true": True, "no": False, "false": False}  # accepted values of the field `refines`
+ANSWERS = {"yes": True, "true": True, "no": False, "false": False}  # values of `refines`, which says if stage 2 applies the LoRA
 DIGITS = 12  # hex digits of a LoRA's digest
 
 SAMPLERS = tuple(dict.fromkeys((*OWN_SAMPLERS, *EVALUATIONS)))
@@ -103,8 +103,9 @@ class LoraFile:
 
     @property
     def digest(self) -> str:
-        """Hash its target transformer, its file and the files beside it as they are now. For a LoRA on the Hub, hash
-        name and commit.
+        """Hash its target transformer, its file and the files beside it as they are now.
+
+        For a LoRA on the Hub, hash name and commit.
         """
         if self.origin is not None:
             return hashlib.sha256(str(self.origin).encode()).hexdigest()[:DIGITS]
@@ -167,9 +168,7 @@ def _read_fields(file: Path, beside: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _wished_stages(metadata: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the stages that a LoRA is meant for. Without metadata it is for all, since stage 2 produces the final
-    frames.
-    """
+    """Return the stages that a LoRA is meant for. Without metadata it is for all, since stage 2 produces the final frames."""
     component = metadata.get("component", BOTH)
     if component not in (BOTH, COMPONENTS[0]):
         return (component,)
@@ -198,9 +197,7 @@ def _read_settings(beside: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def stamp_of(file: Path) -> object:
-    """Return a stamp that changes when a LoRA's file or one beside it does. Every request calls this, so no content is
-    read.
-    """
+    """Return a stamp that changes when a LoRA's file or one beside it does. Every request calls this, so no content is read."""
     folder, name = os.path.split(file)
     stamps: list[tuple[int, int]] = []
     for each in (name, *names_beside(file.stem)):

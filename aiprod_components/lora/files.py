@@ -54,9 +54,7 @@ def read_lora(path: Path, naming: LayerNames | None = None) -> Lora:
 
 
 def lora_of(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, path: Path) -> Lora:
-    """Build the LoRA of the file at `path`. `tensor` reads a tensor by its key. Raises CheckpointError if a value is
-    not finite.
-    """
+    """Build the LoRA of the file at `path`. `tensor` reads a tensor by its key. Raises CheckpointError if a value is not finite."""
     return _assemble(layout, lambda key: _checked(tensor(key), key, path), alphas, path)
 
 

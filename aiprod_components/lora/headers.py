@@ -58,9 +58,7 @@ class Layer:
 
 @dataclass(frozen=True)
 class Layout:
-    """Holds the `layers` that a file changes, by the network's names. `skipped` has the file's names of layers that
-    are not applied.
-    """
+    """Holds the `layers` that a file changes, by the network's names. `skipped` has the file's names of layers that are not applied."""
 
     layers: Mapping[str, Layer]
     skipped: tuple[str, ...] = ()

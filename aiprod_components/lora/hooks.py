@@ -30,8 +30,9 @@ class LayerHooks:
         layer.register_forward_hook(self._add, prepend=True)
 
     def _merge(self, layer: Any, given: tuple[Tensor, ...]) -> None:
-        """Shadow the weight with a merged copy, where that is cheaper. The parameter is not replaced, since
-        offloading tracks it by identity.
+        """Shadow the weight with a merged copy, where that is cheaper.
+
+        The parameter is not replaced, since offloading tracks it by identity.
         """
         if not self.active or torch.compiler.is_compiling():  # compiled code would not see the shadowing attribute
             return

@@ -17,8 +17,7 @@ WORD = re.compile(r"([._/]*)([^._/]+)")  # matches a word of a name, and capture
 WRAPPER = re.compile(r"(?<![^._])(orig_mod|(checkpoint|fsdp)_wrapped_module|module|base_layer)(?![^._])")
 # Names with these prefixes are joined by underscores only, so nothing marks where the prefix ends.
 FLATTENED = ("lora_", "lycoris_")
-# Words that are common in prefixes, and do not indicate a different network. One file may mix prefixes that are made
-# of them.
+# Words that are common in prefixes, and do not indicate a different network. One file may mix prefixes that are made of them.
 USUAL = {"base", "model", "diffusion", "transformer", "pipe", "dit", "unet", "lora", "lycoris"}
 # Words that belong to the layer's name, not to the prefix: `vace_blocks` are not `blocks`.
 QUALIFIERS = {"single", "double", "audio", "vace", "refiner", "temporal", "spatial"}
@@ -48,14 +47,12 @@ class LayerNames:
     aliases: Mapping[str, str] = field(default_factory=dict[str, str])
     # Weights that no LoRA changes; a file's changes to them are skipped.
     fixed: Shapes = field(default_factory=dict[str, Shape])
-    # Matches layers that only some versions of the model have, written with underscores for dots. They are skipped if
-    # absent.
+    # Matches layers that only some versions of the model have, written with underscores for dots. They are skipped if absent.
     optional: re.Pattern[str] | None = None
     takes_only_pairs: bool = False  # the network supports only plain pairs of low-rank factors
 
     def find(self, layers: Shapes) -> dict[str, str | None]:
-        """Map each of a file's layer names to the network's name, or to None if the layer is skipped. Unknown names
-        map to themselves.
+        """Map each of a file's layer names to the network's name, or to None if the layer is skipped. Unknown names map to themselves.
 
         Only names with the same prefix are matched. Another prefix indicates another network, whose layers may have
         the same names.

@@ -26,9 +26,7 @@ _listed = ContextVar[dict[int, tuple["LoraLookup", dict[str, LoraFile]]]]("liste
 
 @contextmanager
 def listing_loras_once() -> Iterator[None]:
-    """Cache each family's list of LoRAs inside the block. Planning asks for that list often, and each listing checks
-    every file.
-    """
+    """Cache each family's list of LoRAs inside the block. Planning asks for that list often, and each listing checks every file."""
     token = _listed.set(_listed.get({}))
     try:
         yield
@@ -56,9 +54,7 @@ class LoraLookup:
 
     @cached_property
     def lora_keys(self) -> tuple[str, ...]:
-        """The keys under which training publishes LoRAs for this model: the model's name, and a hash of where its
-        weights come from.
-        """
+        """The keys under which training publishes LoRAs for this model: the model's name, and a hash of where its weights come from."""
         if self.weights is None:
             return (self.name,)
         source = repository_of(self.weights) or str(self.weights.resolve())
@@ -66,9 +62,7 @@ class LoraLookup:
 
     @cached_property
     def lora_run(self) -> LoraRun | None:
-        """The training run that `lora_folder` belongs to, if any. That run's LoRA name then refers only to a file in
-        `lora_folder`.
-        """
+        """The training run that `lora_folder` belongs to, if any. That run's LoRA name then refers only to a file in `lora_folder`."""
         return None if self.lora_folder is None else find_run(self.lora_folder)
 
     @property
@@ -78,8 +72,7 @@ class LoraLookup:
 
     @property
     def loras(self) -> dict[str, LoraFile]:
-        """All LoRAs by name, including incompatible ones. Files may be added, changed and removed while the family is
-        served.
+        """All LoRAs by name, including incompatible ones. Files may be added, changed and removed while the family is served.
 
         A LoRA for several controls is listed once for each. A trained LoRA whose name is taken is listed under the name
         of its version.

@@ -26,8 +26,7 @@ GLUED = re.compile(r"(.*?)(high|low|hi|lo)")  # a mark at the end of a longer wo
 TECHNICAL = {"lora", "model", "rank", "r", "v", "e", "epoch", "step", "steps", "fp", "bf", "wan", "t", "i", "a", "b"}
 SHORT = 2  # a word of at most this many letters only tells files apart, as in style_a and style_b, and is not their subject
 MAX_STEPS = 16  # max step count that a few-step LoRA's name can state
-# STEPS matches a step count in a name, such as "4steps", or lightx2v's `cfg_step_distill`, which implies
-# DISTILLED_STEPS.
+# STEPS matches a step count in a name, such as "4steps", or lightx2v's `cfg_step_distill`, which implies DISTILLED_STEPS.
 FEW = "|".join(str(steps) for steps in range(1, MAX_STEPS + 1))
 STEPS = re.compile(rf"(?<![a-z\d.])(?P<steps>{FEW})[ _-]?steps?(?![a-z\d])|cfg[_-]step[_-]distill")
 # Methods and authors of few-step LoRAs. A step count in a name is trusted only together with one of these, since

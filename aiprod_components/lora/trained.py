@@ -37,8 +37,9 @@ class LoraRun(NamedTuple):
 
 
 def find_run(folder: Path) -> LoraRun | None:
-    """Return the training run that `folder` belongs to, or None. `folder` may be the run's own, its `checkpoints`, or
-    one checkpoint.
+    """Return the training run that `folder` belongs to, or None.
+
+    `folder` may be the run's own, its `checkpoints`, or one checkpoint.
     """
     nearby = (folder, *(each.parent for each in (folder, folder.parent) if each.name == "checkpoints"))
     for path in nearby:
@@ -48,16 +49,12 @@ def find_run(folder: Path) -> LoraRun | None:
 
 
 def key_of_weights(identity: str) -> str:
-    """Return the subfolder's name for the weights from `identity`, a repository or a path. The @ keeps it apart from
-    model names.
-    """
+    """Return the subfolder's name for the weights from `identity`, a repository or a path. The @ keeps it apart from model names."""
     return f"@{hashlib.sha256(os.fsencode(identity)).hexdigest()[:DIGITS]}"
 
 
 def publish(file: Path, *, family: str, run: Path | None = None) -> None:
-    """Copy a LoRA to where running servers find it. `family` is one of the `lora_keys`; `run` becomes the owner of
-    the LoRA's name.
-    """
+    """Copy a LoRA to where running servers find it. `family` is one of the `lora_keys`; `run` becomes the owner of the LoRA's name."""
     folder = _folder_of(family)
     for each in (folder.parents[1], folder.parent, folder):  # from the data folder down
         make_private_folder(each)

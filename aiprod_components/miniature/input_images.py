@@ -19,8 +19,7 @@ from aiprod_components.values import Footage, InputImage, Upload
 
 SIDE = 64  # uploads are checked at this size in pixels, which still shows the dots of a pattern
 NEAR = 24.0  # max distance in 8-bit levels at which a pixel has a known colour; JPEG shifts colours by about 10
-# An upload passes if at least MIN_GROUND of its pixels are background, and at most MAX_OTHER have unknown colours, as
-# edges do.
+# An upload passes if at least MIN_GROUND of its pixels are background, and at most MAX_OTHER have unknown colours, as edges do.
 MIN_GROUND, MAX_OTHER = 0.5, 0.3
 MIN_TONE = 0.08  # a background is patterned if its dark and its light tone each cover this fraction of the pixels
 FRAMES, SECONDS = 3, 2.0  # a video is checked in this many frames of its first seconds, since its very first frame may be black

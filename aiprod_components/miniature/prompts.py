@@ -35,8 +35,9 @@ class ParsedPrompt:
 
     @property
     def has_several(self) -> bool:
-        """Whether the prompt asks for more than one shape or colour. The same shape named twice counts only with a
-        relation, such as "above".
+        """Whether the prompt asks for more than one shape or colour.
+
+        The same shape named twice counts only with a relation, such as "above".
         """
         shapes = self.values("shape")
         return len({*shapes}) > 1 or len({*self.values("colour")}) > 1 or (len(shapes) > 1 and bool(self.values("relation")))

@@ -63,14 +63,10 @@ def list_films(source: Path, output: Path) -> list[Path]:
     """
     if not source.is_dir():
         return [source]
-    output_folder = output.resolve()
-    if output_folder == source.resolve():
+    own = output.resolve()  # files below the output folder are clips, not films
+    if own == source.resolve():
         raise InvalidRequestError(f"the clips would lie among the films of {source}; name another folder with -o", field="output")
-    files = [
-        file
-        for file in list_files(source)
-        if not file.resolve().is_relative_to(output_folder) or source.resolve().is_relative_to(output_folder)
-    ]
+    files = [file for file in list_files(source) if not file.resolve().is_relative_to(own) or source.resolve().is_relative_to(own)]
     stems = {file.with_suffix("") for file in files if file.suffix.lower() in FILM_ENDINGS}
     films = sorted(file for file in files if file.suffix.lower() in FILM_ENDINGS or _may_be_film(file, stems))
     if not films:
@@ -224,7 +220,7 @@ class _Records:
     @cached_property
     def _mentioned(self) -> set[str]:
         """The prefixes in tables, and of files without a clip beside them. Either may be about clips that were deleted."""
-        clips = {clip.with_suffix("") for output_folder in self._clips.values() for clip in output_folder}
+        clips = {clip.with_suffix("") for own in self._clips.values() for clip in own}
         strays = [file for file in self._files if file.with_name(re.sub(r"(-\d{4,})\..*", r"\1", file.name)) not in clips]
         tables = [file for file in strays if file.suffix.lower() in TABLE_ENDINGS or file.name.lower() in (*VIDEO_LISTS, *TEXT_TABLES)]
         texts = [

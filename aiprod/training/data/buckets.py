@@ -32,7 +32,7 @@ class Misfit:
 def trained_shape(family: Family) -> VideoShape:
     """Return the size and length that the family's default pipeline asks the denoiser for."""
     hooks_of(family)  # raises for a model that cannot be trained
-    # Such a model cannot be planned from a prompt alone; it has one stage, which runs at the default size.
+    # A model that requires input images cannot be planned from a prompt. It has one stage, at the default size.
     if family.required_fields:
         return family.video
     plan = parse_request({"prompt": "a clip"}, family=family).plan(family)
@@ -48,8 +48,7 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
         lengths.append(max(round(lengths[-1] * LENGTH_RATIO), MIN_LATENT_FRAMES))
     if "image" not in family.required_fields:  # a model that is given the first frame learns nothing from that alone
         lengths.append(1)  # a bucket for still images
-    # Each bucket's (width, height): every area with every aspect ratio, rounded to the latent grid, without
-    # duplicates.
+    # Each bucket's (width, height): every area with every aspect ratio, rounded to the latent grid, without duplicates.
     sizes = dict.fromkeys(
         (_multiple(math.sqrt(area * aspect), grid.space), _multiple(math.sqrt(area / aspect), grid.space))
         for area in (fraction * shape.height * shape.width for fraction in AREAS)

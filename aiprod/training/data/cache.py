@@ -46,7 +46,7 @@ Watch = Callable[[int], None]  # a progress callback, which gets the number of i
 
 
 def default_cache() -> Path:
-    """Return the user's own folder for latents and prompt embeds, which may be deleted at any time."""
+    """Return the user's cache folder for latents and prompt embeddings. It is safe to delete."""
     return Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "aiprod" / "training"
 
 

@@ -62,8 +62,7 @@ PREAMBLES = re.compile(
     ),
     re.IGNORECASE,
 )
-# Text that models put between their sentences, and that is removed: "Here is a description:", list numbers and
-# bullets.
+# Text that models put between their sentences, and that is removed: "Here is a description:", list numbers and bullets.
 ASIDES = re.compile(r"\bhere(['’]s| is| are)\b[^:.]*(\.\.\.)?:|^\s*(\d+[.)]|[-•])(?=\s|$)|(?<=: )1\.(?=\s|$)", re.IGNORECASE | re.MULTILINE)
 # The beginning of an answer in which the model declines to describe the clip.
 REFUSAL = re.compile(r"((i['’]m|i am) )?(sorry|unable)\b|i (can['’]?t|cannot|can not|won['’]t|apologi[sz]e)\b|as an ai\b", re.IGNORECASE)
@@ -158,8 +157,7 @@ def _has_text(file: Path) -> bool:
 
 
 def clean_caption(text: str) -> str:
-    """Return what a model says of a clip on one line: as many sentences as it was asked for, without phrases about the video
-    itself.
+    """Return what a model says of a clip on one line: as many sentences as it was asked for, without phrases about the video itself.
 
     Its reasoning is left out. Chat templates open that block by themselves, so only its end is marked.
     """
@@ -190,8 +188,7 @@ def images_of(video: Path) -> list[Image.Image]:
 
 
 def _load_processor(folder: Path, **options: Any) -> Any:
-    """Load a model's processor. Its part for videos needs torchvision, and is left empty without that: frames are shown as
-    images."""
+    """Load a model's processor. Its part for videos needs torchvision, and is left empty without that: frames are shown as images."""
     from transformers import PROCESSOR_MAPPING, AutoConfig, AutoProcessor
     from transformers.video_processing_utils import VideoProcessorMixin
 

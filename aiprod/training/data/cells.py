@@ -42,8 +42,8 @@ def _parse_printed(cell: str) -> object:
     if not PRINTED.fullmatch(cell):
         return cell
     with suppress(ValueError):
-        return json.loads(cell)  # Python would leave an escaped emoji in halves
-    # One by one: NumPy prints no commas, and Python joins texts that have none between them.
+        return json.loads(cell)  # JSON first: Python's parser would leave an escaped emoji as two surrogates
+    # Parse each item alone: NumPy prints no commas, and Python would concatenate adjacent strings.
     values = [ast.literal_eval(element) for element in ELEMENT.findall(cell) if element not in MISSING]
     return [value.decode() if isinstance(value, bytes) else value for value in values]
 

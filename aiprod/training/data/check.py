@@ -18,8 +18,7 @@ from aiprod_components.values import VideoShape
 
 SAME_RATE = 0.01  # relative difference up to which a clip's frame rate counts as the bucket's
 AUDIBLE = 1e-3  # peak amplitude (-60 dB) below which an audio track counts as muted
-# A checked clip has notes: sentences about what is unusual in it. These are the first words of the notes that report
-# defects.
+# A checked clip has notes: sentences about what is unusual in it. These are the first words of the notes that report defects.
 CUT, BARS, INTERLACED, BLANK = "has a cut", "has black bars", "is interlaced", "shows nothing but one colour"
 ANIMATED = "is animated, and only its first frame is trained"
 # For each such note, the warning in the training plan. The text continues "3 of 20 clips, such as NAME, ...".
@@ -44,9 +43,9 @@ class Clip:
     bucket: VideoShape | None = None  # the size, length and frame rate of training; None if the clip is left out
     reason: str = ""  # why the clip is left out
     notes: tuple[str, ...] = ()  # what is unusual about a clip that is used
-    images: tuple[Pixels, ...] = field(default=(), repr=False, compare=False)  # thumbnails of the trained span
+    images: tuple[Pixels, ...] = field(default=(), repr=False, compare=False)  # thumbnails of the trained frames
     beside: Mapping[str, str] = field(default_factory=dict[str, str])  # digests of the "reference" and "mask" files
-    with_audio: bool = False  # the audio of the trained span is trained too
+    with_audio: bool = False  # the clip's audio is trained too
 
     @property
     def seconds(self) -> float:
@@ -74,8 +73,10 @@ def has_note(clip: Clip, *, beginning: str) -> bool:
 
 
 def trains_audio(family: Family) -> bool:
-    """Return whether the family learns the audio of clips together with their video. Raises InvalidRequestError if it learns
-    nothing."""
+    """Return whether the family learns the audio of clips together with their video.
+
+    Raises InvalidRequestError if it learns nothing.
+    """
     return hooks_of(family).sound is not None
 
 

@@ -1,9 +1,7 @@
-"""Detect whether a row of a dataset's table selects only a time range or a crop of its video file.
+"""Detect whether a row of a dataset's table selects only a part (a time range or a crop) of its video file.
 
 Such rows are left out, since training does not cut files. But columns such as `start` often just say where a finished clip came
 from, and seldom name their unit. So their numbers are compared with the file's length and size.
-
-A "part" is such a time range or crop.
 """
 
 import re
@@ -41,8 +39,7 @@ def columns_of_part(cells: Mapping[str, str], film: Film) -> list[str]:
         spans[tuple(filter(None, (start, end)))] = [numbers.get(start, [0.0])[0], numbers.get(end, [inf])[0]]
     for names, (begins, stated_end) in spans.items():
         ends = stated_end if stated_end > begins else inf  # -1 and 0 stand for the file's end
-        # A range selects a part if it matches the file's duration in no possible unit, and starts inside the file in
-        # some unit.
+        # A range selects a part if it matches the file's duration in no possible unit, and starts inside the file in some unit.
         units = _units_of(names[0], cells[names[0]], length=ends - begins, film=film)
         ranges_in_seconds = [(begins * unit, ends * unit) for unit in units]
         is_whole = any(_is_whole(*reading, film=film) for reading in ranges_in_seconds)

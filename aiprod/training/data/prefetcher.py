@@ -1,7 +1,8 @@
 """Prefetch training data in threads, so that the GPU does not wait for it.
 
-Decoders are processes already, and torch releases the GIL. A `DataLoader` would add a process for each, and pass all frames
-through /dev/shm, of which a container has 64 MB. Its forked workers would also keep a second copy of an offloaded optimizer.
+Threads suffice, since video is decoded in child processes anyway, and torch releases the GIL. torch's `DataLoader` is not
+used: its worker processes would pass all frames through /dev/shm, which has only 64 MB in a container. Being forked, they
+would also keep a second copy of an optimizer that is offloaded to RAM.
 """
 
 from collections import deque

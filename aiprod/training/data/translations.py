@@ -36,7 +36,7 @@ def translations_file(video: Path) -> Path:
 
 
 def read_translations(file: Path) -> Translations:
-    """Read a file. Raises InvalidRequestError where it is damaged."""
+    """Read a translations file. Raises InvalidRequestError if it is damaged."""
     try:
         return Translations.model_validate(read_json(file, refuse=InvalidRequestError))
     except (ValidationError, InvalidRequestError) as error:

@@ -53,7 +53,7 @@ class Adapters(nn.Module):
                 layer.register_forward_hook(partial(self._add, self._adapters[name]))
         if not self._adapters:
             raise InvalidRequestError(f"no layer of the network matches {modules}; choose other layers", field="layers")
-        self.layers = nn.ModuleDict({name.replace(".", "/"): each for name, each in self._adapters.items()})  # its names can have no dots
+        self.layers = nn.ModuleDict({name.replace(".", "/"): each for name, each in self._adapters.items()})  # keys may not contain dots
 
     def _add(self, adapter: Adapter, layer: nn.Module, inputs: tuple[Tensor, ...], output: Tensor) -> Tensor:
         if not self._is_on:

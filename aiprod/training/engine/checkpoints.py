@@ -20,8 +20,7 @@ CHECKPOINT = "checkpoint.pt"
 FROZEN = "frozen.pt"  # the weights that are not trained, saved once per run
 SHARD_DIGESTS = "shard_digests"  # key in a checkpoint: the SHA-256 of each shard file
 MAX_CHECKPOINTS = 3
-# Older checkpoints are named by their step. With sharded (FSDP) weights, each checkpoint also has a folder of shard
-# files.
+# Older checkpoints are named by their step. With sharded (FSDP) weights, each checkpoint also has a folder of shard files.
 OLDER = re.compile(r"checkpoint-(\d+)\.pt")
 SHARDS = re.compile(r"shards-(\d+)")
 NAMES = (CHECKPOINT, FROZEN, "checkpoint-[0-9]*.pt", "shards-[0-9]*")  # patterns of all files that this module writes and deletes
@@ -49,8 +48,9 @@ def list_checkpoints(folder: Path) -> list[Path]:
 
 
 def write_checkpoint(state: Mapping[str, Any], folder: Path, *, after_step: int) -> None:
-    """Write `checkpoint.pt`, and delete the oldest checkpoints. The previous `checkpoint.pt` is renamed after its
-    step, `after_step`.
+    """Write `checkpoint.pt`, and delete the oldest checkpoints.
+
+    The previous `checkpoint.pt` is renamed after its step, `after_step`.
     """
     for file in list_checkpoints(folder)[MAX_CHECKPOINTS - 1 :]:
         file.unlink()

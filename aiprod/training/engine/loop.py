@@ -137,9 +137,7 @@ class Loop:
         self.connect()
 
     def connect(self) -> None:
-        """Set up the all-reduce of gradients. Moving the trained weights on any rank undoes this, so all ranks must
-        call it again.
-        """
+        """Set up the all-reduce of gradients. Moving the trained weights on any rank undoes this, so all ranks must call it again."""
         self._gradients = Gradients(self.trained)
 
     def _update_averages(self) -> None:

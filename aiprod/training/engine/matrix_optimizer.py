@@ -25,8 +25,7 @@ class MatrixOptimizer(torch.optim.Optimizer):
         trained = [masters.get(p, p) for p in model.parameters() if p.requires_grad]
         super().__init__(trained, {"lr": 1e-4})
         embeddings = {id(masters.get(m.weight, m.weight)) for m in model.modules() if isinstance(m, nn.Embedding)}
-        # Muon needs 2-D parameters. These 2-D views share storage with the real parameters, so Muon updates the model
-        # in place.
+        # Muon needs 2-D parameters. These 2-D views share storage with the real parameters, so Muon updates the model in place.
         self._views = {p: nn.Parameter(_as_matrix(p.data)) for p in trained if id(p) not in embeddings and _is_matrix(p)}
         self._optimizers: dict[str, torch.optim.Optimizer] = {}
         if self._views:  # a LoRA of very low rank has no matrix that is large enough

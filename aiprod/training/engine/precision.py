@@ -13,9 +13,7 @@ TIMED_RUNS = 4  # timed runs per dtype; the fastest counts, since warm-up and ot
 
 
 def fastest_dtype(device: str) -> torch.dtype:
-    """Return bfloat16 or float32, whichever trains faster on this device. A GPU on another machine is assumed to
-    support bfloat16.
-    """
+    """Return bfloat16 or float32, whichever trains faster on this device. A GPU on another machine is assumed to support bfloat16."""
     if torch.device(device).type == "cpu":
         return _fastest_on_cpu()
     return torch.float32 if lacks_bfloat16(device) else torch.bfloat16
@@ -34,11 +32,9 @@ def _fastest_on_cpu() -> torch.dtype:
 
     Processors without instructions for bfloat16 emulate it, and are then up to 20 times slower than in float32.
     """
-    # The caller may be in inference mode, but the backward pass is timed too. The caller's random state must not
-    # change.
+    # The caller may be in inference mode, but the backward pass is timed too. The caller's random state must not change.
     with torch.inference_mode(False), torch.enable_grad(), torch.random.fork_rng(devices=[]):
-        # The input is small, since this runs eight times whenever training starts, and a large emulated step takes
-        # seconds.
+        # The input is small, since this runs eight times whenever training starts, and a large emulated step takes seconds.
         layers = nn.Sequential(nn.Conv3d(64, 64, 3, padding=1), nn.Flatten(2), nn.Linear(4 * 8 * 8, 256))
         clip = torch.zeros(2, 64, 4, 8, 8)
         return min(
@@ -50,8 +46,7 @@ def _fastest_on_cpu() -> torch.dtype:
 def autocast(device: str, dtype: torch.dtype) -> torch.autocast:
     """Return a context in which networks compute in `dtype`. For float32, autocast is disabled."""
     kind = torch.device(device).type
-    # On a GPU, autocast's cache would hold a bfloat16 copy of all weights. The meta device has no autocast of its
-    # own.
+    # On a GPU, autocast's cache would hold a bfloat16 copy of all weights. The meta device has no autocast of its own.
     return torch.autocast("cpu" if kind == "meta" else kind, torch.bfloat16, enabled=dtype == torch.bfloat16, cache_enabled=kind == "cpu")
 
 

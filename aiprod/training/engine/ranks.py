@@ -43,9 +43,7 @@ def wait_for_all() -> None:
 
 
 def decide(answer: bool, *, device: torch.device) -> bool:
-    """Return rank 0's `answer` on every rank. Use it for decisions that could differ between ranks, such as those
-    based on a clock.
-    """
+    """Return rank 0's `answer` on every rank. Use it for decisions that could differ between ranks, such as those based on a clock."""
     if count_ranks() == 1:
         return answer
     said = torch.tensor(int(answer), device=device)
@@ -84,9 +82,7 @@ def copy_from_first(network: nn.Module) -> None:
 
 
 class _Computing(nn.Module):
-    """Runs a loss function as its forward pass, so that DDP can wrap the trained parameters alone, such as a
-    network's adapters.
-    """
+    """Runs a loss function as its forward pass, so that DDP can wrap the trained parameters alone, such as a network's adapters."""
 
     def __init__(self, trained: nn.Module) -> None:
         super().__init__()

@@ -28,9 +28,7 @@ class SkippedSteps:
         self._recent = deque[tuple[int, SkipReason]]()
 
     def add(self, step: int, error: SkipReason) -> str:
-        """Record a skipped step, and return a warning about it. Raises InvalidMediaError or NumericalError if there
-        are too many.
-        """
+        """Record a skipped step, and return a warning about it. Raises InvalidMediaError or NumericalError if there are too many."""
         self._recent.append((step, error))
         while self._recent[0][0] <= step - WINDOW:
             self._recent.popleft()

@@ -39,8 +39,9 @@ class Target:
 
 
 def target_of(recipe: ModelRecipe, *, workers: int = 1) -> Target:
-    """Return the GPU model that the recipe's `card` names, or else the recipe's device. Raises InvalidRequestError
-    for an unknown GPU.
+    """Return the GPU model that the recipe's `card` names, or else the recipe's device.
+
+    Raises InvalidRequestError for an unknown GPU.
     """
     return replace(_device_of(recipe), workers=workers)
 

@@ -38,9 +38,7 @@ class Estimate:
 
 
 def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> Estimate:
-    """Estimate one worker's memory and time. Both are rough: they say whether the run fits, and whether it takes
-    minutes or days.
-    """
+    """Estimate one worker's memory and time. Both are rough: they say whether the run fits, and whether it takes minutes or days."""
     shapes = family.changeable_shapes("denoiser")
     chosen = re.compile(pattern_of(recipe.layers, family))
     weight_count = sum(map(prod, shapes.values()))
@@ -51,7 +49,7 @@ def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, wor
     width = max(shape[0] for name, shape in shapes.items() if re.search(r"attn1\.to_out\.0|attention\.out", name))
     weights_per_block = sum(prod(shape) for name, shape in shapes.items() if re.match(r"\w*blocks\.\d+\.", name)) / max(len(blocks), 1)
     rows, tokens = ceil(recipe.batch / workers), [_tokens_of(clip, recipe, family) for clip in clips if clip.bucket is not None]
-    value_bytes = 2 if recipe.precision == "bfloat16" else 4  # bytes
+    value_bytes = 2 if recipe.precision == "bfloat16" else 4
     stored = STORED_BYTES[recipe.stored_as or family.options.dtype_name]
     weight_bytes, shards = stored * weight_count, workers if recipe.sharded else 1
     if recipe.offloads_weights:

@@ -35,7 +35,8 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.training import ALL_LEVELS, TrainedNetwork
 
 UNPROMPTED = ""  # the prompt for caption dropout; guidance uses the encoded empty prompt as its unconditional input
-# Probability that a preserved prompt is the clip's caption without the trigger, not a draw among all such prompts.
+# Probability that a preserved prompt is the clip's own caption without the trigger. Otherwise it is drawn from that
+# caption and the recipe's list of everyday prompts.
 OWN_CAPTIONS = 0.3
 
 

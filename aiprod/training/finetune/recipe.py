@@ -26,8 +26,7 @@ from aiprod_components.media.controls import CONTROLS
 FULL_RATE = 0.1  # factor on a LoRA's default learning rate, for full fine-tuning
 ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # maps field names in the recipes of older runs to today's names
 PATHS = ("data", "weights", "denoiser")  # fields that may name a file or a folder
-# The fields that may change when a run resumes. The other fields determine the checkpoint's contents, or what is
-# being trained.
+# The fields that may change when a run resumes. The other fields determine the checkpoint's contents, or what is being trained.
 CHANGEABLE = {
     *("data", "caption", "encoding", "long_clips", "steps", "batch", "accumulation", "learning_rate", "warmup", "gradient_clip"),
     *("device", "threads", "precision", "memory", "checkpointing", "stored_as", "offloaded", "sharded"),
@@ -88,8 +87,9 @@ class Preservation(Strict):
 
 
 class Samples(Strict):
-    """Sample videos, made every `every` steps, with and without the LoRA. Without `prompts`, `count` of the clips'
-    captions are used.
+    """Sample videos, made every `every` steps, with and without the LoRA.
+
+    Without `prompts`, `count` of the clips' captions are used.
     """
 
     every: PositiveInt

@@ -36,7 +36,10 @@ video {{ border-radius: 4px; height: 128px; image-rendering: pixelated }}
 
 
 def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, experts: Sequence[str] = ("",)) -> None:
-    """Write the report for the run's current state. `experts` has a label for each denoiser; a model with only one has ""."""
+    """Write the report for the run's current state.
+
+    `experts` has a label for each denoiser; the label is empty if the model has only one.
+    """
     logs = {f"{label}: " if label else "": read_log(folder / label / LOG) for label in experts}
     reached = (f"{label}step {max((each['step'] for each in records), default=0)} of {recipe.steps}" for label, records in logs.items())
     facts = f"{recipe.kind} for {recipe.model}, {', '.join(reached)}, from {readable(recipe.data)}"

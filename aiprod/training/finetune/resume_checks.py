@@ -46,8 +46,7 @@ def seen_by_steps(recipe: TuningRecipe, family: Family) -> dict[str, Any]:
 
 
 def check_same_aim(recipe: TuningRecipe, begun: TuningRecipe, *, folder: Path) -> None:
-    """Raise InvalidRequestError if `recipe` has another kind, trigger or base weights than `begun`, the recipe of the
-    run in `folder`.
+    """Raise InvalidRequestError if `recipe` has another kind, trigger or base weights than `begun`, the recipe of the run in `folder`.
 
     This catches commands that differ by omitting an option that the run was begun with.
     """
@@ -67,9 +66,7 @@ def check_same_aim(recipe: TuningRecipe, begun: TuningRecipe, *, folder: Path) -
 def check_seen(
     recipe: TuningRecipe, begun: TuningRecipe, family: Family, clips: Sequence[Clip], *, folder: Path, steps: Mapping[str, int]
 ) -> None:
-    """Raise InvalidRequestError if clips or settings have changed since the `steps` taken, and too few steps are left
-    to learn that.
-    """
+    """Raise InvalidRequestError if clips or settings have changed since the `steps` taken, and too few steps are left to learn that."""
     if not any(steps.values()):
         return
     left = recipe.steps - min(steps.values())

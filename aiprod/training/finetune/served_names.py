@@ -32,7 +32,7 @@ def offer(recipe: TuningRecipe, family: Family, *, folder: Path, takes_name: boo
     # A family may be registered under several keys. Under each, leave alone what another run has registered, such as
     # a LoRA for other weights with the same model name.
     for key in family.lora_keys:
-        for file in () if held_by_others(published(key)) else files:  # a key that another run holds is skipped
+        for file in () if held_by_others(published(key)) else files:
             publish(file, family=key, run=folder)
     return None
 

@@ -1,5 +1,4 @@
-"""Generate the playground's greeting and example prompts ("ideas"), in each language of the miniature (the small
-bundled model).
+"""Generate the playground's greeting and example prompts ("ideas"), in each language of the miniature (the small bundled model).
 
 Run `python -m aiprod.training.miniature.playground_greetings`. The output is stored with the playground's scripts,
 because the API's process does not import the training code that has the ideas. Each language's first idea is also the
@@ -17,8 +16,7 @@ from aiprod_components.miniature import advice
 from deployments.api.playground import STATIC
 
 FOLDER = STATIC / "greetings"
-# The greeting's texts by language code. IDEAS has the example prompts by language code, and then by the idea that
-# they express.
+# The greeting's texts by language code. IDEAS has the example prompts by language code, and then by the idea that they express.
 GREETINGS: dict[str, dict[str, str]] = tomllib.loads(Path(__file__).with_suffix(".toml").read_text(encoding="utf-8"))
 IDEAS = read_ideas()
 

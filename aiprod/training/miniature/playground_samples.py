@@ -29,8 +29,7 @@ class Sample(TypedDict):
     tracks: NotRequired[list[list[tuple[float, float]]]]  # paths of (x, y) points, in fractions of the frame
 
 
-# The sample of each task, by the task's name. tests/ci/deployments/playground/test_ideas.py checks the videos that
-# they give.
+# The sample of each task, by the task's name. tests/ci/deployments/playground/test_ideas.py checks the videos that they give.
 SAMPLES: dict[str, Sample] = {
     "image": {"files": {"input_reference": "ball-left.png"}},
     "keyframes": {"keyframes": ["ball-left.png", "ball-right.png"]},

@@ -26,7 +26,7 @@ def read_recipe(path: str | Path, overrides: Iterable[str] = ()) -> tuple[Any, A
     Raises InvalidRequestError naming the file, the line and the field that is wrong.
     """
     file = read_yaml(path)
-    correct(file.content, _Head)  # normalizes loosely spelt keys in place, so that `component` is found
+    correct(file.content, _Head)  # corrects unambiguous slips in place, before `component` is looked up
     component = file.content.get("component") if isinstance(file.content, dict) else None
     if component not in COMPONENTS:
         other = "; if this is another trainer's config, name the folder of your clips instead" if component is None else ""

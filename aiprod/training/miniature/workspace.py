@@ -8,5 +8,5 @@ FAMILY = "miniature"
 
 
 def workspace_in(output: Path) -> Workspace:
-    """Return the folders of a recipe. It reads the other networks from the folder that it writes to."""
+    """Return a recipe's folders. The recipe reads the other networks from `output`, and writes its own network there too."""
     return Workspace(FAMILY, weights=output, output=output)

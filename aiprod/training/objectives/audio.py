@@ -24,9 +24,8 @@ class AudioVAERecipe(BaseRecipe):
 
     component: Literal["audio_vae"]
     model: AudioVAEConfig
-    start_from: Literal["audio_vae"] | None = None  # the network whose weights are the initial ones
-    # With `start_from`: the weight of a loss that keeps the latents near the initial VAE's, on which other networks
-    # were trained.
+    start_from: Literal["audio_vae"] | None = None  # start from the existing audio VAE, instead of random weights
+    # With `start_from`: the weight of a loss that keeps the latents near the initial VAE's, on which other networks were trained.
     kept: float = Field(default=0.0, ge=0)
     kl_weight: float
     # Batches on which the latents' mean and standard deviation are measured after training.

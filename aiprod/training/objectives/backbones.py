@@ -25,8 +25,9 @@ Levels = Float[Tensor, "B 1 T H W"]  # each latent's noise level (sigma); equal 
 
 
 class NoiseLevels(Strict):
-    """Configures logit-normal noise levels: sigma = sigmoid(normal(mean, std)). For a refiner, this is multiplied by
-    its starting sigma.
+    """Configures logit-normal noise levels: sigma = sigmoid(normal(mean, std)).
+
+    For a refiner, this is multiplied by its starting sigma.
     """
 
     mean: float

@@ -5,9 +5,9 @@ frames. Some clips get their first latent frame without noise or with less noise
 in video extension. Some batches get keyframes as extra tokens. Frames without noise are not in the loss.
 
 A refiner starts from a noised draft (the upsampled result of stage 1): x = (1 - s) * draft + s * noise, where s is
-its first sigma. Rectified flow from the true latents reaches the same x if it uses noise + (1 - s) / s * (draft -
-true) as its noise. Trained with that noise, the refiner learns to remove the draft's errors. Trained on plainly
-noised true latents, it would keep them.
+its first sigma. Rectified flow from the true latents reaches the same x if its noise is
+noise + (1 - s) / s * (draft - true). Trained with that noise, the refiner learns to remove the draft's errors.
+Trained on plainly noised true latents, it would keep them.
 """
 
 import random

@@ -6,8 +6,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-# Batches are joined until they have this many rows; for fewer, adding a product to the sums costs more than computing
-# it.
+# Batches are joined until they have this many rows; for fewer, adding a product to the sums costs more than computing it.
 ROWS_AT_ONCE = 4096
 
 Rows = Float[Tensor, "N D"]  # N samples of D features
@@ -21,8 +20,7 @@ def principal_components(batches: Iterable[Rows], *, count: int) -> tuple[Float[
         sums = sums + rows.sum(dim=0).cpu().double()
         squares = (rows.T @ rows).cpu().double().add_(squares)
     mean = sums / total
-    # Iterating on a subspace of 2 * count directions finds the top `count` in a tenth of the time of a full
-    # decomposition.
+    # Iterating on a subspace of 2 * count directions finds the top `count` in a tenth of the time of a full decomposition.
     directions, variances, _ = torch.svd_lowrank(squares / total - mean.outer(mean), q=2 * count, niter=4)
     return mean.float(), directions[:, :count].float(), variances[:count].sqrt().float()
 

@@ -17,9 +17,7 @@ from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone
 
 @dataclass(frozen=True)
 class Trajectories:
-    """Holds the latents of a batch at each of the student's K noise levels. `free` is 1 for generated frames, and 0
-    for given ones.
-    """
+    """Holds the latents of a batch at each of the student's K noise levels. `free` is 1 for generated frames, and 0 for given ones."""
 
     latents: Float[Tensor, "B K C T H W"]
     free: Levels

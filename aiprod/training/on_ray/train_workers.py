@@ -34,9 +34,7 @@ EVENT_LOG = "workers.jsonl"  # the file in the run's folder through which worker
 
 
 def carry_out_together(run: Run, *, workers: int, watcher: Watcher) -> Path:
-    """Fine-tune with several workers, and return the LoRA's file or the folder of the weights, as
-    `finetune.run.carry_out` does.
-    """
+    """Fine-tune with several workers, and return the LoRA's file or the folder of the weights, as `finetune.run.carry_out` does."""
     train_together(tuning_of(run), workers=workers, watcher=watcher)
     return result_of(run)
 
@@ -57,7 +55,7 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
 
     folder, uses_gpu = training.folder.absolute(), training.recipe.device.startswith("cuda")
     folder.mkdir(parents=True, exist_ok=True)
-    failures, last_saved_at = 0, _last_save(folder)
+    failures, saved = 0, _last_save(folder)  # `saved` is the time of the last saved progress
     with (
         worker_cluster(workers, uses_gpu=uses_gpu),
         _EventReader(folder / EVENT_LOG, watcher) as events,
@@ -81,7 +79,7 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
                 if events.error is not None:
                     raise events.error from error
                 # Count the consecutive failures. Saved progress since the last failure restarts the count.
-                failures, last_saved_at = (failures + 1 if last_saved_at == _last_save(folder) else 1), _last_save(folder)
+                failures, saved = (failures + 1 if saved == _last_save(folder) else 1), _last_save(folder)
                 if failures > LOSSES:
                     raise UnavailableError(f"workers were lost {failures} times without a new checkpoint between; {error}") from error
                 watcher.say("a worker was lost; the run goes on from its last checkpoint")
@@ -99,8 +97,10 @@ def _train(training: Training, folder: Path, directory: Path) -> None:
 
 
 def _fit(trainer: "TorchTrainer", events: "_EventReader") -> None:
-    """Show the workers' progress until the run has ended. Ray works in a thread of its own, so that an interrupt ends the
-    command as always."""
+    """Show the workers' progress until the run has ended.
+
+    Ray works in a thread of its own, so that an interrupt ends the command as always.
+    """
     ended = Future[Any]()
 
     def fit() -> None:
@@ -119,8 +119,8 @@ def _fit(trainer: "TorchTrainer", events: "_EventReader") -> None:
 
 def _last_save(folder: Path) -> float:
     """Return when the run has last saved a checkpoint, ended a part, or encoded a clip."""
-    last_saved_at = (f"{depth}{name}" for depth in ("", "*/", "*/round-*/") for name in (CHECKPOINT, RESULT))
-    patterns = (*last_saved_at, "cache/latents/*/*/*")  # the folders of latents
+    saved = (f"{depth}{name}" for depth in ("", "*/", "*/round-*/") for name in (CHECKPOINT, RESULT))
+    patterns = (*saved, "cache/latents/*/*/*")  # the folders of latents
     return max((file.stat().st_mtime for pattern in patterns for file in folder.glob(pattern)), default=0.0)
 
 

@@ -17,9 +17,7 @@ OBJECT_STORE_BYTES = 200_000_000  # size of Ray's object store in bytes; workers
 
 
 def enter_directory(directory: Path) -> None:
-    """Change a worker's working directory to the command's, since paths may be relative. Raises ConfigError if its
-    node lacks it.
-    """
+    """Change a worker's working directory to the command's, since paths may be relative. Raises ConfigError if its node lacks it."""
     if not directory.is_dir():
         raise ConfigError(f"a worker's node has no {directory}; start the command on a disk that all nodes mount at the same path")
     os.chdir(directory)

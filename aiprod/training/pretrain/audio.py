@@ -47,7 +47,7 @@ class AudioStore:
         try:
             with safe_open(self._file(span), "pt") as file:
                 return not file.get_slice("samples").get_shape()[1]
-        # A bad cache file is not this case: `read` reports it, and it is then cached again.
+        # A missing or broken cache file does not count here: `read` reports it, and the audio is then cached again.
         except (FileNotFoundError, SafetensorError):
             return False
 

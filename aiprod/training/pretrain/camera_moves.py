@@ -56,9 +56,7 @@ def with_move(frames: Frames, move: str) -> Frames:
 
 
 def camera_motion(flow: Float[Tensor, "T 2 H W"]) -> CameraMotion:
-    """Estimate a clip's total camera motion from its optical flow. Medians over the pixels ignore objects that move
-    by themselves.
-    """
+    """Estimate a clip's total camera motion from its optical flow. Medians over the pixels ignore objects that move by themselves."""
     _, _, height, width = flow.shape
     moves = rearrange(flow, "t xy h w -> t (h w) xy") / torch.tensor([width, height])
     positions = torch.cartesian_prod(torch.linspace(-0.5, 0.5, height), torch.linspace(-0.5, 0.5, width)).flip(1)

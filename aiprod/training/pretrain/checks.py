@@ -25,8 +25,7 @@ from aiprod_components.pipelines import parse_request
 
 
 def check_output(output: Path, progress: Progress, *, former: Path | None, is_copy: bool = False) -> None:
-    """Raise InvalidRequestError if the run's folder or its model folder `output` would overwrite anything that is not
-    the run's own.
+    """Raise InvalidRequestError if the run's folder or its model folder `output` would overwrite anything that is not the run's own.
 
     `former` is the output folder of the run's previous start, or None for a new run. `is_copy` says that the run's
     folder is a copy of another run's. Such a run may switch to a new output folder, and leave `former` to the
@@ -39,11 +38,10 @@ def check_output(output: Path, progress: Progress, *, former: Path | None, is_co
     if former is None:
         check_folder(folder, names=(*starts.NAMES, *NAMES), field="folder")
     # The output must not lie in a subfolder that the run uses itself, unless it already did.
-    reserved = next((name for name in (*starts.NAMES, *NAMES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
-    if reserved is not None and (former is None or former.resolve() != output.resolve()):
-        raise InvalidRequestError(f"the run needs {folder / reserved} for itself; name another --output or --folder", field="output")
-    # A begun run may get another output folder only if its model is no longer in the former one, or if the run is a
-    # copy.
+    own = next((name for name in (*starts.NAMES, *NAMES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
+    if own is not None and (former is None or former.resolve() != output.resolve()):
+        raise InvalidRequestError(f"the run needs {folder / own} for itself; name another --output or --folder", field="output")
+    # A begun run may get another output folder only if its model is no longer in the former one, or if the run is a copy.
     is_moved = former is not None and former.resolve() != output.resolve()
     if former is not None and is_moved and not is_copy and _has_model_of(former, progress) and progress.has_begun("vae"):
         raise InvalidRequestError(f"{folder} is the run of {former}; name that as --output, or another --folder", field="output")
@@ -61,8 +59,8 @@ def _has_model_of(output: Path, progress: Progress) -> bool:
         return False
     there = output / "vae.safetensors"
     parts = (folder for part in ("vae", UNTRAINED) for place in (part, f"{SET_ASIDE}/*/{part}") for folder in progress.folder.glob(place))
-    reserved = (file for folder in parts for file in folder.glob(f"**/{WEIGHTS}/vae.safetensors"))
-    return not there.is_file() or any(filecmp.cmp(there, file) for file in reserved)
+    own = (file for folder in parts for file in folder.glob(f"**/{WEIGHTS}/vae.safetensors"))
+    return not there.is_file() or any(filecmp.cmp(there, file) for file in own)
 
 
 def check_estimators(recipe: ModelRecipe, parts: Collection[str]) -> None:

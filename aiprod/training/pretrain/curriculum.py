@@ -17,8 +17,8 @@ from aiprod.training.pretrain.pixels import Frames
 from aiprod_components.media.frames import to_unit
 
 # The slice of that ranking that each of the first four phases trains on, from the easiest span (0) to the hardest
-# (1). This follows how AIPROD v2's specification divides 100 hours of clips: phases 2 and 3 each repeat the hardest
-# tenth of all clips from the phase before.
+# (1). This follows how AIPROD v2's specification divides 100 hours of clips: phases 2 and 3 each begin with the
+# hardest ten hours of the phase before.
 PHASE_RANGES = {"simple": (0.0, 0.3), "compound": (0.2, 0.5), "complex": (0.4, 0.8), "edge_cases": (0.8, 1.0)}
 BEST_FRACTION = 0.15  # fraction of the spans that the fifth phase trains on: those that the VAE reconstructs best
 CELLS = 4  # light is measured on a grid with this many cells per side
@@ -46,9 +46,7 @@ def measure(frames: Frames, decoded: Float[Tensor, "1 3 t H W"]) -> Measures:
 
 
 def has_folders(folders: Mapping[str, frozenset[str]]) -> bool:
-    """Return whether the user has a folder for each of the first four phases. A single folder with such a name may be
-    a coincidence.
-    """
+    """Return whether the user has a folder for each of the first four phases. A single folder with such a name may be a coincidence."""
     return PHASE_RANGES.keys() <= folders.keys()
 
 

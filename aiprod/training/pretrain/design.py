@@ -12,8 +12,9 @@ from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig
 
 
 class Design(Strict):
-    """Holds the options. The defaults follow the specification, and apply to stored recipes without them; new runs
-    use `RECOMMENDED`.
+    """Holds the options.
+
+    The defaults follow the specification, and apply to stored recipes without them; new runs use `RECOMMENDED`.
     """
 
     skip: float = Field(default=0.9, gt=0, le=1)  # weight of each block's input in its residual connection

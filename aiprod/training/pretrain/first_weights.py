@@ -16,8 +16,9 @@ from aiprod_components.models.configs import BackboneConfig, VideoVAEConfig, rea
 
 
 def fields_of_model(folder: Path) -> dict[str, Any]:
-    """Return the recipe fields that are fixed by the finished model in `folder`. Raises InvalidRequestError if it
-    holds no such model.
+    """Return the recipe fields that are fixed by the finished model in `folder`.
+
+    Raises InvalidRequestError if it holds no such model.
     """
     model = ModelFile.read(folder)
     if model is None or not all((folder / f"{name}.safetensors").is_file() for name in ("vae", "denoiser", TEXT_ENCODER)):

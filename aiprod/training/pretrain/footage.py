@@ -213,8 +213,7 @@ def _used(clips: Sequence[Clip], place: str) -> list[Clip]:
 
 
 def _set_apart(clips: Sequence[Clip], place: str) -> list[Clip]:
-    """Choose the held-out videos by their content, so that the choice does not depend on names. One has audio, if two clips
-    have."""
+    """Choose the held-out videos by their content, so that the choice does not depend on names. One has audio, if two clips have."""
     videos = list({clip.digest: clip for clip in clips if _is_video(clip)}.values())
     if len(videos) < 2:
         raise InvalidRequestError(

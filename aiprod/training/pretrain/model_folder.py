@@ -23,9 +23,7 @@ ROUNDS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/round-*")
 
 
 def files_in(folders: Iterable[Path]) -> dict[Path, Path]:
-    """Return the files below these folders, by their path relative to the folder. If a path occurs twice, the later
-    folder wins.
-    """
+    """Return the files below these folders, by their path relative to the folder. If a path occurs twice, the later folder wins."""
     return {file.relative_to(folder): file for folder in folders for file in sorted(folder.rglob("*")) if file.is_file()}
 
 
@@ -61,9 +59,7 @@ class ModelFolder:
         self._digests: dict[str, str] = json.loads(self._record.read_bytes()) if self._record.is_file() else {}
 
     def adopt(self) -> None:
-        """Create the record of digests if it is missing. Older releases kept none, so the run's current weights count
-        as installed.
-        """
+        """Create the record of digests if it is missing. Older releases kept none, so the run's current weights count as installed."""
         if not self._record.is_file():
             self._note({name.as_posix(): digest_of_file(file) for name, file in files_in([self._progress.model]).items()})
 

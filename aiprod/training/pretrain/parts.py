@@ -38,8 +38,7 @@ PARTS: Mapping[str, Part] = {
     "edge_cases": Part("phase 4, edge cases", "denoiser", ("complex",), 8, 1e-5),
     "refinement": Part("phase 5, the best clips, by a LoRA", "denoiser", ("edge_cases",), 4, 1e-6),
     "upsampler": Part("the upsampler", "upsampler", ("vae",), 8, 1e-4),
-    # The refiner must adapt to the phases, since they also train the text encoder's last layers, whose output it
-    # gets.
+    # The refiner must adapt to the phases, since they also train the text encoder's last layers, whose output it gets.
     "refiner": Part("stage 2", "refiner", ("refinement", "upsampler"), 4, 5e-5, runs_with=(*DENOISER, "upsampler")),
     "distilled": Part("the distilled variant", "loras/distilled", ("refinement",), 12, 5e-5, runs_with=DENOISER),
     "canny": Part("the control for edges", "loras/canny", ("refinement",), 8, 1e-4, runs_with=DENOISER),

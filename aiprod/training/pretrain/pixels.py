@@ -31,17 +31,15 @@ WINDOWS_A_SPAN = 128
 FITTED_WINDOWS_A_SPAN = 16  # the same for least-squares fits, which use few crops and so must change spans sooner
 HELD_OUT_SPANS = 16  # max number of spans that validation uses
 READ_TOGETHER = 16  # max neighbouring spans of a clip that are decoded together
-# Crops are at least this many pixels smaller than the frame, so that their position varies: one half-resolution
-# latent.
+# Crops are usually at least this many pixels smaller than the frame, so that their position varies. This is the width
+# of one latent at half resolution.
 MARGIN = 32
 
 Frames = UInt8[Tensor, "T H W 3"]
 
 
 def spans_at_once(pixels: int) -> int:
-    """Return how many spans of `pixels` pixels, over all frames, fit in half of the cache. The other half is for
-    decoding ahead.
-    """
+    """Return how many spans of `pixels` pixels, over all frames, fit in half of the cache. The other half is for decoding ahead."""
     return max(FRAME_CACHE_BYTES // 2 // (3 * pixels), 1)
 
 
@@ -56,8 +54,7 @@ class FrameReader:
         self._groups = _group_spans(spans)
         self.threads = min(threads, spans_at_once(max(span.video.pixels for span in spans)))
         self._decoders = ThreadPoolExecutor(self.threads, thread_name_prefix="decoder")
-        # Running decodes, by the group's first span; a failed one stays here, so that it is not retried for each
-        # batch.
+        # Running decodes, by the group's first span; a failed one stays here, so that it is not retried for each batch.
         self._decoding: dict[str, Future[dict[str, Frames]]] = {}
         self._needed = set[str]()  # names of the spans that must not be evicted
         self._bytes_in_work = 0  # size of the groups that are being decoded

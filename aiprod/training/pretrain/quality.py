@@ -63,9 +63,7 @@ class Quality:
 
 
 def likeness(ours: Frames, true: Frames) -> Likeness:
-    """Return the PSNR and SSIM of `ours` against `true`. Frames are compared one by one, since a clip in float32
-    takes gigabytes.
-    """
+    """Return the PSNR and SSIM of `ours` against `true`. Frames are compared one by one, since a clip in float32 takes gigabytes."""
     from torchmetrics.functional.image import structural_similarity_index_measure
 
     errors, similarities = list[float](), list[float]()
@@ -77,9 +75,7 @@ def likeness(ours: Frames, true: Frames) -> Likeness:
 
 
 class OneStage:
-    """Provides stages by name, but keeps only the last one loaded. For the full-size model, all stages together fill
-    an 8 GB GPU.
-    """
+    """Provides stages by name, but keeps only the last one loaded. For the full-size model, all stages together fill an 8 GB GPU."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._make = partial(LocalStages, family, device=device)

@@ -88,8 +88,7 @@ def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
     wait_for_all()
     objectives = PartObjectives(recipe, run.footage, cache=run.folder / CACHE, encoder=_first_vae(run), watcher=watcher)
     with closing(objectives.reader):
-        # Rounds with a checkpoint are finished first. Resumed later, they would miss what the parts before them learn
-        # in this run.
+        # Rounds with a checkpoint are finished first. Resumed later, they would miss what the parts before them learn in this run.
         for only_begun in (True, False):
             rounds = [left for part, left in progress.rounds_left(recipe).items() if part in run.left]
             rounds = [left for left in rounds if list_checkpoints(left.folder) or not only_begun]

@@ -57,8 +57,7 @@ class Size:
     rank: int  # of all LoRAs
     trajectories: int  # max number that the teacher samples for distillation
     full_fraction: float  # fraction of a phase's batches at full resolution, where `ti2vid_one_stage` runs the denoiser
-    # Max spans that are encoded at full resolution, and for each control, since those latents are costly to store or
-    # to compute.
+    # Max spans that are encoded at full resolution, and for each control, since those latents are costly to store or to compute.
     full_spans: int
     control_spans: int
     camera_spans: int  # max spans for a camera LoRA; from only a few it would learn their content instead of the move

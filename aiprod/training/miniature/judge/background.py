@@ -117,8 +117,7 @@ def _read_pattern(fraction: Float[Tensor, "T H W"], behind: Bool[Tensor, "T H W"
 
 
 def _correlation(guess: tuple[str, tuple[float, float], str, float], fraction: Tensor, behind: Tensor, *, t: Tensor) -> float:
-    """Correlate the light tone's fraction, where the background is visible, with the prediction of (pattern, offset, camera,
-    pace)."""
+    """Correlate the light tone's fraction, where the background is visible, with the prediction of (pattern, offset, camera, pace)."""
     pattern, (off_x, off_y), camera, pace = guess
     height, width = fraction.shape[1:]
     shift, zoom = camera_path(camera, t, pace=pace)

@@ -6,7 +6,7 @@ within the limits below. Other clips are refused, and all their attributes count
 
 Attributes that cannot be seen are not judged. Over a plain background, a moving camera looks like moving objects. The
 camera is then reported as "static", unless only a moving camera explains the objects, as when a spinning object
-drifts. In that case `score` does not judge the caption's camera move, but assumes it when it reads the objects'
+drifts. Over a plain background, `score` does not judge the caption's camera move, but assumes it when it reads the objects'
 motions. Diagonal stripes move alike under "jib up" and "dolly left", and under "jib down" and "dolly right"; there
 the objects' motion decides.
 """
@@ -30,8 +30,7 @@ OFF_COLOUR = 36.0  # distance of an object's colour from the palette's; an even 
 # the shape's order of symmetry; random angles give 1.4.
 OFF_PATH, OFF_SCALE, OFF_ANGLE = 0.06, 0.15, 0.9
 WORST_BLUR = 1.1  # sigma of an object's blur, in pixels of a frame 64 pixels high
-# The fraction of an object's pixels that may be clearly wrong, in frames where it is unoccluded, and where it is
-# partly hidden.
+# The fraction of an object's pixels that may be clearly wrong, in frames where it is unoccluded, and where it is partly hidden.
 WORST_MISFIT, WORST_HIDDEN_MISFIT = 0.15, 0.25
 MAX_DOUBT = 0.2  # fraction of the frames in which an object looks more like another shape
 # A pixel is unexplained if its colour is further than UNEXPLAINED from every known colour and blend. MAX_UNEXPLAINED
@@ -42,7 +41,7 @@ _PHASES = 40  # number of starting phases that are tried for periodic motions
 
 @dataclass(frozen=True)
 class ThingReading:
-    """Describes one object of a clip. `track` is its centre (x, y) in pixels per frame, and nan where the object was not found."""
+    """Describes one object of a clip. `track` has its centre (x, y) in each frame, in pixels, or nan if it was not found."""
 
     shape: str
     colour: str
@@ -64,8 +63,7 @@ class Reading:
     # other way round: as in a `Scene`, the farther object comes first.
     relation: str | None
     refused: str | None  # why the clip is not clean, or None
-    # For each camera move that is consistent with the clip: the objects with the motions that they have under that
-    # move.
+    # For each camera move that is consistent with the clip: the objects with the motions that they have under that move.
     under: dict[str, tuple[ThingReading, ...]] = field(default_factory=dict)
 
 

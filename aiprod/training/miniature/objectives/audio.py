@@ -60,9 +60,7 @@ class AudioSource:
     rate: int
 
     def draw(self, number: int, rng: random.Random) -> Samples:
-        """Render the batch `number`. Each scene's audio gets a random gain, and the first `foreign_rows` clips are
-        random noises.
-        """
+        """Render the batch `number`. Each scene's audio gets a random gain, and the first `foreign_rows` clips are random noises."""
         settings = self.sounds
         heard = replace(settings.mix, motions=SOUNDING)
         mixes = [heard if rng.random() < settings.sounding else settings.mix for _ in range(settings.batch)]

@@ -78,8 +78,10 @@ class CameraObjective(FlowObjective):
 
 
 def _phrases_of(camera: str) -> str:
-    """Return the phrases that trigger a camera's LoRA, one per line. The model stands still by itself, and needs one only for
-    patterns."""
+    """Return the phrases that trigger a camera's LoRA, one per line.
+
+    The model stands still by itself, and needs one only for patterns.
+    """
     if camera == "static":
         return "\n".join(sorted({phrase for pattern in PATTERNS[1:] for phrase in phrases_for("pattern", pattern)}))
     return "\n".join(sorted({*phrases_for("camera", camera), *usual_phrases(camera.replace(" ", "_"))}))

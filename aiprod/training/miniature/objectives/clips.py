@@ -56,8 +56,7 @@ class Captions(Strict):
     english_share: float = Field(ge=0, le=1)  # fraction of the batches in English
     dropout: float = Field(ge=0, le=1)  # fraction of the clips with an empty caption
     attribute_drop: float = Field(ge=0, le=1)  # max probability that a caption omits an attribute
-    # Fraction of the captions that state a random motion, so that the model learns to follow the reference video
-    # instead.
+    # Fraction of the captions that state a random motion, so that the model learns to follow the reference video instead.
     other_motion: float = Field(default=0, ge=0, le=1)
     # Fraction of the captions that omit the camera move, so that a LoRA has to produce the move.
     no_camera: float = Field(default=0, ge=0, le=1)

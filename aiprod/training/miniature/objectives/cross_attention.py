@@ -23,7 +23,7 @@ from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import VideoShape
 
 VIDEO = VideoShape(33, 64, 64, FRAME_RATE)  # the shape of the clips that the backbone denoises
-CLIPS, QUERIES = 8, 64  # queries are recorded from CLIPS clips, and each comparison uses QUERIES of them
+CLIPS, QUERIES = 8, 64  # attention queries are recorded from CLIPS clips, and each comparison samples QUERIES queries
 
 
 class BackboneReader:
@@ -46,8 +46,7 @@ class BackboneReader:
         *,
         rng: random.Random,
     ) -> Float[Tensor, ""]:
-        """Return the mean squared difference between a random layer's outputs for `embeds` and for the target
-        embeddings `known`.
+        """Return the mean squared difference between a random layer's outputs for `embeds` and for the target embeddings `known`.
 
         The result is divided by the variance of the target outputs over the batch, so about 1 means unrelated
         captions.

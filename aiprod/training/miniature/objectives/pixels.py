@@ -16,9 +16,7 @@ from aiprod_components.files.written_values import Strict
 
 
 class ClipShape(Strict):
-    """Configures one kind of batch. Each step draws a kind by its weight, which changes linearly from `weight` to
-    `final_weight`.
-    """
+    """Configures one kind of batch. Each step draws a kind by its weight, which changes linearly from `weight` to `final_weight`."""
 
     batch: PositiveInt
     num_frames: PositiveInt

@@ -26,8 +26,7 @@ if TYPE_CHECKING:
 # below those of the quality report.
 FIRST_SEED, FIRST_VALIDATION_SEED = 1_000_000, 2_000_000
 CHOICES = 4  # drafts per validation prompt
-# The network predicts log((defect + MIN_DEFECT) / USUAL_DEFECT) for each of a frame's defects, which range from 0 to
-# 1.
+# The network predicts log((defect + MIN_DEFECT) / USUAL_DEFECT) for each of a frame's defects, which range from 0 to 1.
 MIN_DEFECT, USUAL_DEFECT = 0.02, 0.1
 COVER_WEIGHT = 30.0  # loss weight of predicting which pixels the object covers
 
@@ -87,8 +86,7 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
         return batch[:, :4], F.avg_pool2d(batch[:, 4], CELL), faults[rows].to(self.device)
 
     def held_out(self) -> dict[str, Tensor]:
-        """Return the fraction of attributes that is right in any validation draft of a prompt, in the chosen one, and in the
-        best."""
+        """Return the fraction of attributes that is right in any validation draft of a prompt, in the chosen one, and in the best."""
         weight, _ = fit_verdict(_statistics(self.model, self.drafts), self.drafts.right, ridge=self.recipe.ridge)
         scores, right = (_statistics(self.model, self.validation) @ weight).view(-1, CHOICES), self.validation.right.view(-1, CHOICES)
         return {"any": right.mean(), "chosen": right.gather(1, scores.argmax(dim=1, keepdim=True)).mean(), "best": right.amax(dim=1).mean()}

@@ -44,8 +44,7 @@ class TextRecipe(BaseRecipe):
     component: Literal["text_encoder"]
     model: TextEncoderConfig | None = None
     pretrained: str | None = None  # a T5 or mT5 to start from, instead of `model`: a name on the hub, "default", or a folder
-    # Trained backbones that must understand the new embeddings. If there are any, training starts from the old
-    # encoder's weights.
+    # Trained backbones that must understand the new embeddings. If there are any, training starts from the old encoder's weights.
     readers: tuple[str, ...] = ()
     reading_weight: float = Field(default=1.0, gt=0)  # weight of the readers' loss
     scenes_for_words: PositiveInt = 800  # scenes captioned in every language, to initialize the word embeddings

@@ -30,9 +30,7 @@ Moments = tuple[Sequence[float], Sequence[float]]  # times in seconds of the vis
 
 
 def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
-    """Encode and decode the audio of held-out scenes, and return the SSIM between the original and the decoded
-    log-mel spectrograms.
-    """
+    """Encode and decode the audio of held-out scenes, and return the SSIM between the original and the decoded log-mel spectrograms."""
     vae, scenes = cast(AudioVAE, examiner.family.load("audio_vae")), held_out_scenes(count, mix=SceneMix(motions=SOUNDING))
     spectrograms = vae.spectrogram(render_waveforms(scenes, seconds=SECONDS, rate=vae.config.sample_rate))
     with torch.inference_mode():

@@ -29,9 +29,7 @@ def cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
 
 
 def patterns(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
-    """Make videos with patterned backgrounds and no `camera` field, and measure how often the camera stands still, as
-    it should.
-    """
+    """Make videos with patterned backgrounds and no `camera` field, and measure how often the camera stands still, as it should."""
     samples = follow_prompts(examiner, count=count, mix=SceneMix(patterns=1.0))
     return summarize(samples) | average([{"camera_still": ground_shows(sample, "static")} for sample in samples]), samples
 

@@ -42,8 +42,7 @@ from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, InputImage
 
 OPPOSITE = {"moves left": "moves right", "moves right": "moves left", "moves up": "moves down", "moves down": "moves up"}
-# For each true motion, the motion that the prompt states instead. An orbit becomes "stays still", which also rules
-# out a spin.
+# For each true motion, the motion that the prompt states instead. An orbit becomes "stays still", which also rules out a spin.
 PROMPTED_MOTIONS = OPPOSITE | {"orbits": "stays still"}
 STRAIGHT = SceneMix(motions=tuple(OPPOSITE))  # scenes whose object moves in a straight line
 # For each row of the report: the control that is measured, and the scenes that it is measured on.

@@ -40,8 +40,7 @@ from aiprod_components.values import InputImage, Video
 
 NUM_FRAMES = 33
 SIZE = 128  # height and width of the videos, in pixels
-# The kinds of clip on which the VAE's reconstruction is measured: (size in pixels, kinds of scene), by their name in
-# the report.
+# The kinds of clip on which the VAE's reconstruction is measured: (size in pixels, kinds of scene), by their name in the report.
 RECONSTRUCTED = {
     "128x128 plain": (128, SceneMix()),
     "64x64 plain": (64, SceneMix()),
@@ -111,8 +110,7 @@ def judge_clip(frames: UInt8[Tensor, "T H W 3"], caption: Caption) -> Sample:
 
 
 def summarize(samples: Sequence[Sample]) -> Figures:
-    """Summarize samples: the fraction of attributes that were right or legible, each and in all, and of clips without any
-    mistake."""
+    """Summarize samples: the fraction of attributes that were right or legible, each and in all, and of clips without any mistake."""
     right, legible = [sample.right for sample in samples], [sample.legible for sample in samples]
     return {
         "clips": len(samples),
@@ -141,8 +139,7 @@ def average(clips: Sequence[Mapping[str, float]], **others: Callable[[list[float
 
 
 def reconstruction(examiner: Examiner, *, count: int) -> Figures:
-    """Encode and decode held-out clips: SSIM, PSNR (averaged over frames, then clips) and the fraction of attributes still
-    legible.
+    """Encode and decode held-out clips: SSIM, PSNR (averaged over frames, then clips) and the fraction of attributes still legible.
 
     That fraction is the upper limit for generated clips, and SSIM does not reveal it: at 0.9775 a third of all attributes can be
     lost.

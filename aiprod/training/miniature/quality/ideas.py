@@ -48,8 +48,7 @@ class Example(NamedTuple):
     background: str
 
 
-# The first example is the one that warnings and samples use. Orbits and bounces are left out, since many seeds smear
-# them.
+# The first example is the one that warnings and samples use. Orbits and bounces are left out, since many seeds smear them.
 EXAMPLES = (
     Example("ball", "orange", "moves right", "navy"),
     Example("ball", "purple", "shrinks", "gray"),
@@ -66,9 +65,9 @@ SPARES = tuple(
 
 
 class _Tidy(random.Random):
-    """Chooses any words, and neither a capital nor a full stop."""
+    """Serves as the `rng` of `write_caption`: words are chosen at random, but no capital or full stop is ever added."""
 
-    def getrandbits(self, k: int, /) -> int:  # without it, `choice` would draw from `random`
+    def getrandbits(self, k: int, /) -> int:  # without this override, `choice` would use the constant `random` below
         return super().getrandbits(k)
 
     def random(self) -> float:
@@ -110,8 +109,7 @@ class IdeaFinder:
         return found
 
     def misread(self, texts: list[str], example: Example) -> list[float]:
-        """Return how far the denoiser mistakes each text for another scene: from 0 (the example) to about 1 (the likeliest
-        other)."""
+        """Return how far the denoiser mistakes each text for another scene: from 0 (the example) to about 1 (the likeliest other)."""
         known = self._neighbours(example)
         ways = known[1:] - known[0]
         return ((self._read(texts) - known[0]) @ ways.T / ways.square().sum(dim=1)).amax(dim=1).tolist()

@@ -21,8 +21,7 @@ FOLLOWING = {
     "eight_steps": "8 + 3 steps",
     "one_stage": "one stage at 128x128, 30 steps",
 }
-# The Markdown template of each measure's section. Its last line is the format of one table row, and is repeated for
-# each row.
+# The Markdown template of each measure's section. Its last line is the format of one table row, and is repeated for each row.
 SECTIONS = {
     "reconstruction": """## VAE reconstruction (goal: SSIM ≥ 0.98)
 

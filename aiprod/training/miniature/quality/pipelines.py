@@ -45,9 +45,7 @@ FLOW_MIXES = {
 
 
 def keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
-    """Generate videos from three true frames and the caption. Measure their PSNR at and between those frames, and
-    their smoothness.
-    """
+    """Generate videos from three true frames and the caption. Measure their PSNR at and between those frames, and their smoothness."""
     clips, samples = list[Figures](), list[Sample]()
     for index, scene in enumerate(held_out_scenes(count)):
         truth = clips_of([scene], num_frames=NUM_FRAMES, size=SIZE)[0]

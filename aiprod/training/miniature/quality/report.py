@@ -1,5 +1,4 @@
-"""Measure the miniature's shipped weights. Write the metrics to docs/quality.json, and contact sheets with their page
-docs/quality.md.
+"""Measure the miniature's shipped weights. Write the metrics to docs/quality.json, and contact sheets with their page docs/quality.md.
 
 Usage: python -m aiprod.training.miniature.quality.report [--count 100] [--only NAME ...]
 

@@ -34,7 +34,7 @@ GUIDED_STEPS = 30  # sampler steps when kinds of guidance are compared
 SCHEDULED_STEPS = (10, 30)  # sampler steps when schedulers are compared
 BUDGETS = (12, 20, 40, 80)  # samplers are compared at these numbers of network calls per draft, including those for guidance
 FRESH_NOISE = ("euler_ancestral",)  # these samplers add noise, so they do not converge to the reference
-# Spatio-temporal guidance (STG), which skips a block; the miniature's first works best.
+# Spatio-temporal guidance (STG), which skips a block; skipping the miniature's first block works best.
 SKIPPING = Guidance(stg_scale=1.0, stg_blocks=(0,))
 # Adaptive projected guidance (APG) with its authors' parameters: no component along the prediction, and negative
 # momentum. For scale, the difference that `threshold` limits is about 0.1 to 0.4 at high noise.

@@ -54,9 +54,7 @@ OBJECT_SLOTS = tuple(slot for slot in WORD_SLOTS if slot + SECOND in SLOTS)  # t
 # --- words and templates
 @dataclass(frozen=True)
 class Ref:
-    """Represents a placeholder `{name_2:form}` in a template. An empty `suffix` or `form` is inherited from the
-    enclosing template.
-    """
+    """Represents a placeholder `{name_2:form}` in a template. An empty `suffix` or `form` is inherited from the enclosing template."""
 
     name: str
     suffix: str

@@ -1,5 +1,4 @@
-"""Render textured layers that move over each other, with their exact optical flow. They prepare the flow network for
-real footage.
+"""Render textured layers that move over each other, with their exact optical flow. They prepare the flow network for real footage.
 
 A layer's motion is a function of the position. Frames are rendered from the last to the first: each pixel shows the
 point of the layer that the next frame shows at the pixel's destination.
@@ -95,8 +94,10 @@ def _draw_motion(rng: Random, *, size: int, top_speed: float) -> _Motion:
 
 
 def _sample(image: Tensor, positions: Float[Tensor, "T H W 2"], rng: Random, *, zoom: float, is_endless: bool) -> Float[Tensor, "T C H W"]:
-    """Sample an image at these positions, enlarged and turned at random. An endless one is mirrored at its borders, and begins
-    anywhere."""
+    """Sample an image at these positions, enlarged and turned at random.
+
+    An endless one is mirrored at its borders, and begins anywhere.
+    """
     angle = rng.choice((rng.uniform(0, math.tau), rng.randrange(4) * math.pi / 2 + rng.gauss(0, 0.03)))  # much of the world is upright
     cos, sin = math.cos(angle), math.sin(angle)
     grid = positions @ torch.tensor([[cos, sin], [-sin, cos]]) * (2 / SIDE / zoom)
