@@ -1,4 +1,4 @@
-"""pyproject.toml -> constraints.txt: one exact version of every package that an environment of this project may need
+"""Write constraints.txt from pyproject.toml, with one exact version of every package that this project may need.
 
 python lock.py      # or: make lock; pip resolves, and nothing is installed
 """

@@ -1,4 +1,6 @@
-"""ComfyUI's VIDEO -> a file that the server takes: the loaded one, or its frames in H.264 and its audio in AAC
+"""Convert ComfyUI's videos and images to files that the server accepts.
+
+A VIDEO is sent as the file that was loaded, or with its frames in H.264 and its audio in AAC.
 
 ComfyUI's `save_to` does not serve. It copies codecs that the server refuses, drops the first key frame of an mkv with B-frames, and cannot
 encode odd sides.

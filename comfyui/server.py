@@ -1,4 +1,4 @@
-"""inputs of a node -> a video job of an AIPROD server -> its progress and previews -> its file
+"""Run a node's inputs as a video job on an AIPROD server, report its progress and previews, and download its file.
 
 The server's address and key come from the environment or from a file, never from a node: ComfyUI writes its nodes into all files.
 """

@@ -1,4 +1,4 @@
-"""Derive the table of features.md: each model's family, made without weights or the hub -> what it accepts."""
+"""Derive the table of features.md from what each model's family accepts, without weights or the hub."""
 
 import json
 import os

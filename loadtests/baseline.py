@@ -1,4 +1,4 @@
-"""seconds of each video in one process -> the rate of the traffic -> the limits of its latency
+"""Time each video in one process, and derive the load test's request rate and latency limits from those times.
 
 Limits are multiples of the latency that this process would give the very same requests, one after
 the other. So they allow for the peaks of the traffic, however few requests a run has.

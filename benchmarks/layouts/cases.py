@@ -1,4 +1,4 @@
-"""a workload and a form -> the planner's applications, with simulated cards in place of GPUs"""
+"""Build the Serve applications of each layout for a workload, with simulated GPUs in place of real ones."""
 
 from collections import Counter
 from collections.abc import Callable, Mapping

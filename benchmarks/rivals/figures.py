@@ -1,4 +1,4 @@
-"""one model's result -> its tables in Markdown"""
+"""Format one model's benchmark result as Markdown tables."""
 
 from collections.abc import Mapping, Sequence
 from statistics import median

@@ -1,4 +1,4 @@
-"""a model and its video -> the arithmetic of each part, counted on diffusers' networks without weights"""
+"""Count the FLOPs that each part of a model spends on a video, on diffusers' networks without weights."""
 
 from collections.abc import Callable
 from dataclasses import asdict

@@ -1,4 +1,4 @@
-"""a server's address -> playground.png beside this file
+"""Take a screenshot of a running server's playground, and save it as playground.png beside this file.
 
     python docs/screenshots/take.py http://127.0.0.1:8000
 

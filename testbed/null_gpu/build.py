@@ -1,4 +1,4 @@
-"""libraries/*.c and the names that torch imports from NVIDIA's libraries -> one library, which is loaded before those"""
+"""Compile libraries/*.c into one library that is loaded before NVIDIA's and defines the symbols that torch imports from them."""
 
 import hashlib
 import re

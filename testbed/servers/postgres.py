@@ -1,4 +1,4 @@
-"""PostgreSQL's own programs -> a server in a folder of its own, which ends with this process"""
+"""Run a PostgreSQL server in a folder of its own, and stop it when this process ends."""
 
 import os
 import pwd

@@ -1,4 +1,4 @@
-"""200 jobs under blows on SQLite and on PostgreSQL -> docs/reliability.json: make faults
+"""Run 200 jobs under injected faults on SQLite and on PostgreSQL, and write docs/reliability.json (`make faults`).
 
 Every stage, the dispatcher and the ingress are killed and stopped beyond the lease, and Serve's controller is killed, while jobs run. A few
 are long drafts, which go on from kept states, and a few are urgent and come later. Some are made again alone, to compare their frames. On

@@ -1,4 +1,4 @@
-"""a checkout of a release -> an archive of a trained model, two unfinished runs, and their results
+"""Archive a trained model, two unfinished training runs and their results, all made by a checkout of a release.
 
     python -m tests.promises.training COMMIT
 

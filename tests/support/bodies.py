@@ -1,4 +1,4 @@
-"""pipeline -> the smallest body that asks for its video, as a client sends it"""
+"""Build the smallest request body for each pipeline, as a client sends it."""
 
 import base64
 import io

@@ -1,4 +1,4 @@
-"""a collector on this machine: OTLP over HTTP -> the spans that came, as plain values"""
+"""Run a local collector for OTLP over HTTP, and return the spans that it receives as plain values."""
 
 import gzip
 import threading

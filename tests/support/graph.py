@@ -1,4 +1,4 @@
-"""serve_config.yaml, at another port and with a second denoiser -> a cluster of this session's own"""
+"""Run serve_config.yaml on the test session's own cluster, at other ports and with a second denoiser."""
 
 import logging
 import os

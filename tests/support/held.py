@@ -1,4 +1,4 @@
-"""a cluster that another process holds, as this one may hold one already -> what is asked of it, done there"""
+"""Hold a cluster in another process and forward calls to it, since this process may have a cluster already."""
 
 import multiprocessing
 import threading

@@ -1,4 +1,4 @@
-"""an English prompt and its video -> what the judge finds wrong in it"""
+"""List what the judge finds wrong in a video, given its English prompt."""
 
 import re
 

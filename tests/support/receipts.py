@@ -1,4 +1,4 @@
-"""a step and its stage -> a receipt as a job's row holds it"""
+"""Build a step's receipt as a job's row stores it."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""a block of a test -> how long it took, with and without the times when the machine stood still"""
+"""Time a block of a test, with and without the periods in which the machine stalled."""
 
 import threading
 import time

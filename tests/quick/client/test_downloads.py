@@ -1,4 +1,4 @@
-"""finished videos -> memory and files, whole or not at all, over connections that break"""
+"""Test that videos are downloaded to memory and to files whole or not at all, even when connections break."""
 
 import io
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""bytes, cut anywhere -> events"""
+"""Test that server-sent events are parsed correctly wherever their bytes are split."""
 
 import httpx2
 import pytest

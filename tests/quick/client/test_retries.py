@@ -1,4 +1,4 @@
-"""requests that fail at first -> asked again, the same way, for as long as that may help"""
+"""Test that the client repeats a failed request unchanged, and only while a retry may help."""
 
 import threading
 import time

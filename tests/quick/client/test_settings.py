@@ -1,4 +1,7 @@
-"""the client's list of settings, kept apart so that importing it needs no server -> the same as the server's and the command line's"""
+"""Test that the client's settings match the server's and the command line's.
+
+The client has its own list, so that importing it needs no server.
+"""
 
 from dataclasses import fields
 from pathlib import Path

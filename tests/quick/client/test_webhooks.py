@@ -1,4 +1,4 @@
-"""signed webhooks -> what they say; anything else -> an error"""
+"""Test that the client parses correctly signed webhooks and rejects all others."""
 
 import base64
 import hashlib

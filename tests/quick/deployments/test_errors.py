@@ -1,4 +1,4 @@
-"""errors raised in a route -> problem documents"""
+"""Test that errors raised in a route become problem documents."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""a language model's folder in a family's args -> a deployment more; without one, none, and a config that says so"""
+"""Test that an optional stage is deployed only when the family's args name a language model, and that configs are checked for it."""
 
 import asyncio
 import os

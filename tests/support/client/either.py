@@ -1,4 +1,4 @@
-"""the async client, asked as if it were the sync one -> one suite for both"""
+"""Wrap the async client in the sync client's interface, so that one test suite covers both."""
 
 import asyncio
 import inspect

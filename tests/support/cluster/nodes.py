@@ -1,4 +1,4 @@
-"""examples/hosts -> a Ray cluster on hosts of the network, set up as docs/clusters/hosts.md says, with the variables that KubeRay adds"""
+"""Start a Ray cluster on the network's hosts from examples/hosts, as docs/clusters/hosts.md says, with the variables that KubeRay adds."""
 
 import re
 from collections import defaultdict

@@ -1,4 +1,4 @@
-"""a cluster -> a steady trickle of jobs and of other requests -> how long the API took, and what the database saw of every job"""
+"""Send a cluster a steady trickle of jobs and other requests, and record the API's latency and each job's changes in the database."""
 
 import threading
 import time

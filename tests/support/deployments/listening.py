@@ -1,4 +1,4 @@
-"""a port of this machine -> whoever asks there, answered byte by byte as a test likes; and how tests ask through the guard"""
+"""Run a local server whose replies a test controls byte by byte, and fetch URLs through the guard on outgoing requests."""
 
 import asyncio
 import re

@@ -1,4 +1,4 @@
-"""The handwritten pages -> their code blocks -> the commands in these"""
+"""Extract the code blocks of the handwritten pages, and the commands in those blocks."""
 
 import re
 import shlex

@@ -1,4 +1,4 @@
-"""A release's own commands and image -> its service on the node"""
+"""Install a release's service on the node, with that release's own commands and image."""
 
 import io
 import subprocess

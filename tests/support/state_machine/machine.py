@@ -1,4 +1,4 @@
-"""a seed -> a server's setup and a series of actions by tenants, operators and faults -> the invariants that they violate
+"""Draw a server's setup and a series of tenant actions, operator actions and faults from a seed, and report the violated invariants.
 
 The seed fixes the setup and the actions. It does not fix how the server's threads interleave, so a race may need several runs.
 """

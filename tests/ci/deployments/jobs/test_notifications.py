@@ -1,4 +1,4 @@
-"""changes of jobs on PostgreSQL -> those who listen, also after their connection was cut"""
+"""Test that PostgreSQL notifies listeners of changes to jobs, also after their connection was cut."""
 
 import asyncio
 from dataclasses import replace

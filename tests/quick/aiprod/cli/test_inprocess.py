@@ -1,4 +1,4 @@
-"""settings -> the request that a server would read, in this process"""
+"""Test that settings become, in this process, the request that a server would read."""
 
 import pytest
 

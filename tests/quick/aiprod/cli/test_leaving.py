@@ -1,4 +1,4 @@
-"""whoever leaves `generate` before its end -> the server makes nothing for nobody"""
+"""Test that a video is cancelled when the caller of `generate` is interrupted, fails or times out."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""a model and the GPUs that are there -> a config that fits them"""
+"""Test that the config generated for a model fits the available GPUs."""
 
 from pathlib import Path
 

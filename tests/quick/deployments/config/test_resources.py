@@ -1,4 +1,4 @@
-"""a config that asks for more than there is -> what is lacking"""
+"""Test that the missing resources are named when a config asks for more than is available."""
 
 import pytest
 import yaml

@@ -1,4 +1,4 @@
-"""what stages say of a job's steps -> how far it is, where it is, and what its row tells of them"""
+"""Test how the stages' reports set a job's progress, its active stages and its receipts."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""what replicas told of their weights, and what those said that refused a call -> the weights that jobs are planned for"""
+"""Test which weights jobs are planned for, given what replicas have published and which calls they have refused."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""a plan on handles that are not there -> what is cancelled, and what the caller is told"""
+"""Test, on stand-in handles, how a plan runs, which steps are cancelled, and what the caller receives."""
 
 import asyncio
 from types import SimpleNamespace

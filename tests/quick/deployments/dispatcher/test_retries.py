@@ -1,4 +1,4 @@
-"""the error that ended a try -> who tries again, when, and whether the try counts"""
+"""Test how the error that ends an attempt decides who retries, when, and whether the attempt counts."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""a call to the dispatchers -> the replicas that Serve may send it to"""
+"""Test which dispatcher replicas Serve may route a call to."""
 
 import asyncio
 import time

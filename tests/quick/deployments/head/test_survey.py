@@ -1,4 +1,4 @@
-"""Serve's description of a deployment -> whether its stage serves, loads, or cannot answer"""
+"""Test how Serve's description of a deployment shows whether its stage is serving, loading or unavailable."""
 
 import pytest
 from ray.serve._private.common import DeploymentStatusTrigger, ReplicaState

@@ -1,4 +1,4 @@
-"""value -> sealed -> pickled out of band -> opened"""
+"""Test that a value is unchanged after it is sealed, pickled out of band and opened."""
 
 import pickle
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""sealed results -> bytes -> the same results"""
+"""Test that sealed results are read back unchanged from the bytes of a step file."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""texts and pictures -> scores that can be trusted, or an error"""
+"""Test that moderation scorers return valid scores for texts and images, or raise an error."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""a finished video -> what lies in the artifact store of it"""
+"""Test which files are written to the artifact store for a finished video."""
 
 import pytest
 import torch

@@ -1,4 +1,4 @@
-"""the placement group that a replica is in -> how many share its work; without one, it works alone"""
+"""Test how a replica's placement group sets its number of ranks, and that it works alone without one."""
 
 import os
 import pickle

@@ -1,4 +1,4 @@
-"""results in memory -> which are forgotten first"""
+"""Test which results are evicted from memory first."""
 
 import pytest
 import torch

@@ -1,4 +1,4 @@
-"""a step's result -> the cache -> the same result for another job"""
+"""Test that the result cache stores a step's result and returns it unchanged to another job."""
 
 import threading
 import time

@@ -1,4 +1,4 @@
-"""a config with a mistake in it -> what is said of it"""
+"""Provide a fixture that checks an invalid config and returns the error message."""
 
 import pytest
 import yaml

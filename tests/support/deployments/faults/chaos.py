@@ -1,4 +1,4 @@
-"""a running graph -> work, and blows to its processes meanwhile -> what became of every job"""
+"""Inject faults into the processes of a running graph while it runs jobs, and report the outcome of every job."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""a running graph -> how many steps a stage has taken, and when a job has come to it"""
+"""Count the steps that a stage of a running graph has taken, and wait for a job to reach a stage."""
 
 import time
 from typing import Any

@@ -1,4 +1,4 @@
-"""long drafts among other jobs -> what their replicas lost, and the frames beside those of the same request made alone"""
+"""Measure the sampler steps that long drafts lose to faults, and compare their frames with those of the same request run alone."""
 
 import json
 import time

@@ -1,4 +1,4 @@
-"""a running graph -> a sampler step that never returns -> what became of its job and its replica"""
+"""Make a sampler step hang in a running graph, and report what happens to its job and its replica."""
 
 import os
 import tempfile

@@ -1,4 +1,7 @@
-"""a running graph whose workers have imported `MODULE` -> a request that harms the denoiser, among ten others -> what became of each"""
+"""Send a request that harms the denoiser among ten others, and report the outcome of each.
+
+The workers of the running graph must have imported `MODULE`.
+"""
 
 from collections import Counter
 

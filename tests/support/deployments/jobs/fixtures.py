@@ -1,4 +1,4 @@
-"""a database of each kind, empty for every test -> what the service asks of it"""
+"""Provide fixtures for a database of each kind, empty for every test, and for the store on it."""
 
 import shutil
 from itertools import count

@@ -1,4 +1,4 @@
-"""requests -> jobs -> a real dispatcher and a real replica on the pretend device, without a cluster -> what became of them
+"""Run requests as jobs through a real dispatcher and a real replica on the pretend device, without a cluster, and report the outcomes.
 
 Import it in a process of its own, as the pretend device needs. The weights of tiny models are smaller than what they compute with, so
 their networks carry `BALLAST`, which gives them the proportions of published ones.

@@ -1,4 +1,4 @@
-"""a job of a model on another server -> a real dispatcher and a real replica, without a cluster"""
+"""Test jobs of a model on another server, with a real dispatcher and a real replica but no cluster."""
 
 import asyncio
 from collections.abc import Callable

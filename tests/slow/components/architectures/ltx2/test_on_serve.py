@@ -1,4 +1,7 @@
-"""miniature and ltx2 on one cluster -> videos with sound, bit by bit as diffusers makes them; ltx2 comes, goes and breaks alone"""
+"""Test the miniature and LTX-2 together on one cluster.
+
+LTX-2's videos and audio equal diffusers' bit for bit. Adding, removing or breaking LTX-2 does not affect the miniature.
+"""
 
 import copy
 import io

@@ -1,4 +1,4 @@
-"""a request -> each stage from a folder that holds its own weights alone -> frames; and the same from diffusers in one piece"""
+"""Run a request with each stage loaded from a folder that holds only its own weights, and in diffusers' whole pipeline for comparison."""
 
 import hashlib
 import io

@@ -1,4 +1,4 @@
-"""a body as a client sends it -> the frames that the stages make; and the frames of one of diffusers' pipelines"""
+"""Make the frames for a client's request body with the stages, and with one of diffusers' pipelines for comparison."""
 
 import base64
 import hashlib

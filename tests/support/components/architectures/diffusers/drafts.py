@@ -1,4 +1,4 @@
-"""requests -> the calls of their denoiser, with all inputs made"""
+"""Build the denoiser's call for a request, with all of its inputs computed."""
 
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import fill

@@ -1,4 +1,4 @@
-"""the parts of a tiny MiniMax-H3 -> their weights as ComfyUI's files name and arrange them"""
+"""Name and arrange the weights of a tiny MiniMax-H3 as ComfyUI's files do."""
 
 import re
 
