@@ -1,4 +1,4 @@
-"""Run the commands of videos.md, and write the pictures that it shows: videos/frames/NAME.png has frames of NAME.mp4.
+"""Run the commands of videos.md, and write the images that it shows: videos/frames/NAME.png has frames of NAME.mp4.
 
 python docs/images.py http://127.0.0.1:8000
 """

@@ -3,7 +3,7 @@
 python -m benchmarks.gpu.block_cache --weights FOLDER [--thresholds 0.03,0.05,0.1,0.2] [--size 768x512] [--frames 121] [--steps 30]
 
 The same draft is made without the cache and with each threshold. `psnr` compares the frames in dB (null: they are equal), and `sound_error`
-is the relative distance of the sound's latents. The weights must be trained: random ones say nothing about quality. One stage is loaded at
+is the relative distance of the audio latents. The weights must be trained: random ones say nothing about quality. One stage is loaded at
 a time.
 """
 

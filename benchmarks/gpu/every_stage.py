@@ -7,7 +7,7 @@ own pipeline with networks of the same size. `aiprod doctor --gpu` times the sin
 A stage is loaded, timed and dropped, so a GPU of 80 GB is enough; what does not fit is reported. Nothing is downloaded. `--tiny` runs the
 miniature on the CPU, as a trial. `--model aiprod` runs AIPROD v2 instead, in float32, in bfloat16 and compiled.
 
-The denoiser and the refiner also take a step for batches of 1 to 8 requests. `utilisation` is the share of the card's peak
+The denoiser and the refiner also take a step for batches of 1 to 8 requests. `utilisation` is the fraction of the GPU's peak
 arithmetic in bfloat16.
 
 For LTX-2 the goal run comes first, whatever --size and --frames say: one stage, 768x512, 121 frames, 8 steps without guidance, in bfloat16,

@@ -2,7 +2,7 @@
 
 python -m benchmarks.gpu.ltx2_training [--memory 24] [--steps 5]
 
-The trainer's loop trains the default LoRA, with sound and at the default size, on a transformer of 2.3 with random weights of full size.
+The trainer's loop trains the default LoRA, with audio and at the default size, on a transformer of 2.3 with random weights of full size.
 `--memory` keeps the weights as for a GPU with so many GB. Main memory must hold them in bfloat16 (38 GB); nothing is downloaded. The exit
 code is 1 when a figure is more than 10 % off the plan. `--tiny` runs a tiny network on the CPU, as a trial.
 """

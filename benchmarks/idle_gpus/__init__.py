@@ -1,1 +1,1 @@
-"""How long a simulated card waits for its host, on the real server at true size."""
+"""How long a simulated GPU waits for its host, on the real server at true size."""

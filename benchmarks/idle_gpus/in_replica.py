@@ -1,4 +1,4 @@
-"""Importing this module puts the process's replica on the simulated card in $SIMULATED_CARD.
+"""Importing this module puts the process's replica on the simulated GPU in $SIMULATED_CARD.
 
 A replica imports it before it chooses its device, because `AIPROD_ARCHITECTURE` names the record here.
 """

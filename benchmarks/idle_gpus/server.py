@@ -1,4 +1,4 @@
-"""Run the config that `aiprod serve` makes for H100s, with simulated cards in their place."""
+"""Run the config that `aiprod serve` makes for H100s, with simulated GPUs in their place."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress

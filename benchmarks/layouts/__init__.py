@@ -1,1 +1,1 @@
-"""The planner's layouts beside whole replicas, on a real Serve cluster with simulated cards."""
+"""The planner's layouts beside whole replicas, on a real Serve cluster with simulated GPUs."""

@@ -1,4 +1,4 @@
-"""Measure the planner's layouts beside whole replicas, on a real Serve cluster with simulated cards.
+"""Measure the planner's layouts beside whole replicas, on a real Serve cluster with simulated GPUs.
 
 python -m benchmarks.layouts               all cases, one after the other
 python -m benchmarks.layouts wans-pools    one of them

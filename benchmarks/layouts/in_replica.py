@@ -1,4 +1,4 @@
-"""Importing this module seats the process on a simulated card, and gives it stages that only wait.
+"""Importing this module seats the process on a simulated GPU, and gives it stages that only wait.
 
 A replica imports it before it makes its stages, because `AIPROD_ARCHITECTURE` names the record here.
 """

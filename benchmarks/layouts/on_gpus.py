@@ -1,4 +1,4 @@
-"""Stand-ins for stages, which wait for their share of simulated cards."""
+"""Stand-ins for stages, which wait for their share of simulated GPUs."""
 
 import time
 from collections.abc import Iterator, Sequence

@@ -1,9 +1,9 @@
-"""Pools beside whole replicas, and the capacity planner beside the measurement, on a real Serve cluster whose cards are simulated.
+"""Pools beside whole replicas, and the capacity planner beside the measurement, on a real Serve cluster whose GPUs are simulated.
 
 python -m benchmarks.layouts.pools            both parts, in about 9 minutes; writes results/pools.json and benchmarks/planner.md
 python -m benchmarks.layouts.pools planner    the pools at three loads, beside the planner's prediction; only prints
 python -m benchmarks.layouts.pools price      the pools and whole replicas under more than they can do; only prints
-python -m benchmarks.layouts.pools times      computes the stages' times on each card anew (2 minutes); writes results/card_times.json
+python -m benchmarks.layouts.pools times      computes the stages' times on each GPU anew (2 minutes); writes results/card_times.json
 
 Ingress, dispatcher and replicas are the real ones, and locust sends the traffic. The stages wait (`simulated_gpus.py`).
 """

@@ -1,4 +1,4 @@
-"""Send a case its traffic with locust, and work out the figures. Times are those of the cards."""
+"""Send a case its traffic with locust, and work out the figures. Times are those of the GPUs."""
 
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait

@@ -1,4 +1,4 @@
-"""What a replica is told of its simulated card. All seconds are those of the benchmark's clock."""
+"""What a replica is told of its simulated GPU. All seconds are those of the benchmark's clock."""
 
 from collections.abc import Mapping
 

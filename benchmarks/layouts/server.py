@@ -1,4 +1,4 @@
-"""Run a case on a Ray cluster of this machine, which counts seats on simulated cards for GPUs."""
+"""Run a case on a Ray cluster of this machine, which counts each seat on a simulated GPU as one GPU."""
 
 import copy
 import os

@@ -1,4 +1,4 @@
-"""The models, cards and traffic of each comparison. Their files are written once to build/layouts."""
+"""The models, GPUs and traffic of each comparison. Their files are written once to build/layouts."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

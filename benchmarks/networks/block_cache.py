@@ -2,7 +2,7 @@
 
 python -m benchmarks.networks.block_cache [--thresholds 0.05,0.1,0.2] [--count 32]
 
-Each held-out prompt of the quality report is made by the default pipeline without the cache and with each threshold, in turns and on one
+Each held-out prompt of the quality report is made by the default pipeline without the cache and with each threshold, alternately and on one
 thread. `cpu_seconds` is the process's time for a draft, and `psnr` compares the decoded video with that without the cache, in dB.
 """
 

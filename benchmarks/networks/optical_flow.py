@@ -1,4 +1,4 @@
-"""Measure optical flow on real pictures, beside OpenCV's DIS; writes results/optical_flow.json.
+"""Measure optical flow on real images, beside OpenCV's DIS; writes results/optical_flow.json.
 
 python -m benchmarks.networks.optical_flow [--pairs 6]
 

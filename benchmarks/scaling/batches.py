@@ -1,4 +1,4 @@
-"""Other requests beside a batch, on a real Serve cluster whose cards are simulated; writes results/batches.json. About 3 minutes.
+"""Other requests beside a batch, on a real Serve cluster whose GPUs are simulated; writes results/batches.json. About 3 minutes.
 
 python -m benchmarks.scaling.batches [--seconds 30 --faster 3 --clients 1 --lines 500,50000]
 

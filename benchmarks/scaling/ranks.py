@@ -1,10 +1,10 @@
-"""Ranks chosen at each step beside one card for each video, on a real Serve cluster with simulated cards; writes results/ranks.json.
+"""Ranks chosen at each step beside one GPU for each video, on a real Serve cluster with simulated GPUs; writes results/ranks.json.
 
 python -m benchmarks.scaling.ranks [--seconds 900 --loads 0.3,0.9]      about 85 minutes
 
-Ingress, dispatcher, replicas and the ranks' processes are the real ones. Eight cards denoise, and wait as long as an H100 computes
-for Wan 14B at 480p (`simulated_gpus.py`). The other stages have cards of their own. Both forms get the same random arrivals.
-A load is a share of what the eight cards can do one by one. A video has the 40 steps of the published times.
+Ingress, dispatcher, replicas and the ranks' processes are the real ones. Eight GPUs denoise, and wait as long as an H100 computes
+for Wan 14B at 480p (`simulated_gpus.py`). The other stages have GPUs of their own. Both forms get the same random arrivals.
+A load is a fraction of what the eight GPUs can do one by one. A video has the 40 steps of the published times.
 The capacity planner's simulator gets the same arrivals and seconds, and nothing is fitted.
 """
 

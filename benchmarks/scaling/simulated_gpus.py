@@ -1,4 +1,4 @@
-"""The family `simulated`: distilled LTX-2's requests and plans, with stages that wait as long as a card would compute.
+"""The family `simulated`: distilled LTX-2's requests and plans, with stages that wait as long as a GPU would compute.
 
 `AIPROD_ARCHITECTURE` names this record to a server. The family's `weights` are a folder with the planner's `times.yaml`, in which the
 stages also note their work. Tensors and videos are tiny, whatever was asked for. The denoiser can have ranks.

@@ -1,6 +1,6 @@
 """Videos of three lengths, asked for faster than one process makes them: how many an hour, and how late the short ones are.
 
-The server's two forms take turns with the whole pipeline behind FastAPI, on the same cores, and are suspended during its turns.
+The server's two forms alternate with the whole pipeline behind FastAPI, on the same cores, and are suspended while it runs.
 Replicas of the whole pipeline on Ray Serve are measured after them.
 `--seconds 0` leaves out the traffic at random times, and `--whole 0` the replicas. Writes results/rush.json.
 

@@ -1,7 +1,7 @@
 """Measure how long `aiprod serve` takes to get ready, the CPU seconds until then, its processes and their idle memory.
 
 python -m benchmarks.serving.startup                   # benchmarks/results/startup.json; on a quiet machine
-python -m benchmarks.serving.startup --beside FOLDER   # in turns with the checkout in FOLDER; prints their ratio too
+python -m benchmarks.serving.startup --beside FOLDER   # alternates with the checkout in FOLDER; prints their ratio too
 """
 
 import json

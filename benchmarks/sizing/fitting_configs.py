@@ -1,4 +1,4 @@
-"""Write the table of docs/models/memory.md that has, for each model and size of card, what `aiprod serve` chooses and its memory.
+"""Write the table of docs/models/memory.md that has, for each model and GPU size, what `aiprod serve` chooses and its memory.
 
 python -m benchmarks.sizing.fitting_configs [--models wan2.2-5b,mochi]
 

@@ -1,4 +1,4 @@
-"""Count the weights that a video moves, and the jobs that LoRAs fail, on a simulated card.
+"""Count the weights that a video moves, and the jobs that LoRAs fail, on a simulated GPU.
 
 python -m benchmarks.sizing.full_gpu [--card 80] [--jobs 200]
 

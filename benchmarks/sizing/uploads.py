@@ -2,7 +2,7 @@
 
 python -m benchmarks.sizing.uploads
 
-PyTorch's meta device stands for the card, so what is sent to it takes no main memory. Each case
+PyTorch's meta device stands for the GPU, so what is sent to it takes no RAM. Each case
 runs in a new process. CPU seconds and memory include the sandbox's child. Linux only.
 """
 

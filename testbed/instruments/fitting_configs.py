@@ -1,4 +1,4 @@
-"""Compute what `aiprod serve` chooses for a model on each size of card, and its memory."""
+"""Compute what `aiprod serve` chooses for a model on each GPU size, and its memory."""
 
 from dataclasses import replace
 from functools import cache

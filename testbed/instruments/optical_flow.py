@@ -1,4 +1,4 @@
-"""Measure the error of optical flow on real pictures, ours and that of OpenCV's DIS."""
+"""Measure the error of optical flow on real images, ours and that of OpenCV's DIS."""
 
 import math
 from collections.abc import Callable

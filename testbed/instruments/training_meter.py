@@ -1,6 +1,6 @@
 """Measure the memory and FLOPs of training a part of a new model, by running its real objective and loop on the meta device.
 
-The meta device stands for a card: attention is the kernel that every card has, autocast follows CUDA's rules, and an operation on tensors
+The meta device stands for a GPU: attention is the kernel that every GPU has, autocast follows CUDA's rules, and an operation on tensors
 of two devices fails. Clips are zeros, and networks have no numbers.
 """
 

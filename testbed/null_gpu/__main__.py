@@ -1,4 +1,4 @@
-"""Run a Python program on null cards, and print what it has done there.
+"""Run a Python program on null GPUs, and print what it has done there.
 
     python -m testbed.null_gpu --card 4090 .venv/bin/aiprod doctor --gpu
     python -m testbed.null_gpu --card T4 --count 2 script.py

@@ -1,4 +1,4 @@
-"""Read what the processes of a machine have done on its null cards. `libraries/machine.c` writes it."""
+"""Read what the processes of a machine have done on its null GPUs. `libraries/machine.c` writes it."""
 
 import os
 from dataclasses import dataclass

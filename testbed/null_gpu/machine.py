@@ -1,4 +1,4 @@
-"""Describe a machine with null cards, and make the environment of a program that runs on it."""
+"""Describe a machine with null GPUs, and make the environment of a program that runs on it."""
 
 import os
 import sys

@@ -1,4 +1,4 @@
-"""Write models of true size for the null card: `python -m testbed.null_gpu.models FOLDER MODEL...`. Their weights are holes."""
+"""Write models of true size for the null GPU: `python -m testbed.null_gpu.models FOLDER MODEL...`. Their weights are holes."""
 
 import json
 import math

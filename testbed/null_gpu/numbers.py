@@ -1,7 +1,7 @@
-"""Give a program on the null card the numbers that steer it.
+"""Give a program on the null GPU the numbers that steer it.
 
-Small tensors, such as masks and noise levels, are computed by the CPU in the card's own memory. What networks make is zeros.
-Large floating-point tensors have no numbers on the host either, so that weights of true size cost no time and no main memory.
+Small tensors, such as masks and noise levels, are computed by the CPU in the GPU's own memory. What networks make is zeros.
+Large floating-point tensors have no numbers on the host either, so that weights of true size cost no time and no RAM.
 """
 
 import ctypes

@@ -1,4 +1,4 @@
-"""Run a file, or with -m a module, as Python does, with the null card's numbers in the main thread too."""
+"""Run a file, or with -m a module, as Python does, with the null GPU's numbers in the main thread too."""
 
 import runpy
 import sys

@@ -1,4 +1,4 @@
-"""Make videos on the null card through the API, the dispatcher and a shared replica, and print a line of JSON for each.
+"""Make videos on the null GPU through the API, the dispatcher and a shared replica, and print a line of JSON for each.
 
     python -m testbed.null_gpu --card 4090 -m testbed.null_gpu.videos '{"weights": "FOLDER"}' '{}' '{"picture": true}'
 

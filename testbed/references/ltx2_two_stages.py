@@ -1,4 +1,4 @@
-"""Run two-stage requests with diffusers' own pipelines, from the prompt to frames and sound."""
+"""Run two-stage requests with diffusers' own pipelines, from the prompt to frames and audio."""
 
 import hashlib
 from collections.abc import Sequence

@@ -1,6 +1,6 @@
 """The handles, responses and replica processes of the stand-in for Serve.
 
-They follow `ray.serve.handle`: a call waits in its caller until a replica has room, what a method
+They follow `ray.serve.handle`: a call waits in its caller until a replica has capacity, what a method
 raises arrives as a RayTaskError, and a cancelled call ends only when its method does.
 """
 

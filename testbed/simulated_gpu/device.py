@@ -1,6 +1,6 @@
 """Let PyTorch's meta device stand for an H100.
 
-An operation on a meta tensor is the card's: it is priced as in a rehearsal, and queued. Any other is
+An operation on a meta tensor is the GPU's: it is priced as in a rehearsal, and queued. Any other is
 the host's, and runs. As with CUDA, a thread goes on until it reads, copies or synchronizes.
 """
 

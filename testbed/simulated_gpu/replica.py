@@ -1,4 +1,4 @@
-"""Put the real replica of a process on a simulated card, and watch what its thread does."""
+"""Put the real replica of a process on a simulated GPU, and watch what its thread does."""
 
 import sys
 import threading

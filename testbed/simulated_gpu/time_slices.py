@@ -1,6 +1,6 @@
 """A stand-in for a GPU that several processes use: all that have work advance at the same speed.
 
-Its state is a file. Changing from one process to another costs nothing, unlike on a real card.
+Its state is a file. Changing from one process to another costs nothing, unlike on a real GPU.
 """
 
 import fcntl

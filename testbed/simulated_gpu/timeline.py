@@ -1,4 +1,4 @@
-"""Note when a simulated card works and what its host does meanwhile, in files that processes share."""
+"""Note when a simulated GPU works and what its host does meanwhile, in files that processes share."""
 
 import fcntl
 import json

@@ -1,4 +1,4 @@
-"""Share the models of true size among the tests on null cards."""
+"""Share the models of true size among the tests on null GPUs."""
 
 import pytest
 

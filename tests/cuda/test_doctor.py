@@ -1,4 +1,4 @@
-"""`aiprod doctor --gpu` takes its ways for CUDA. A null card computes nothing, so neither speeds nor errors mean anything here."""
+"""`aiprod doctor --gpu` takes its ways for CUDA. A null GPU computes nothing, so neither speeds nor errors mean anything here."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""A replica knows its card by what the driver says, and the null card's faults are those that it claims."""
+"""A replica knows its GPU by what the driver says, and the null GPU's faults are those that it claims."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""`aiprod serve` runs on a machine with null cards: real Ray and Serve, and Wan 2.2 5B and MiniMax-H3 at true size."""
+"""`aiprod serve` runs on a machine with null GPUs: real Ray and Serve, and Wan 2.2 5B and MiniMax-H3 at true size."""
 
 import sys
 from contextlib import contextmanager

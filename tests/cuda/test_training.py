@@ -1,4 +1,4 @@
-"""`aiprod train` takes steps at true size on a null card, which computes nothing."""
+"""`aiprod train` takes steps at true size on a null GPU, which computes nothing."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Default jobs of true size run on null cards, through the API, the dispatcher and a shared replica. The cards compute nothing."""
+"""Default jobs of true size run on null GPUs, through the API, the dispatcher and a shared replica. The GPUs compute nothing."""
 
 import json
 import subprocess

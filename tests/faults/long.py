@@ -1,7 +1,7 @@
 """Run 200 jobs under injected faults on SQLite and on PostgreSQL, and write docs/reliability.json (`make faults`).
 
 Every stage, the dispatcher and the ingress are killed and stopped beyond the lease, and Serve's controller is killed, while jobs run. A few
-are long drafts, which go on from kept states, and a few are urgent and come later. Some are made again alone, to compare their frames. On
+are long drafts, which resume from checkpoints, and a few are urgent and come later. Some are made again alone, to compare their frames. On
 SQLite each request takes its sampler steps alone, on PostgreSQL up to eight share them. Before that, one sampler step hangs, and urgent
 jobs overtake long drafts. Afterwards one request loses the device, and another kills its replica each time.
 

@@ -1,4 +1,4 @@
-"""Changes on a node whose cards are all in use. No call fails, and no job is lost."""
+"""Changes on a node whose GPUs are all in use. No call fails, and no job is lost."""
 
 import shutil
 from base64 import b64encode

@@ -1,4 +1,4 @@
-"""A cluster of release 0.2.0, which has no supervisor, is upgraded to this one without a spare card."""
+"""A cluster of release 0.2.0, which has no supervisor, is upgraded to this one without a spare GPU."""
 
 import pytest
 

@@ -1,6 +1,6 @@
 """A stand-in for the GPU that `offload: group` needs: diffusers' own hooks run on the CPU, and a weight that they have sent away is NaN.
 
-So a network that computes with a weight which is not on the card fails here too. CUDA streams, which only fetch blocks early, are left out.
+So a network that computes with a weight which is not on the GPU fails here too. CUDA streams, which only fetch blocks early, are left out.
 """
 
 from collections.abc import Iterator

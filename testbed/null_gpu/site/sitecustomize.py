@@ -1,4 +1,4 @@
-"""Give the null card's numbers to the work of thread pools in each process that uses the card, those of Ray included.
+"""Give the null GPU's numbers to the work of thread pools in each process that uses the GPU, those of Ray included.
 
 Processes with ranks get a stand-in for NCCL.
 """

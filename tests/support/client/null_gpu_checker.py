@@ -1,4 +1,4 @@
-"""`aiprod doctor --gpu` for a null card: its checking process gets the card's small numbers, and trusts its products in float8.
+"""`aiprod doctor --gpu` for a null GPU: its checking process gets the GPU's small numbers, and trusts its products in float8.
 
 python -m tests.support.client.null_gpu_checker REPORT ONLY [MODEL REQUEST]
 """

@@ -1,4 +1,4 @@
-"""Every published model uses its cards, or its layout says which memory prevents that. All is computed."""
+"""Every published model uses its GPUs, or its layout says which memory prevents that. All is computed."""
 
 import re
 from itertools import product

@@ -1,4 +1,4 @@
-"""A rehearsal without weights says what the stages really take, and which cards they fit on."""
+"""A rehearsal without weights says what the stages really take, and which GPUs they fit on."""
 
 import json
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""`aiprod serve` and `aiprod capacity` plan layouts. The cards are pretended, and no server starts."""
+"""`aiprod serve` and `aiprod capacity` plan layouts. The GPUs are pretended, and no server starts."""
 
 import json
 import queue

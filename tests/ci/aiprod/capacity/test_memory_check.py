@@ -1,4 +1,4 @@
-"""`aiprod serve` refuses a config on whose GPUs no video fits, and warns where the default one does not. The cards are stand-ins."""
+"""`aiprod serve` refuses a config on whose GPUs no video fits, and warns where the default one does not. The GPUs are stand-ins."""
 
 import queue
 import subprocess

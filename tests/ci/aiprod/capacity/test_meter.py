@@ -1,4 +1,4 @@
-"""The meter counts what a card's kernels compute and move, and a card prices each dtype at its own speed."""
+"""The meter counts what a GPU's kernels compute and move, and each dtype is priced at the GPU's speed for it."""
 
 from collections.abc import Callable
 from typing import Any

@@ -1,4 +1,4 @@
-"""`aiprod doctor --gpu` checks the simulated device and the CPU; what a real card does to a process, a stand-in does."""
+"""`aiprod doctor --gpu` checks the simulated device and the CPU; what a real GPU does to a process, a stand-in does."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""A card and a time decide the settings of a new model, and the plan says what they buy."""
+"""A GPU and a time decide the settings of a new model, and the plan says what they buy."""
 
 import itertools
 import json

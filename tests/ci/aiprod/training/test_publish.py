@@ -1,4 +1,4 @@
-"""A finished LoRA or model goes to the hub with its card. The hub is a stand-in, which takes all files in the commit itself."""
+"""A finished LoRA or model goes to the hub with its model card. The hub is a stand-in, which takes all files in the commit itself."""
 
 import base64
 import hashlib

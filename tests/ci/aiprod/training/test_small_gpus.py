@@ -1,4 +1,4 @@
-"""Offloading changes no result, frozen weights are saved once, and the precision follows the card."""
+"""Offloading changes no result, frozen weights are saved once, and the precision follows the GPU."""
 
 from contextlib import suppress
 from copy import deepcopy

@@ -1,4 +1,4 @@
-"""The samplers and the decoder of a shared process use one group of ranks in turn, on Ray Serve with gloo."""
+"""The samplers and the decoder of a shared process use one group of ranks alternately, on Ray Serve with gloo."""
 
 import time
 from functools import partial

@@ -1,4 +1,4 @@
-"""Every Triton kernel computes what its plain form does, compiles for the cards that are served, and is left out where it fails."""
+"""Every Triton kernel computes what its plain form does, compiles for the GPUs that are served, and is left out where it fails."""
 
 import sys
 from concurrent.futures import ProcessPoolExecutor

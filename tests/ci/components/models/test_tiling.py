@@ -1,4 +1,4 @@
-"""Tiles cover the picture and blend without seams; chunks are exact."""
+"""Tiles cover the image and blend without seams; chunks are exact."""
 
 import random
 from itertools import pairwise

@@ -1,4 +1,4 @@
-"""Another model makes the picture that a video begins with."""
+"""Another model makes the image that a video begins with."""
 
 from collections import Counter
 from dataclasses import replace

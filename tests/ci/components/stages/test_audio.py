@@ -1,4 +1,4 @@
-"""The sound of the miniature: what its stages keep, make and leave alone."""
+"""The audio of the miniature: what its stages keep, make and leave alone."""
 
 import shutil
 from dataclasses import replace

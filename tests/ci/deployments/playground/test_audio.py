@@ -1,4 +1,4 @@
-"""The playground with a model that makes sound and enhances prompts: a player without pictures, and what became of the prompt."""
+"""The playground with a model that makes audio and enhances prompts: an audio-only player, and what became of the prompt."""
 
 from collections.abc import Iterator
 from dataclasses import replace

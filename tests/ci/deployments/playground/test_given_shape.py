@@ -1,4 +1,4 @@
-"""With a given clip or picture, the video has the size, length and rate that the form shows."""
+"""With a given clip or image, the video has the size, length and rate that the form shows."""
 
 import pytest
 import torch

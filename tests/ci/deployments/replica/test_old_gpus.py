@@ -1,4 +1,4 @@
-"""A card without bfloat16 gets float32 or a refusal, and a replica computes on the card that it was given. Cards are stand-ins."""
+"""A GPU without bfloat16 gets float32 or a refusal, and a replica computes on the GPU that it was given. GPUs are stand-ins."""
 
 import os
 import shutil

@@ -1,4 +1,4 @@
-"""Jobs on a simulated card that is too small: stages and models take turns in one process, and what cannot fit fails alone."""
+"""Jobs on a simulated GPU that is too small: stages and models are swapped in and out in one process, and what cannot fit fails alone."""
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor

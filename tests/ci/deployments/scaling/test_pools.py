@@ -1,4 +1,4 @@
-"""Examples: every stage has a pool with room for it; stages without a node are named with the reason."""
+"""Examples: every stage has a pool with capacity for it; stages without a node are named with the reason."""
 
 import re
 from collections import defaultdict

@@ -1,4 +1,4 @@
-"""The simulated card that the replicas of a benchmark share."""
+"""The simulated GPU that the replicas of a benchmark share."""
 
 import pytest
 

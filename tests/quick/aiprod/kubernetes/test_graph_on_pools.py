@@ -1,4 +1,4 @@
-"""Overlays: every stage has a pool with room for all its replicas; pods have time to drain."""
+"""Overlays: every stage has a pool with capacity for all its replicas; pods have time to drain."""
 
 import re
 from collections import Counter

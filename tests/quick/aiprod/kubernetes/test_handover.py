@@ -1,4 +1,4 @@
-"""Which pods give up their cards in an upgrade, and when. tests/kuberay has whole upgrades."""
+"""Which pods give up their GPUs in an upgrade, and when. tests/kuberay has whole upgrades."""
 
 from dataclasses import replace
 

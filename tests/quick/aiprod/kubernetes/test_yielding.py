@@ -1,4 +1,4 @@
-"""When a cluster that is not favoured gives up its cards. The clock and both clusters are stand-ins; tests/kuberay has real ones."""
+"""When a cluster that is not favoured gives up its GPUs. The clock and both clusters are stand-ins; tests/kuberay has real ones."""
 
 from dataclasses import replace
 from unittest.mock import create_autospec

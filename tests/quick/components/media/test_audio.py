@@ -1,4 +1,4 @@
-"""Uploaded sounds are checked in the sandbox and read as stereo samples of the requested rate."""
+"""Uploaded audio files are checked in the sandbox and read as stereo samples of the requested rate."""
 
 import io
 import wave

@@ -1,4 +1,4 @@
-"""Videos and pictures have the colours that a viewer sees, on their way in and out."""
+"""Videos and images have the colours that a viewer sees, on their way in and out."""
 
 import io
 import struct

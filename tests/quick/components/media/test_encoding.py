@@ -1,4 +1,4 @@
-"""Codec, preset and quality as an operator chooses them, and NVENC with a stand-in for the card."""
+"""Codec, preset and quality as an operator chooses them, and NVENC with a stand-in for the GPU."""
 
 import errno
 import hashlib

@@ -1,4 +1,4 @@
-"""Uploaded pictures are checked and decoded; videos are encoded as browsers play them."""
+"""Uploaded images are checked and decoded; videos are encoded as browsers play them."""
 
 import io
 import struct

@@ -1,4 +1,4 @@
-"""The sound beside the pictures: what each stream takes from the other."""
+"""The audio stream beside the video stream: what each stream takes from the other."""
 
 from dataclasses import replace
 

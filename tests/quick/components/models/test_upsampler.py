@@ -1,4 +1,4 @@
-"""Upsamplers give the requested size and do not shift the picture."""
+"""Upsamplers give the requested size and do not shift the image."""
 
 import pytest
 import torch

@@ -1,4 +1,4 @@
-"""The main memory of decoded frames is used again."""
+"""The RAM of decoded frames is used again."""
 
 import tracemalloc
 

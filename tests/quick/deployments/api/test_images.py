@@ -1,4 +1,4 @@
-"""`/v1/images/generations`, asked by the unmodified `openai` client. test_openai_client.py has it make real pictures."""
+"""`/v1/images/generations`, asked by the unmodified `openai` client. test_openai_client.py has it make real images."""
 
 import base64
 

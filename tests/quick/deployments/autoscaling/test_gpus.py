@@ -1,4 +1,4 @@
-"""Fixed cards follow the work: the division alone, and the policies of several applications."""
+"""Fixed GPUs follow the work: the division alone, and the policies of several applications."""
 
 from itertools import pairwise
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""Each stored limit of a tenant: at its boundary, beside another tenant, and when room returns."""
+"""Each stored limit of a tenant: at its boundary, beside another tenant, and when capacity is freed."""
 
 from contextlib import suppress
 

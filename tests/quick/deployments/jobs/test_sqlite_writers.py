@@ -1,4 +1,4 @@
-"""SQLite's writers take turns, and leave threads to the readers."""
+"""SQLite's writers run one at a time, and leave threads to the readers."""
 
 import asyncio
 import threading

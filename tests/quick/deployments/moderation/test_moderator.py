@@ -1,4 +1,4 @@
-"""The moderator adds up exclusive labels, takes turns, keeps to rate limits, and knows when it hangs."""
+"""The moderator adds up exclusive labels, queues checks fairly, keeps to rate limits, and knows when it hangs."""
 
 import asyncio
 import json

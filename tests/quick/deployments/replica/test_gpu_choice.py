@@ -1,4 +1,4 @@
-"""A deployment names its cards, and each replica takes another one."""
+"""A deployment names its GPUs, and each replica takes another one."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""Which calls of a shared process go first, on a stand-in for a card that holds one stage at a time."""
+"""Which calls of a shared process go first, on a stand-in for a GPU that holds one stage at a time."""
 
 import threading
 import time

@@ -1,4 +1,4 @@
-"""Clips whose latents and sounds a test knows, and each objective at a tiny size on them."""
+"""Clips whose latents and audio a test knows, and each objective at a tiny size on them."""
 
 import math
 from dataclasses import dataclass, replace

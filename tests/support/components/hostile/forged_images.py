@@ -1,4 +1,4 @@
-"""Forge pictures that lie about their size, decompress to gigabytes, or are other formats."""
+"""Forge images that lie about their size, decompress to gigabytes, or are other formats."""
 
 import io
 import struct

@@ -1,4 +1,4 @@
-"""Run Triton without a GPU, each way in a process of its own: in its interpreter, or up to the machine code for a card."""
+"""Run Triton without a GPU, each way in a process of its own: in its interpreter, or up to the machine code for a GPU."""
 
 import os
 from types import SimpleNamespace

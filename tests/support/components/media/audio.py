@@ -1,4 +1,4 @@
-"""Make small sound files, in every accepted format."""
+"""Make small audio files, in every accepted format."""
 
 import io
 from typing import cast

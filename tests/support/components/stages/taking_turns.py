@@ -1,4 +1,4 @@
-"""Two requests take turns on the pretend device: whether each yields what it does alone, and how often both were there."""
+"""Interleave two requests on the pretend device; report whether each gives its usual result, and how often both were on the device."""
 
 import threading
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Stand-ins for stages, which count their steps, and their turns in a stage's thread."""
+"""Stand-ins for stages, which count their steps, and the calls that a stage's thread runs on them."""
 
 import threading
 import time

@@ -1,4 +1,4 @@
-"""What a card does with small networks on the pretend device. Import it in a process of its own."""
+"""What a GPU does with small networks on the pretend device. Import it in a process of its own."""
 
 import gc
 from functools import partial

@@ -1,4 +1,4 @@
-"""Which pictures the miniature can continue."""
+"""Which images the miniature can continue."""
 
 import io
 import random

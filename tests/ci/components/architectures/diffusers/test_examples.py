@@ -1,4 +1,4 @@
-"""The configs for diffusers' models are accepted, name every stage, and share GPUs that have room for them."""
+"""The configs for diffusers' models are accepted, name every stage, and share GPUs that have enough memory for them."""
 
 from collections import defaultdict
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""`VideoGenerator` with a tiny Wan: beside diffusers, and on a simulated card that is too small."""
+"""`VideoGenerator` with a tiny Wan: beside diffusers, and on a simulated GPU that is too small."""
 
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path

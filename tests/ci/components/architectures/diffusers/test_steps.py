@@ -1,4 +1,4 @@
-"""Requests for diffusers' models take turns, wait in main memory, are kept and share passes, and make the same frames."""
+"""Requests for diffusers' models are preempted, offloaded to RAM, checkpointed and batched, and still make the same frames."""
 
 import gc
 import weakref

@@ -1,4 +1,4 @@
-"""Given sound, from an extended video or an upload, is kept in the latents and in the finished video."""
+"""Given audio, from an extended video or an upload, is kept in the latents and in the finished video."""
 
 import io
 from collections.abc import Callable

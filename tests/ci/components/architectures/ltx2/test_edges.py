@@ -1,4 +1,4 @@
-"""Extreme requests: one frame, the shortest sound, an image of one row, stochastic samplers with pins, unlike states in one step."""
+"""Extreme requests: one frame, the shortest audio, an image of one row, stochastic samplers with pins, unlike states in one step."""
 
 import io
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Every version makes nearly the same video and sound in every precision, through all of its stages."""
+"""Every version makes nearly the same video and audio in every precision, through all of its stages."""
 
 import pytest
 

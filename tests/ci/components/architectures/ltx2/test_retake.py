@@ -1,4 +1,4 @@
-"""A retake keeps video and sound outside of its span and makes them anew inside."""
+"""A retake keeps video and audio outside of its span and makes them anew inside."""
 
 import io
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""LTX-2 skips the passes that its plans say, for pictures and sound."""
+"""LTX-2 skips the passes that its plans say, for video and audio."""
 
 from contextlib import closing
 from dataclasses import replace

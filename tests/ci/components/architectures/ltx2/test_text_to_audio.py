@@ -1,4 +1,4 @@
-"""Sound without video equals that of diffusers' pipeline with isolated modalities, and has the requested length."""
+"""Audio without video equals that of diffusers' pipeline with isolated modalities, and has the requested length."""
 
 import io
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""LTX-2 learns the sound of clips together with their video."""
+"""LTX-2 learns the audio of clips together with their video."""
 
 import math
 import re

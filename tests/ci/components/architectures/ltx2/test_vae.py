@@ -1,4 +1,4 @@
-"""LTX-2's VAE with its channels last, as a card runs it, beside diffusers' own."""
+"""LTX-2's VAE with its channels last, as a GPU runs it, beside diffusers' own."""
 
 import pytest
 import torch

@@ -1,4 +1,4 @@
-"""JoyAI-Echo in stages makes the frames and the sound of diffusers' own pipeline, and refuses what it cannot follow."""
+"""JoyAI-Echo in stages makes the frames and the audio of diffusers' own pipeline, and refuses what it cannot follow."""
 
 import shutil
 

@@ -1,4 +1,4 @@
-"""MiniMax-H3 in stages makes the frames and the sound of diffusers' own pipeline."""
+"""MiniMax-H3 in stages makes the frames and the audio of diffusers' own pipeline."""
 
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""MiniMax-H3 takes a user's pictures, videos and sounds as references."""
+"""MiniMax-H3 takes a user's images, videos and audio as references."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Pictures and videos become the patches that transformers' processors make of them."""
+"""Images and videos become the patches that transformers' processors make of them."""
 
 import numpy as np
 import pytest

@@ -1,4 +1,4 @@
-"""Tenants take turns before a busy ingress. Only a flood is refused. Time is simulated."""
+"""Tenants are queued fairly at a busy ingress. Only a flood is refused. Time is simulated."""
 
 import asyncio
 from collections import defaultdict, deque

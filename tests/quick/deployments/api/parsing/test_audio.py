@@ -1,4 +1,4 @@
-"""Sound files over HTTP: created, downloaded, and refused where pictures are needed."""
+"""Audio files over HTTP: created, downloaded, and refused where images are needed."""
 
 from typing import Any
 

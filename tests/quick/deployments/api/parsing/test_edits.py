@@ -1,4 +1,4 @@
-"""An edit keeps the frames, the rate and the sound of its clip, or is refused for what it would lose."""
+"""An edit keeps the frames, the rate and the audio of its clip, or is refused for what it would lose."""
 
 import io
 

@@ -1,4 +1,4 @@
-"""Pictures, videos and sounds of a request, as files and in its body."""
+"""Images, videos and audio files of a request, as files and in its body."""
 
 import base64
 import io

@@ -1,4 +1,4 @@
-"""Pictures and clips give a video its shape, and a client is told what they lose."""
+"""Images and clips give a video its shape, and a client is told what they lose."""
 
 from dataclasses import replace
 

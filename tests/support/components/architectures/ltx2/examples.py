@@ -1,4 +1,4 @@
-"""Adapt the example configs of LTX-2 to a tiny folder, and place them on cards."""
+"""Adapt the example configs of LTX-2 to a tiny folder, and place them on GPUs."""
 
 from pathlib import Path
 from typing import Any

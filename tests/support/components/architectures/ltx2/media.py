@@ -1,4 +1,4 @@
-"""Pictures and films that requests bring along."""
+"""Images and films that requests bring along."""
 
 import io
 from fractions import Fraction

@@ -1,4 +1,4 @@
-"""Make files of reference videos and sounds, and say what diffusers reads of them."""
+"""Make files of reference videos and audio, and say what diffusers reads of them."""
 
 import base64
 import io

@@ -1,6 +1,6 @@
 """Stand-ins for SGLang and vLLM-Omni with MiniMax-H3. They answer as `h3_checks.py` does, and `test_h3.py` compares the two.
 
-They know text and a first picture at H3's own sizes, and refuse the rest.
+They know text and a first frame at H3's own sizes, and refuse the rest.
 """
 
 import base64

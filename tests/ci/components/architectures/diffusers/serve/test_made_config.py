@@ -1,4 +1,4 @@
-"""What `aiprod serve` chooses for Wan 2.2 A14B on small cards, beside the user's own args."""
+"""What `aiprod serve` chooses for Wan 2.2 A14B on small GPUs, beside the user's own args."""
 
 import json
 import shutil

@@ -1,4 +1,4 @@
-"""The simulated card of `benchmarks.idle_gpus` fits the real replica, and accounts for its time."""
+"""The simulated GPU of `benchmarks.idle_gpus` fits the real replica, and accounts for its time."""
 
 import io
 import time

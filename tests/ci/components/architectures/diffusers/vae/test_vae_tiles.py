@@ -1,4 +1,4 @@
-"""`tiling: auto` takes the largest tiles that its room allows, and the room follows from the card and the weights on it."""
+"""`tiling: auto` takes the largest tiles that fit in free GPU memory, which depends on the GPU and the weights on it."""
 
 from dataclasses import replace
 from functools import partial
