@@ -92,7 +92,7 @@ test-image: $(DEVELOPMENT)  ## build the image, and run the manifests' pods in i
 test-kuberay: $(DEVELOPMENT)  ## real pods under KubeRay's operator; PROGRAMS=FOLDER has that, its chart, kube-router and versitygw; Debian, as root
 	tests/kuberay/run "$(PROGRAMS)" $(BIN)/pytest -m kuberay tests/kuberay
 
-test-cuda: $(DEVELOPMENT)  ## models of true size on torch's CUDA build, without a GPU: a null card counts memory, and computes nothing; Linux
+test-cuda: $(DEVELOPMENT)  ## models of true size on torch's CUDA build, without a GPU: a null GPU counts memory, and computes nothing; Linux
 	tests/cuda/run $(BIN)/pytest -m cuda tests/cuda
 
 faults: $(DEVELOPMENT)  ## 200 jobs under kill -9 and SIGSTOP on both databases: docs/reliability.json, in 15 to 35 minutes

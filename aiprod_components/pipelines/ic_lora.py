@@ -24,7 +24,7 @@ from aiprod_components.pipelines.request.lora_warnings import skipped_layers
 from aiprod_components.pipelines.request.mixins import Upscaled
 from aiprod_components.pipelines.request.nearest_sizes import Size
 from aiprod_components.pipelines.request.source_clip import audio_warnings, check_covers, has_readable_audio, longest_for
-from aiprod_components.pipelines.request.tracks import Points, check_tracks, guide_by_images, guide_by_lines
+from aiprod_components.pipelines.request.tracks import MAX_TRACKS, Points, check_tracks, guide_by_images, guide_by_lines
 from aiprod_components.pipelines.request.video_request import MediaByField
 from aiprod_components.pipelines.retake import defaults_of_reference
 from aiprod_components.plan import PlanBuilder, Ref
@@ -49,7 +49,7 @@ class ICLora(Upscaled, frozen=True):
     )
     tracks: tuple[Points, ...] = Field(
         default=(),
-        max_length=16,
+        max_length=MAX_TRACKS,
         description="Paths to follow, instead of a reference_video: of each thing a list of [frame, x, y] in pixels of the video, from its "
         "top left corner. Between two points it moves evenly.",
     )

@@ -34,7 +34,7 @@ def build_library() -> Path:
     if folder.exists():
         return folder
     if not (_package("torch") / "lib/libtorch_cuda.so").exists() or not shutil.which("gcc"):
-        raise SystemExit("the null card needs Linux, gcc and torch's CUDA build; `make test-cuda` installs the last two")
+        raise SystemExit("the null GPU needs Linux, gcc and torch's CUDA build; `make test-cuda` installs the last two")
     BUILT.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=BUILT) as temporary:
         built = Path(temporary, "built")

@@ -20,7 +20,7 @@ _buffers: dict[dist.ProcessGroup | None, Tensor] = {}
 
 
 def stand_in_for_nccl(worker: type) -> None:
-    """Replace the exchanges between cards, and give the null card's numbers to the `worker` of a rank, whose threads are Ray's."""
+    """Replace the exchanges between cards, and give the null GPU's numbers to the `worker` of a rank, whose threads are Ray's."""
     exchanges = {
         "init_process_group": lambda _backend, **options: _init_process_group("gloo", **options),
         "broadcast": _broadcast_small,

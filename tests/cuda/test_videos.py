@@ -30,7 +30,7 @@ CASES = {
     "ltx-80gb-mig": ("ltx2.3", "H100", {}, [FEW, FEW | PICTURE | {"size": "1280x704"}]),
     "ltx-24gb-offloaded": ("ltx2.3", "4090", OFFLOAD, [FEW]),
     "ltx-distilled-24gb": ("ltx2.3-distilled", "4090", FLOAT8, [{}]),
-    "h3-80gb": ("minimax-h3", "H100", {}, [FEW]),  # with pictures, its text encoder needs numbers that the null card lacks
+    "h3-80gb": ("minimax-h3", "H100", {}, [FEW]),  # with pictures, its text encoder needs numbers that the null GPU lacks
     "h3-48gb-precomputed": ("minimax-h3", "L40S", FLOAT8 | {"offload": "conditioning"}, [FEW, FEW]),
     "aiprod-16gb-mig": ("aiprod", "4080", {}, [FEW | {"size": "1280x704", "num_frames": 121}, FEW | PICTURE]),
     "wan-5b-t4": ("wan2.2-5b", "T4", OFFLOAD | {"precision": "float32"}, [FEW]),

@@ -72,7 +72,7 @@ def test_a_stage_of_small_kernels_takes_as_long_as_the_host_launches_them():
     fused, _ = one_kernel(Kernel(torch.neg, module="", trials=()), empty(8))
     needs = StageNeeds(0, 0, {plain: 50, fused: 32})  # as many as a block of LTX-2.3 has
     assert needs.gpu_seconds(H100) < 0.001
-    assert 0.008 < needs.seconds(H100) < 0.011  # the least and the median time of that block on the null card
+    assert 0.008 < needs.seconds(H100) < 0.011  # the least and the median time of that block on the null GPU
 
 
 def test_a_fused_function_reads_and_writes_once_and_takes_only_its_result():
