@@ -59,7 +59,7 @@ def judge(service: Service, warnings: Sequence[Event], *, stale: Service | None,
         return Verdict("fails", f"cluster {cluster.name} {LOST}; {REPLACE_BY_HAND}", problems)
     way_out = "mend that and apply again"
     if service.pending and service.active and not service.active.is_lost:
-        way_out += f"; cluster {service.active.name} {'gets its gpus back' if is_paused else 'goes on serving'}"
+        way_out += f"; cluster {service.active.name} {'gets its GPUs back' if is_paused else 'goes on serving'}"
     if cluster.has_failed and not cluster.is_hopeless:
         return Verdict("fails", f"in cluster {cluster.name}, {'; '.join(_failures(cluster))}; {way_out}", problems)
     for job, cause in companions.failed_jobs.items():

@@ -112,7 +112,7 @@ def test_a_cluster_that_needs_more_gpus_than_there_are_fails_and_says_so(upgrade
     assert both.steps.note_hopeless.called and len(both.holders) == 1
     both.old, both.new = replace(both.old, is_drained=True), replace(both.new, is_hopeless=True)
     verdict = judge(both.service(), [], stale=None)
-    assert verdict.outcome == "fails" and "Insufficient nvidia.com/gpu" in verdict.reason and "gets its cards back" in verdict.reason
+    assert verdict.outcome == "fails" and "Insufficient nvidia.com/gpu" in verdict.reason and "gets its GPUs back" in verdict.reason
 
 
 def assert_given_up_after(both, seconds):
