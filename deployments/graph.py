@@ -2,7 +2,7 @@
 
 - `family` builds the application of one model family, with a deployment for each stage: text_encoder, vae_encoder,
   denoiser, upsampler, refiner, vae_decoder, reward and optical_flow. A family with a language model adds
-  prompt_enhancer, and LTX-2 adds two stages for audio.
+  prompt_enhancer, and one that makes audio adds audio_encoder and audio_decoder.
 - `shared` builds an application that runs several stages, of one or more families, in the same process.
 - `api` builds the ingress and the dispatcher, and the moderator if `args.moderation` is set. The dispatcher finds each
   stage by the names of its application and deployment.

@@ -69,7 +69,9 @@ class Storage:
         for store, space in self.measure_disks().items():
             added = upload_bytes if store == "artifacts" else 0
             space.require(space.reserve + added, store=store)
-        if self.database.space is not None:  # only after the check, or the spare could take space that accepted jobs need
+        # SQLite keeps spare space, so that it can still delete on a full disk. Reserve that only after the check,
+        # or it could take space that accepted jobs need.
+        if self.database.space is not None:
             self.database.space.keep_spare()
 
     def webhook_secret(self, tenant: str) -> str:
