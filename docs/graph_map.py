@@ -57,7 +57,8 @@ The others are {other_pipelines}.
 |---|---|
 | How is a request routed to a pipeline? | `choose_pipeline` in [pipelines](../aiprod_components/pipelines/__init__.py), \
 called by the [request reader](service/parsing/request_reader.py) |
-| Where is stage 2 planned? | `two_stages` in [features/chunks.py](../aiprod_components/pipelines/features/chunks.py) records the call `Refine` |
+| Where is stage 2 planned? | `two_stages` in [features/chunks.py](../aiprod_components/pipelines/features/chunks.py) \
+records the call `Refine` |
 | Who calls the stages? | A dispatcher claims the job, and its [plan runner](dispatcher/plan_runner.py) sends each call |
 | Where do latents enter the object store? | A replica [returns](replica/deployed.py) its result in an \
 [envelope](messages/envelope.py). Ray stores that, and the plan runner passes only a reference to the next stage |
