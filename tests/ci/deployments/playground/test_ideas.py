@@ -20,6 +20,7 @@ from testbed.servers.api import READER
 from tests.support.judged import faults, stated
 
 SEEDS = range(12)
+RETAKEN_FROM = 13  # the first frame of the latent in which the sample's span begins
 SHARES = 4  # of the seeds, which the ideas take in turn
 IDEAS = write_ideas("en")
 FIND_AGAIN = "run: python -m aiprod.training.miniature.quality.ideas"
@@ -98,4 +99,9 @@ def plan_of(task):
 @pytest.mark.parametrize("task", sorted(SAMPLES.keys() - {"motion"}))  # whose prompt is a title
 def test_a_sample_comes_out(examiner, task):
     frames = decode_video(run_plan(plan_of(task), stages=examiner.stages).data)
+    if task == "retake":
+        # The frames before the span are the source's, compressed twice. The judge takes their fringes for unknown colours.
+        source = decode_video((FOLDER / SAMPLES[task]["files"]["reference_video"]).read_bytes())
+        assert (frames[:RETAKEN_FROM].float() - source[:RETAKEN_FROM].float()).abs().mean() < 1  # of 255
+        frames = frames[RETAKEN_FROM:]
     assert faults(frames, IDEAS[0]) == []

@@ -195,10 +195,11 @@ def test_a_call_over_grpc_is_continued_when_serve_has_lost_the_ingress(server, m
 
 @pytest.mark.slow
 def test_the_command_ends_quietly_when_its_player_is_closed(server):
-    command = [sys.executable, "-m", "aiprod.cli.main", "jobs", "play", server.make(SHORT)["id"], "--server", server.server.url]
-    with subprocess.Popen(command, env=child_environment(), stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+    video = server.make(SHORT)
+    command = [sys.executable, "-m", "aiprod.cli.main", "jobs", "play", video["id"], "--server", server.server.url]
+    with subprocess.Popen(command, env=child_environment(), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         process.stdout.close()
-        assert (process.stderr.read(), process.wait()) == (b"", 0)
+        assert (process.stderr.read().splitlines(), process.wait()) == (video["warnings"], 0)
 
 
 def test_a_remix_and_an_extension_are_streamed_like_their_source(server):
