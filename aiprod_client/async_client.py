@@ -87,7 +87,8 @@ class Calls(OperatorCalls, BatchCalls):
             many.check_size(len(request.content or b""), is_form=request.headers["content-type"] != routes.JSON)
             return key, request
 
-        exchange, sleep = http_exchanges.CreateExchange(self._connection), self._connection.backend.sleep
+        exchange = http_exchanges.CreateExchange(self._connection)
+        sleep = self._connection.backend.sleep
         return many.each_result(requests, prepare, exchange, in_flight=1, patience=patience, sleep=sleep)
 
     async def remix(
@@ -245,7 +246,8 @@ class Calls(OperatorCalls, BatchCalls):
           VideoCancelledError: The job was cancelled.
           VideoTimeoutError: The job did not end within `timeout`. It goes on.
         """
-        job, wanted = None, "end" if on_change is None else "changes"
+        job = None
+        wanted = "end" if on_change is None else "changes"
         async with aclosing(follow(self._connection, video, wanted=wanted, deadline=Deadline.after(timeout), patience=patience)) as events:
             async for event in events:
                 if isinstance(event, VideoEvent):
@@ -326,7 +328,8 @@ class Calls(OperatorCalls, BatchCalls):
           timeout, on_change, patience: As in `wait`, whose errors this raises too.
         """
         started = time.perf_counter()
-        creation, job = routes.new_video(settings.body(prompt), key=None), None
+        creation = routes.new_video(settings.body(prompt), key=None)
+        job = None
         try:
             job = await self._video(creation)
             job = await self.wait(job, timeout=timeout, on_change=on_change, patience=patience)
@@ -338,7 +341,8 @@ class Calls(OperatorCalls, BatchCalls):
         if job.seed is None or job.pipeline is None or job.frames_sha256 is None:
             raise not_aiprod(f"{job.id} is complete, but the server's answer lacks its seed, its pipeline or the hash of its frames")
         timings = tuple(map(time_of, job.stages))
-        seconds, media_type = time.perf_counter() - started, job.media_type or content.media_type
+        seconds = time.perf_counter() - started
+        media_type = job.media_type or content.media_type
         return GeneratedVideo(content.data, job.seed, job.pipeline, job.frames_sha256, seconds, timings, media_type, job.id, job.warnings)
 
     async def plan(self, prompt: str, settings: VideoSettings = VideoSettings()) -> dict[str, Any]:

@@ -123,12 +123,14 @@ class BatchCalls:
           batch: The batch, or its id.
           on_change: Called with each new state of the batch.
         """
-        seen, last = set[int](), None
+        seen = set[int]()
+        last = None
         while last is None or not last.is_final:
             now = await self.retrieve_batch(batch)
             if on_change is not None and now != last:
                 await self._connection.backend.notify(on_change, now)
-            last, known = now, len(seen)
+            last = now
+            known = len(seen)
             if now.completed + now.failed > known:
                 async for record in self._results(now, after=known):
                     if record["line"] not in seen:

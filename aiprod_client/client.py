@@ -125,5 +125,8 @@ class Client:
         return run_each(self.calls.follow_batch(batch, on_change=on_change))
 
     follow_batch.__doc__ = Calls.follow_batch.__doc__
-    iterate.__doc__, stream.__doc__, play.__doc__ = Calls.iterate.__doc__, Calls.stream.__doc__, Calls.play.__doc__
-    create_many.__doc__, follow.__doc__ = Calls.create_many.__doc__, Calls.follow.__doc__
+    iterate.__doc__ = Calls.iterate.__doc__
+    stream.__doc__ = Calls.stream.__doc__
+    play.__doc__ = Calls.play.__doc__
+    create_many.__doc__ = Calls.create_many.__doc__
+    follow.__doc__ = Calls.follow.__doc__

@@ -26,9 +26,11 @@ async def download(connection: Connection, request: Request, target: Target | No
     """
     with _opened(target) as file:
         # `part` tracks how much of the file has arrived, so that a new request can ask for the rest.
-        part, failures = _Part(file), 0
+        part = _Part(file)
+        failures = 0
         while True:
-            size_before, response = part.size, None
+            size_before = part.size
+            response = None
             try:
                 async with connection.open(part.rest_of(request)) as response:
                     if not response.is_error:
@@ -40,7 +42,8 @@ async def download(connection: Connection, request: Request, target: Target | No
                         return Content(part.media_type, part.size, data)
                     error = error_of(response)
             except NoAnswerError as lost:
-                response, error = None, lost
+                response = None
+                error = lost
             failures = 0 if part.size > size_before else failures + 1  # an attempt that brought new bytes resets the count
             delay = connection.retries.delay(failures, response)
             if delay is None:

@@ -71,9 +71,11 @@ async def _follow_until_outage(
 ) -> AsyncGenerator[Event, None]:
     """Yield events until one has a final status; the same state may come again. Raises AiprodClientError when repeating does not help."""
     last: VideoJob | None = None
-    delay, failures = 0.0, 0
+    delay = 0.0
+    failures = 0
     while delay is not None:
-        before, refusal = last, None
+        before = last
+        refusal = None
         try:
             async with connection.open(routes.events(video, previews=wanted == "previews"), deadline=deadline) as response:
                 if response.is_error or not response.headers.get("content-type", "").startswith("text/event-stream"):
@@ -98,7 +100,8 @@ async def _follow_until_outage(
 
 async def _poll(connection: Connection, video: str | VideoJob, *, can_wait: bool, deadline: Deadline) -> AsyncGenerator[VideoJob, None]:
     """Yield the job's state until it is final. With `can_wait`, the server holds each request after the first until the job ends."""
-    response, sent_at = await connection.send(routes.retrieve(video), deadline=deadline), time.monotonic()
+    response = await connection.send(routes.retrieve(video), deadline=deadline)
+    sent_at = time.monotonic()
     while True:
         yield (job := read_video(response))
         if job.is_final:
@@ -111,7 +114,8 @@ async def _poll(connection: Connection, video: str | VideoJob, *, can_wait: bool
                 continue
             except AiprodClientError:  # the limit of streams, or a proxy that cuts silent requests
                 can_wait = False
-        response, sent_at = await connection.send(routes.retrieve(video), deadline=deadline), time.monotonic()
+        response = await connection.send(routes.retrieve(video), deadline=deadline)
+        sent_at = time.monotonic()
 
 
 def _poll_seconds(response: httpx2.Response) -> float:

@@ -454,7 +454,8 @@ def _errors(target: str) -> Iterator[None]:
 
 def _explained(error: Any, *, target: str) -> AiprodClientError:
     """Return the error that AIPROD puts into the status message as JSON, or one with the words of Serve or gRPC."""
-    code, details = error.code(), error.details() or ""
+    code = error.code()
+    details = error.details() or ""
     try:
         document = json.loads(details)
         problem = document["error"]

@@ -69,7 +69,9 @@ class StreamExchange(ABC, Generic[Q]):
     """
 
     def __init__(self, start: Callable[[Iterator[Any]], Any], *, explain: Callable[[Any], AiprodClientError], take: Take) -> None:
-        self._start, self._explain, self._take = start, explain, take
+        self._start = start
+        self._explain = explain
+        self._take = take
         self._stream: _Stream | None = None
         self.responded_at: float | None = None
 
@@ -121,7 +123,8 @@ class CreateExchange(StreamExchange[pb.CreateVideoRequest]):
             stream.requests.put(pb.CreateVideosRequest(request=request, idempotency_key=key, results_read=stream.results_read))
 
     def _results(self, stream: _Stream, response: pb.CreateVideosResponse) -> Results:
-        key, refused = next(iter(stream.sent)), response.refused
+        key = next(iter(stream.sent))
+        refused = response.refused
         match response.WhichOneof("outcome"):
             case "created":
                 return [(key, response.created.video, None)]

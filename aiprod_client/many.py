@@ -79,7 +79,8 @@ async def each_result(
     """
     if not 1 <= in_flight <= MAX_IN_FLIGHT:
         raise ValueError(f"in_flight must be 1 to {MAX_IN_FLIGHT}, got {in_flight}")
-    source, num_in_flight = _Source(items), 0
+    source = _Source(items)
+    num_in_flight = 0
     pending: dict[str, Q] = {}
     indexes: dict[str, list[int]] = {}  # an id may be given twice
     while pending or not source.has_ended:
@@ -95,7 +96,8 @@ async def each_result(
                 except (AiprodClientError, OSError, TypeError, ValueError) as error:
                     yield Result(index, error=_as_refusal(error))
                 else:
-                    pending[key], num_in_flight = request, num_in_flight + 1
+                    pending[key] = request
+                    num_in_flight = num_in_flight + 1
                     indexes.setdefault(key, []).append(index)
             if time.monotonic() >= until:
                 break
@@ -124,7 +126,8 @@ class _Source:
         if isinstance(items, str):
             raise TypeError(f"expected an iterable of many, got the text {items[:60]!r}; put it into a list")
         self._items: Any = aiter(items) if isinstance(items, AsyncIterable) else iter(items)
-        self._is_async, self._index = isinstance(items, AsyncIterable), -1
+        self._is_async = isinstance(items, AsyncIterable)
+        self._index = -1
         self.has_ended = False
         self.error: Exception | None = None
 

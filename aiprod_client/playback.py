@@ -23,12 +23,14 @@ class Failures:
     """
 
     def __init__(self, retries: Retries, *, patience: float) -> None:
-        self._retries, self._patience = retries, patience
+        self._retries = retries
+        self._patience = patience
         self._count = 0
         self._down_since: float | None = None  # when the wait of `patience` began
 
     def clear(self) -> None:
-        self._count, self._down_since = 0, None
+        self._count = 0
+        self._down_since = None
 
     def pause_after(self, error: AiprodClientError, response: httpx2.Response | None = None, *, is_away: bool) -> float:
         """Count a failure, and return the seconds until the next request, or raise the error to give up.
@@ -55,7 +57,8 @@ async def play(connection: Connection, video: str | VideoJob, *, offset: int, pa
         await connection.send(routes.retrieve(video))
     failures = Failures(connection.retries, patience=patience)
     while True:
-        before, response = offset, None
+        before = offset
+        response = None
         try:
             async with connection.open(routes.stream(video, offset=offset)) as response:
                 if not response.is_error:
@@ -68,7 +71,8 @@ async def play(connection: Connection, video: str | VideoJob, *, offset: int, pa
                     continue
                 error = error_of(response)
         except NoAnswerError as lost:
-            response, error = None, lost
+            response = None
+            error = lost
         job = None
         if error.code in ("timeout", "unreachable", "http_error", "conflict"):
             with suppress(AiprodClientError):

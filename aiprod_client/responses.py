@@ -26,7 +26,9 @@ def error_of(response: httpx2.Response) -> AiprodClientError:
         message, code, param = error["message"], error["code"], error.get("param")
     except (ValueError, KeyError, TypeError):
         message = f"the server answered {response.status_code} {response.reason_phrase} and gave no reason"
-        document, code, param = {}, "http_error", None
+        document = {}
+        code = "http_error"
+        param = None
     return AiprodClientError(
         message,
         code=code,

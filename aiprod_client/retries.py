@@ -46,7 +46,8 @@ class Retries:
         return min(self.first_delay * 2.0 ** min(failures - 1, 1000), self.longest_delay) * random.uniform(0.75, 1)
 
 
-DEFAULT_RETRIES, NO_RETRIES = Retries(), Retries(most=0)
+DEFAULT_RETRIES = Retries()
+NO_RETRIES = Retries(most=0)
 
 
 def is_temporary(answer: httpx2.Response) -> bool:

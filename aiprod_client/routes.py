@@ -100,7 +100,8 @@ def retrieve_ended(video: str | VideoJob) -> Request:
 
 def ended(ids: Iterable[str], *, wait: bool) -> Request:
     """Build a request for those jobs that have ended. With `wait`, it returns when there is one, or after WAIT_SECONDS."""
-    params, content = {"wait": WAIT_SECONDS if wait else 0}, dumps({"ids": list(ids)}).encode()
+    params = {"wait": WAIT_SECONDS if wait else 0}
+    content = dumps({"ids": list(ids)}).encode()
     return Request("POST", f"{VIDEOS}/wait", params, {"content-type": "application/json"}, content, timeout=SILENCE_SECONDS)
 
 

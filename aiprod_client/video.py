@@ -11,7 +11,11 @@ from typing import Any
 
 from aiprod_client.files import writing
 
-QUEUED, IN_PROGRESS, COMPLETED, FAILED, CANCELLED = "queued", "in_progress", "completed", "failed", "cancelled"
+QUEUED = "queued"
+IN_PROGRESS = "in_progress"
+COMPLETED = "completed"
+FAILED = "failed"
+CANCELLED = "cancelled"
 FINAL = (COMPLETED, FAILED, CANCELLED)
 
 log = logging.getLogger("aiprod_client")

@@ -102,7 +102,8 @@ def print_rows(header: Sequence[str], rows: Iterable[Sequence[str]], *, spare: S
 
 def print_facts(facts: Iterable[tuple[str, str]]) -> None:
     """Print a name and its value on each line. A value's further lines are indented and marked."""
-    shown, console = list(facts), Terminal()
+    shown = list(facts)
+    console = Terminal()
     width = max(len(name) for name, _ in shown)
     max_width = max(console.width - width - 1 - len(CONTINUED), SHORTEST_CUT)
     for name, value in shown:
@@ -305,7 +306,8 @@ def make_table(header: Sequence[str], rows: Iterable[Sequence[str]], *, numbers:
 
 def models_table(models: Iterable[dict[str, Any]]) -> Table:
     def row(model: dict[str, Any]) -> Sequence[str]:
-        defaults, limits = model.get("defaults") or {}, model.get("limits") or {}
+        defaults = model.get("defaults") or {}
+        limits = model.get("limits") or {}
         size = f"{defaults['width']}x{defaults['height']}" if {"width", "height"} <= defaults.keys() else ""
         frames = (str(defaults.get("num_frames", "")), str(limits.get("max_frames", "")))
         return model["id"], ", ".join(model.get("pipelines") or []), size, *frames

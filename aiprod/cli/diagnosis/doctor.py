@@ -63,7 +63,8 @@ class Report:
 
 def examine() -> Report:
     """Inspect this machine, and return the report."""
-    device, memory = best_device(), total_bytes()
+    device = best_device()
+    memory = total_bytes()
     folders = {"videos": ApiArgs.model_validate({"families": [{"name": "miniature"}]}).folder, "models": cache_of("").parent}
     with Client() as client:
         server = client.base_url

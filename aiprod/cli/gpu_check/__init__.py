@@ -96,7 +96,8 @@ def check_gpus(
     With a `model`, only its checks and the measurement of the GPU's speeds run.
     Raises InvalidRequestError when no name contains `only`, and OSError when the file cannot be written.
     """
-    report, began = Report(), time.monotonic()
+    report = Report()
+    began = time.monotonic()
 
     def write() -> None:
         report.seconds = round(time.monotonic() - began, 1)
@@ -141,7 +142,9 @@ class _CheckerProcess:
     """Runs the checker in a child process. The child starts on first use, and again after `close` or for another GPU."""
 
     def __init__(self, checker: str, folder: Path, timeout: float, model: "NamedModel | None") -> None:
-        self._checker, self._folder, self._timeout = checker, folder, timeout
+        self._checker = checker
+        self._folder = folder
+        self._timeout = timeout
         self._more = () if model is None else (model,)
         self._child: Child | None = None
         self._gpu = 0
@@ -149,7 +152,8 @@ class _CheckerProcess:
     def ask(self, gpu: int, method: str, *arguments: Any, longer: float = 1) -> Any:
         if self._child is None or gpu != self._gpu:
             self.close()
-            self._child, self._gpu = Child(self._checker, self._folder, gpu, *self._more, log=self._folder / "log"), gpu
+            self._child = Child(self._checker, self._folder, gpu, *self._more, log=self._folder / "log")
+            self._gpu = gpu
         self._child.send(method, *arguments)
         return self._child.wait(longer * self._timeout)
 

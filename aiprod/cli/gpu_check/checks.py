@@ -119,7 +119,8 @@ def _fused(kernel: fused.Kernel[..., Any], context: CheckContext) -> tuple[Calla
 def _product(context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
     if not multiplies(context.device):
         raise CannotRunError(NO_FLOAT8)
-    layer, tokens = nn.Linear(4096, 4 * 4096).to(context.device, torch.bfloat16), context.random(4096, 4096)
+    layer = nn.Linear(4096, 4 * 4096).to(context.device, torch.bfloat16)
+    tokens = context.random(4096, 4096)
     return partial(Float8Linear(layer), tokens), partial(layer, tokens)
 
 
@@ -210,7 +211,8 @@ class RequestCheck:
         return "the CPU" if self.on_cpu else "one card" if self.shared else f"{plain} {precision}"
 
     def prepare(self, context: CheckContext) -> tuple[Work, Work]:
-        model, heads = MODELS[self.model], 8 if context.is_large else 2
+        model = MODELS[self.model]
+        heads = 8 if context.is_large else 2
         if self.shared and context.num_gpus < 2:
             raise CannotRunError("this needs two cards")
         if self.own.get("compile") and context.device.type not in COMPILABLE_DEVICES:
@@ -242,7 +244,8 @@ def _load(family: Family, plan: Plan, context: CheckContext, *, ranks: Mapping[s
     def work() -> Results:
         results: dict[str, Any] = {}
         for step in plan.steps:
-            stage, call = stages[step.call.stage], fill(step.call, results)
+            stage = stages[step.call.stage]
+            call = fill(step.call, results)
             if isinstance(call, DecodeVideo):  # skip encoding the file, which does not use the GPU
                 yield step.name, torch.cat(list(stage.frames(call, NoProgress())), dim=1) - 127.5
             else:
@@ -311,7 +314,8 @@ OPTIMIZATIONS: Mapping[str, Mapping[str, Options]] = {
 
 def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
     """Yield a check for each value of each option that changes how a model is computed."""
-    architecture, served = ARCHITECTURES[MODELS[name].architecture], partial(RequestCheck, name)
+    architecture = ARCHITECTURES[MODELS[name].architecture]
+    served = partial(RequestCheck, name)
     choices: Mapping[str, tuple[str, ...]] = getattr(architecture.options, "choices", {})
     half = {"precision": "bfloat16"}
     yield "precision float32", served(FLOAT32, on_cpu=True)
@@ -363,7 +367,8 @@ class Checker:
     checks = CHECKS
 
     def __init__(self, folder: Path, gpu: int, model: NamedModel | None = None) -> None:
-        self._folder, self._gpu = folder, gpu
+        self._folder = folder
+        self._gpu = gpu
         if model is not None:
             self.checks = {SPEEDS: CHECKS[SPEEDS], **ModelChecks(model).table()}
         set_up_torch()
@@ -448,7 +453,9 @@ def _compare(name: str, check: Check, context: CheckContext) -> Result:
 
 def _time(work: Work, context: CheckContext) -> tuple[dict[str, Tensor], dict[str, float]]:
     """Return the results, and the seconds that each took."""
-    results, seconds, began = dict[str, Tensor](), dict[str, float](), perf_counter()
+    results = dict[str, Tensor]()
+    seconds = dict[str, float]()
+    began = perf_counter()
     with torch.no_grad():
         for name, results[name] in work():
             torch.get_device_module(context.device).synchronize()
@@ -460,6 +467,7 @@ def _distance(made: Tensor, expected: Tensor) -> float | None:
     """Return the relative RMS error, or None if the shapes differ or the error is not finite."""
     if made.shape != expected.shape:
         return None
-    made, expected = made.cpu().float(), expected.cpu().float()
+    made = made.cpu().float()
+    expected = expected.cpu().float()
     distance = float((made - expected).norm() / expected.norm().clamp(min=1e-12))
     return float(f"{distance:.3g}") if math.isfinite(distance) else None

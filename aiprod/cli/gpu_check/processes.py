@@ -37,7 +37,8 @@ class Child:
 
     def __init__(self, maker: str, *arguments: Any, log: Path | None = None) -> None:
         self._pipe, child_end = PROCESSES.Pipe()
-        self._process, self._log = PROCESSES.Process(target=_serve_calls, args=(child_end, log, maker, arguments)), log
+        self._process = PROCESSES.Process(target=_serve_calls, args=(child_end, log, maker, arguments))
+        self._log = log
         os.environ["PYTHONSAFEPATH"] = "1"  # multiprocessing starts `python -c`, which would import from the current folder
         self._process.start()
         child_end.close()

@@ -21,7 +21,8 @@ OUTPUT_GAIN = 3.0  # scales the prediction, so that it dominates the initial noi
 
 def _wan(heads: int, *, expand_timesteps: bool = False) -> Any:
     """Build a small diffusers pipeline of Wan, whose transformer has `heads` attention heads."""
-    diffusers, transformers = import_module("diffusers"), import_module("transformers")
+    diffusers = import_module("diffusers")
+    transformers = import_module("transformers")
     pieces = [("<pad>", 0.0), ("</s>", 0.0), ("<unk>", 0.0), *((letter, -1.0) for letter in f"▁{ascii_lowercase}")]
     text = transformers.UMT5Config(vocab_size=len(pieces), d_model=TEXT_WIDTH, d_kv=16, d_ff=2 * TEXT_WIDTH, num_layers=LAYERS, num_heads=4)
     return diffusers.WanPipeline(

@@ -49,7 +49,8 @@ def select(server: ApiServer, who: str, *, namespace: str, name: str) -> Selecti
 
     `name` is the RayService's name. A pool of that service matches only its own pods, never those of another Ray cluster.
     """
-    service, all_pods = find_service(server, namespace=namespace, name=name), read_pods(server, namespace=namespace)
+    service = find_service(server, namespace=namespace, name=name)
+    all_pods = read_pods(server, namespace=namespace)
     if service and JOB.fullmatch(who):
         return Selection([pod for pod in service.pods if pod.has_started], lambda record: who in record)
     deployment_pools = service.pools_of(who) if service else []
@@ -87,8 +88,10 @@ class Logs:
     """Reads the selected lines. `container` is Ray's by default."""
 
     def __init__(self, server: ApiServer, selection: Selection, *, namespace: str, container: str | None) -> None:
-        self._server, self._selection = server, selection
-        self._namespace, self._container = namespace, container
+        self._server = server
+        self._selection = selection
+        self._namespace = namespace
+        self._container = container
         self._read_until: dict[str, str] = {}
         self._failures: dict[str, str] = {}
 
@@ -127,7 +130,8 @@ class Logs:
             yield from iter(lines.get, None)
 
     def _read(self, pod: Pod, *, follow: bool, **query: str) -> Iterator[Line]:
-        path, container = f"/api/v1/namespaces/{quote(self._namespace)}/pods/{pod.name}/log", self._container or pod.container
+        path = f"/api/v1/namespaces/{quote(self._namespace)}/pods/{pod.name}/log"
+        container = self._container or pod.container
         stamped = self._server.lines(path, follow=follow, container=container, timestamps="true", **query)
         try:
             yield from self._wanted(pod, container, stamped)

@@ -25,7 +25,9 @@ class Rollout:
     """
 
     def __init__(self, server: ApiServer, *, namespace: str, name: str, jobs: Collection[str] = ()) -> None:
-        self._server, self._namespace, self._name = server, namespace, name
+        self._server = server
+        self._namespace = namespace
+        self._name = name
         self._jobs = {f"job/{job}" for job in jobs}
         self._before = find_service(server, namespace=namespace, name=name)  # the RayService before this change
         self._old_warnings = set(read_warnings(server, self._before) if self._before else ())
@@ -37,7 +39,9 @@ class Rollout:
 
         Raises KubernetesError if the rollout fails, or takes longer than `seconds`.
         """
-        deadline, last_outcome, agreeing = monotonic() + seconds, None, 0
+        deadline = monotonic() + seconds
+        last_outcome = None
+        agreeing = 0
         while True:
             service, verdict = self._poll(applied)
             # Give up at the deadline. But an unchanged "serves" or "fails" gets up to AGREEING_POLLS more polls to be confirmed.
@@ -45,7 +49,8 @@ class Rollout:
                 state = "; ".join([verdict.reason, *verdict.problems])
                 way_out = "KubeRay goes on: see `aiprod k8s status`, or apply again with a longer --timeout"
                 raise KubernetesError(f"gave up waiting for RayService {self._name} after {seconds:g} s: {state}; {way_out}")
-            agreeing, last_outcome = (agreeing + 1 if verdict.outcome == last_outcome else 1), verdict.outcome
+            agreeing = agreeing + 1 if verdict.outcome == last_outcome else 1
+            last_outcome = verdict.outcome
             self._report(verdict)
             if verdict.outcome == "fails" and agreeing >= AGREEING_POLLS:
                 raise KubernetesError(f"RayService {self._name} will not serve this: {verdict.reason}")

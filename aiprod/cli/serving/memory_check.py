@@ -45,7 +45,8 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
     for family in families:
         if family.name in sampling:
             generated_config.check_bfloat16(family, gpus)
-    gpu, groups = max(gpus, key=lambda gpu: gpu.memory_gb), certain_groups(placed, gpu_count=len(gpus))
+    gpu = max(gpus, key=lambda gpu: gpu.memory_gb)
+    groups = certain_groups(placed, gpu_count=len(gpus))
     # Also count the stages of multi-GPU replicas, where each rank's GPU holds several of them at once.
     resident = [group for group in rank_groups(placed) if all(each.is_certain for each in group)]
     fullest = max([*groups, *resident], key=lambda group: sum(each.weights for each in group), default=())

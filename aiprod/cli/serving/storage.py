@@ -29,7 +29,8 @@ def adopt(config: Config = CONFIG, as_json: AsJson = False) -> None:
 
     opened = open_storage(config)
     Pairing(opened.database, opened.artifacts).adopt()
-    url, database = opened.artifacts.url, opened.database.name
+    url = opened.artifacts.url
+    database = opened.database.name
     print_result(f"the artifact store {url} now belongs to {database}", {"artifacts": url, "database": database}, as_json=as_json)
 
 

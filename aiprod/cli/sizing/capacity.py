@@ -172,7 +172,8 @@ def _simulate(
         from aiprod_components.files.written_values import read_model
         from deployments.config.serve_config import check_config, load_config
 
-        promised, workload = parse_slo(slo), read_model(traffic, Traffic)
+        promised = parse_slo(slo)
+        workload = read_model(traffic, Traffic)
         served = read_served(config)
         known = completed(read_model(times, Times), workload, served.families, where)
         made = make_plan(Setting(workload, served.families, known, where, served.slots, served.limits), promised)

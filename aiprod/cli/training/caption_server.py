@@ -22,7 +22,8 @@ class ServerCaptioner:
 
     def __init__(self, url: str, *, model: str) -> None:
         key = os.environ.get(KEY_VARIABLE)
-        self._url, self._model = f"{url.rstrip('/')}/chat/completions", model
+        self._url = f"{url.rstrip('/')}/chat/completions"
+        self._model = model
         self._client = httpx2.Client(timeout=TIMEOUT_SECONDS, headers={"Authorization": f"Bearer {key}"} if key else {})
 
     def describe(self, images: Sequence[Image.Image], instruction: str) -> str:

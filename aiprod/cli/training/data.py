@@ -124,7 +124,9 @@ def cache(
         from aiprod.training.data.rows import read_rows
         from aiprod_components.local import best_device
 
-        family, rows, folder = make_with(family_args(model, weights)), read_rows(clips, encoding=encoding), default_cache()
+        family = make_with(family_args(model, weights))
+        rows = read_rows(clips, encoding=encoding)
+        folder = default_cache()
         latent_cache = Cache(folder, family, device=best_device())
     with counted("checking", len(rows)) as watch:
         checked = check_clips(rows, make_buckets(family), facts=default_facts(), audio=trains_audio(family), with_images=False, watch=watch)
@@ -177,7 +179,8 @@ def caption(
     open_captioner = partial(_open_captioner, model, url=url, translates=bool(wanted))
     if workers is None:
         open_captioner = lru_cache(open_captioner)
-    wordless, remarks = [row for row in rows if not row.caption and not row.error], Remarks()
+    wordless = [row for row in rows if not row.caption and not row.error]
+    remarks = Remarks()
 
     def describe(shard: "Sequence[tuple[Row, Path]]") -> "Remarks":
         return caption_into(shard, open_captioner(), hint=hint, watch=lambda done: None)
@@ -192,7 +195,8 @@ def caption(
         with counted("describing", len(wordless)) as watch:
             remarks = write_captions(wordless, captioner, hint=hint, watch=watch)
     errors = {row.name: row.error for row in rows if row.error} | remarks.errors
-    had, written = sum(bool(row.caption) for row in rows), len(wordless) - len(remarks.errors)
+    had = sum(bool(row.caption) for row in rows)
+    written = len(wordless) - len(remarks.errors)
     missing = len(rows) - had - written
     record = {"had": had, "written": written, "missing": missing, "faults": errors}
     summary = f"{had} had captions, {written} were written, {missing} are missing"
@@ -282,7 +286,8 @@ def show_clips(clips: "list[Clip]") -> None:
 
 
 def _trained_as(clip: "Clip") -> tuple[str, str, str, str]:
-    bucket, film = clip.bucket, clip.film
+    bucket = clip.bucket
+    film = clip.film
     if bucket is None or film is None:
         return "left out", "", "", ""
     size = f"{bucket.width}x{bucket.height}"

@@ -112,7 +112,8 @@ def _show(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
     from aiprod.training.pretrain.text import count_terms
     from aiprod_components.models.text.video_vocabulary import NUM_TERMS
 
-    recipe, footage = run.recipe, run.footage
+    recipe = run.recipe
+    footage = run.footage
     trained, held_out = (len({span.digest for span in spans}) for spans in (footage.trained, footage.held_out))
     heard = len({span.digest for span in footage.trained if span.has_audio})
     terms = count_terms(caption for span in footage.trained for caption in span.captions)

@@ -248,11 +248,13 @@ def _tell_end(run: "Run", result: Path, *, holder: Path | None) -> None:
     from aiprod.training.finetune.model_card import options_for
     from aiprod.training.finetune.report import report_in
 
-    recipe, spoken = run.recipe, shlex.quote(run.used[0].row.caption)
+    recipe = run.recipe
+    spoken = shlex.quote(run.used[0].row.caption)
     made = f"{result} is" if len(run.results) == 1 else f"{' and '.join(map(str, run.results))} are"
     err.say(f"{made} ready; {report_in(run.folder)} shows the {'samples' if recipe.samples.count else 'loss'}")
     if holder is not None:
-        folder, weights = shlex.quote(str(run.folder)), f" --weights {shlex.quote(recipe.weights)}" if recipe.weights else ""
+        folder = shlex.quote(str(run.folder))
+        weights = f" --weights {shlex.quote(recipe.weights)}" if recipe.weights else ""
         warn(f"servers still answer {recipe.name} with {holder}; to give this run the name: aiprod train {folder} --take-name")
         err.say(f"try it without a server: aiprod generate {spoken} {options_for(recipe, run.family)}{weights} --arg loras={folder}")
     elif recipe.kind == "lora":

@@ -28,7 +28,8 @@ from aiprod_client.retries import Retries
 from aiprod_client.settings import VideoSettings
 
 # QUICK gives up after one retry. PATIENT retries for long enough that the server can restart.
-QUICK, PATIENT = Retries(most=1), Retries(most=round(RETURN_SECONDS / Retries.longest_delay))
+QUICK = Retries(most=1)
+PATIENT = Retries(most=round(RETURN_SECONDS / Retries.longest_delay))
 SHOWN_MESSAGES = 5  # the most errors or warnings printed; results.csv has all
 # The most media files, and their total bytes, that one batch may upload: half of what a tenant may store by default.
 MAX_MEDIA = 5000

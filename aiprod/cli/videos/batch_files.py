@@ -41,7 +41,8 @@ class WrittenFiles:
 
     def write(self, name: str, content: bytes) -> str:
         """Write a file, and return its name. If a user's file has taken the name since `check`, use a numbered name instead."""
-        path, checksum = self._folder / name, hashlib.sha256(content).hexdigest()
+        path = self._folder / name
+        checksum = hashlib.sha256(content).hexdigest()
         is_already_written = _checksum_of(path) == checksum
         if not is_already_written and self._obstacle(name):
             name = user_files.write_new(path, content).name

@@ -59,7 +59,9 @@ class BatchFolder:
         if path.exists() and not path.is_dir():
             raise InvalidRequestError(f"{path} is a file; name a folder for the videos", field="output")
         path.mkdir(parents=True, exist_ok=True)
-        self.path, self._journal, self._pending = path, path / ".results.jsonl", path / ".pending.json"
+        self.path = path
+        self._journal = path / ".results.jsonl"
+        self._pending = path / ".pending.json"
         recorded = [Outcome(**line) for line in read_journal(self._journal)]
         self._outcomes = {outcome.id: outcome for outcome in recorded}
         # The files that earlier runs have written: the videos in the journal, and the table.

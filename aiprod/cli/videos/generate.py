@@ -98,7 +98,8 @@ def generate(
         with killed_if_stuck(), nullcontext() if local_option else confirming_downloads():
             video = _run_here(prompt, settings, weights=weights, more=arg or (), warn=warn)
     if output is None:
-        output, size = write_named_by(prompt, video.data, video.media_type), len(video.data)
+        output = write_named_by(prompt, video.data, video.media_type)
+        size = len(video.data)
     else:
         size = write_output(video.data, output)
     err.say(summary(video, path=str(output), size=size))

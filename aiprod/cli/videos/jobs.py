@@ -356,7 +356,8 @@ def _wait(server: str | None, video: str, output: Path | None, *, show_warnings:
 def _download(client: Client, job: VideoJob, path: Path | None, *, variant: str = "video") -> Path:
     content = client.download(job, variant=variant)
     if path is None:
-        path, size = write_named_by(job.prompt or "", content.data, content.media_type), content.size
+        path = write_named_by(job.prompt or "", content.data, content.media_type)
+        size = content.size
     else:
         size = write_output(content.data, path)
     ending = path.suffix.lower().replace(".jpeg", ".jpg")

@@ -29,7 +29,8 @@ WATCH_SECONDS = 300  # how long one watch request stays open
 # Retry only when the API server says that it is busy (429).
 RETRIES = Retry(total=3, connect=0, read=0, other=0, status_forcelist=[429], allowed_methods=None, raise_on_status=False, retry_after_max=5)
 # The content types of Kubernetes' kinds of PATCH request.
-APPLY, JSON_PATCH = "application/apply-patch+yaml", "application/json-patch+json"
+APPLY = "application/apply-patch+yaml"
+JSON_PATCH = "application/json-patch+json"
 MERGE_PATCH = "application/merge-patch+json"
 WAYS_OUT = {  # the hint for each HTTP status
     401: "log in to the cluster again, or name another --context",
@@ -123,7 +124,8 @@ class ApiServer:
 
     def execute(self, command: Sequence[str], *, namespace: str, pod: str, container: str, seconds: float) -> Iterator[str]:
         """Run a command in a container, and yield its output as it comes. Raises KubernetesError if it fails or takes too long."""
-        what, deadline = f"`{' '.join(command)}` in pod {pod}", time.monotonic() + seconds
+        what = f"`{' '.join(command)}` in pod {pod}"
+        deadline = time.monotonic() + seconds
         # With a client of its own, since `stream` redirects all requests of the one it is given.
         connect = client.CoreV1Api(client.ApiClient(self._configuration)).connect_get_namespaced_pod_exec
         options = {"command": list(command), "container": container, "stdout": True, "stderr": True, "_preload_content": False}

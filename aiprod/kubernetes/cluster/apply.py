@@ -18,7 +18,9 @@ class Change:
     """Manifests that are ready to apply. Creating it runs all checks, changes nothing, and raises KubernetesError with every problem."""
 
     def __init__(self, server: ApiServer, manifests: Sequence[Manifest], *, force: bool) -> None:
-        self._server, self._manifests, self._force = server, manifests, force
+        self._server = server
+        self._manifests = manifests
+        self._force = force
         self._resources = _resources(server, {manifest.api_version for manifest in manifests})  # how the cluster describes each kind
         created = {manifest.name for manifest in manifests if manifest.kind == "Namespace"}  # namespaces that this change creates
         problems = [*self._missing_kinds(), *self._missing_secrets(), *unmet_preconditions(server, manifests)]

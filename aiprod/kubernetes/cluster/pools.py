@@ -15,7 +15,8 @@ def resize_pools(server: ApiServer, service: Service) -> Iterator[str]:
     wanted = {pool.name: pool for pool in service.pools}
     for cluster in filter(None, [service.pending or service.active]):
         for index, pool in enumerate(cluster.pools):
-            wanted_pool, subject = wanted.get(pool.name, pool), f"raycluster.ray.io/{cluster.name} pool {pool.name}"
+            wanted_pool = wanted.get(pool.name, pool)
+            subject = f"raycluster.ray.io/{cluster.name} pool {pool.name}"
             if (wanted_pool.minimum, wanted_pool.maximum) != (pool.minimum, pool.maximum):
                 _resize(server, cluster, namespace=service.namespace, index=index, minimum=wanted_pool.minimum, maximum=wanted_pool.maximum)
                 yield f"{subject}: min {pool.minimum} -> {wanted_pool.minimum}, max {pool.maximum} -> {wanted_pool.maximum}"
@@ -25,7 +26,8 @@ def resize_pools(server: ApiServer, service: Service) -> Iterator[str]:
 
 def _resize(server: ApiServer, cluster: Cluster, *, namespace: str, index: int, minimum: int, maximum: int) -> None:
     # Patch single fields: the autoscaler owns `replicas` and the pods to delete, and KubeRay keeps `replicas` between min and max.
-    group, name = f"/spec/workerGroupSpecs/{index}", cluster.pools[index].name
+    group = f"/spec/workerGroupSpecs/{index}"
+    name = cluster.pools[index].name
     patch = [
         {"op": "test", "path": f"{group}/groupName", "value": name},
         {"op": "add", "path": f"{group}/minReplicas", "value": minimum},

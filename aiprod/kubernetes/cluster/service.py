@@ -291,7 +291,8 @@ def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | N
     found = server.find(ray_path(namespace, "rayservices", name))
     if found is None:
         return None
-    spec, status = found.get("spec") or {}, found.get("status") or {}
+    spec = found.get("spec") or {}
+    status = found.get("status") or {}
     active, pending = (_in_role(status.get(f"{role}ServiceStatus") or {}, stored) for role in ("active", "pending"))
     deadline = _deadline_of(found)
     if pending and annotations_of(stored.get(pending.name, {})).get(HOPELESS) == _attempt(found["metadata"]["generation"], deadline):
@@ -348,7 +349,9 @@ def read_warnings(server: ApiServer, service: Service, *others: str) -> list[Eve
 
 
 def parse_pod(pod: Object) -> Pod:
-    labels, spec, status = pod["metadata"].get("labels", {}), pod["spec"], pod["status"]
+    labels = pod["metadata"].get("labels", {})
+    spec = pod["spec"]
+    status = pod["status"]
     containers = status.get("containerStatuses") or []
     conditions = {each["type"]: each for each in status.get("conditions") or []}
     started = [*(status.get("initContainerStatuses") or []), *containers]
@@ -417,10 +420,12 @@ def _cluster(cluster: Object, applications: Object) -> Cluster:
 
 def _pools(spec: Object) -> list[Pool]:
     def pool(group: Object) -> Pool:
-        minimum, maximum = group.get("minReplicas", 0), group.get("maxReplicas", NO_MAXIMUM)
+        minimum = group.get("minReplicas", 0)
+        maximum = group.get("maxReplicas", NO_MAXIMUM)
         desired = min(max(group.get("replicas", 0), minimum), maximum)  # as KubeRay counts
         pod = group["template"].get("spec", {})
-        tolerations, gates = pod.get("tolerations") or [], pod.get("schedulingGates") or []
+        tolerations = pod.get("tolerations") or []
+        gates = pod.get("schedulingGates") or []
         return Pool(group["groupName"], desired, minimum, maximum, tolerations, _count_gpus(pod), gates, _placement(pod))
 
     return [pool(group) for group in spec.get("workerGroupSpecs") or []]

@@ -68,7 +68,8 @@ class Variables:
     """Compares a running service's ConfigMaps with its head's annotation. `due` is the digest that the head should have."""
 
     def __init__(self, server: ApiServer, service: Service) -> None:
-        self._server, self._service = server, service
+        self._server = server
+        self._service = service
         self._path = ray_path(service.namespace, "rayservices", service.name)
         stored = server.find(self._path) or {}
         self.due = _due_digest(stored, CONFIG_MAP, _digest(server, stored, service.namespace, CONFIG_MAP))

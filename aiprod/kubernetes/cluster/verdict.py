@@ -78,7 +78,8 @@ def name_obstacles(service: Service, cluster: Cluster) -> str:
 
 def _refusal(service: Service, warnings: Sequence[Event], *, stale: Service | None) -> str | None:
     """Say why KubeRay or Serve will not even try."""
-    ready, cluster = service.ready, service.pending or service.active
+    ready = service.ready
+    cluster = service.pending or service.active
     if service.is_suspended:
         return "it is suspended; remove spec.suspend"
     if ready.reason == "InitializingTimeout":

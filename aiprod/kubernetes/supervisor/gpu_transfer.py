@@ -48,7 +48,8 @@ class GPUTransfer:
     """
 
     def __init__(self, server: ApiServer, *, say: Callable[[str], None]) -> None:
-        self._server, self._say = server, say
+        self._server = server
+        self._say = say
         self._is_empty = False  # the cluster is drained, and has been seen without a job
         self._is_mute = False  # its head has not answered for MUTE_SECONDS
         self._has_moved_connections = False  # its clients have been told to reconnect
@@ -79,7 +80,8 @@ class GPUTransfer:
 
     def _is_overdue(self, service: Service, *, is_downloading: bool) -> bool:
         """Return whether an upgrade has passed its deadline. A download and an ending pod have limits of their own."""
-        active, pending = service.active, service.pending
+        active = service.active
+        pending = service.pending
         if active is None or pending is None or pending.has_failed:
             self._idle.seconds(False)  # a raised deadline gives it the whole time again
             return False
@@ -104,7 +106,8 @@ class GPUTransfer:
         if not self._has_settled(service):
             self._stuck.seconds(False)
             return
-        pods, why = service.pods_in(cluster), f"hands its cards to cluster {favoured.name}"
+        pods = service.pods_in(cluster)
+        why = f"hands its cards to cluster {favoured.name}"
         if not is_active:
             givers = choose_givers(takers, pods, [], may_stop=True)  # no replica of it is needed, not even of the API
             if givers and self._drain(service, cluster, replicas):
@@ -137,7 +140,8 @@ class GPUTransfer:
 
     def _retire(self, service: Service, cluster: Cluster, favoured: Cluster) -> None:
         """Give up a cluster's GPUs when its jobs have ended, and the rest when its calls have."""
-        pods, retired_seconds = service.pods_in(cluster), self._retired.seconds(True)
+        pods = service.pods_in(cluster)
+        retired_seconds = self._retired.seconds(True)
         clusters.close_gates(self._server, service, cluster, cluster.pools)
         if replicas := self._replicas(service, cluster):
             if not self._has_moved_connections and retired_seconds >= ROUTING_SECONDS:

@@ -43,7 +43,9 @@ class Supervisor:
     """Supervises one RayService, and logs its actions through `say`."""
 
     def __init__(self, server: ApiServer, *, namespace: str, name: str, say: Callable[[str], None]) -> None:
-        self._server, self._namespace, self._name = server, namespace, name
+        self._server = server
+        self._namespace = namespace
+        self._name = name
         self._say = say
         self._errors: dict[str, str] = {}  # the last error for each subject, so that it is logged only once
         self._changed_variables = ConditionTimer()  # how long the variables have differed from the head's
@@ -80,7 +82,8 @@ class Supervisor:
             self._follow_variables(service)
         with self._trying("Ray's state"):
             self._watch_state(service)
-        active, pending = service.active, service.pending
+        active = service.active
+        pending = service.pending
         if active and pending and pending.digest and pending.digest == active.digest:
             if clusters.give_up_pending(self._server, service, pending):
                 self._say(f"the upgrade is ended: cluster {active.name} runs what was applied")
@@ -98,7 +101,8 @@ class Supervisor:
         others = [each for each in (*service.retiring, *service.clusters.values()) if each is not favoured and not each.is_deleted]
         with self._trying("nodes"):
             service = replace(service, nodes=self._read_nodes(service, others))
-        earlier, self._transfers = self._transfers, {}
+        earlier = self._transfers
+        self._transfers = {}
         for cluster in others:
             situation = (cluster.name, favoured.name, cluster in service.retiring)
             self._transfers[situation] = earlier.get(situation) or GPUTransfer(self._server, say=self._say)

@@ -27,7 +27,8 @@ class StateWatch:
     """Asks the active cluster's head for its state, and replaces the cluster when that is gone."""
 
     def __init__(self, server: ApiServer, *, say: Callable[[str], None]) -> None:
-        self._server, self._say = server, say
+        self._server = server
+        self._say = say
         self._state: HeadState | None = None  # the result of the last check; None without a ready head
         self._unasked = ConditionTimer()  # the time since the last check
         self._down = ConditionTimer()  # how long Serve has been down

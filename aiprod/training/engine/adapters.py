@@ -45,7 +45,9 @@ class Adapters(nn.Module):
         """
         super().__init__()
         network.requires_grad_(False)
-        fixed, self._is_on, self.chosen = fixed or {}, True, list[int]()
+        fixed = fixed or {}
+        self._is_on = True
+        self.chosen = list[int]()
         self._adapters = dict[str, Adapter]()
         for name, layer in lora_targets(network).items():
             if (name in fixed or re.search(modules, name)) and (not stack or isinstance(layer, nn.Linear)):
@@ -58,7 +60,9 @@ class Adapters(nn.Module):
     def _add(self, adapter: Adapter, layer: nn.Module, inputs: tuple[Tensor, ...], output: Tensor) -> Tensor:
         if not self._is_on:
             return output
-        x, down, up = inputs[0], adapter.down.to(inputs[0].dtype), adapter.up.to(inputs[0].dtype)
+        x = inputs[0]
+        down = adapter.down.to(inputs[0].dtype)
+        up = adapter.up.to(inputs[0].dtype)
         change = x @ down[self.chosen].mT @ up[self.chosen].mT if self.chosen else LowRank(down, up, 1.0).apply(layer, x)
         return output + change.to(output.dtype)
 

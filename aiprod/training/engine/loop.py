@@ -147,7 +147,8 @@ class Loop:
 
     def run(self, *, watch: Callable[[int, Figures | None], None]) -> None:
         """Take all steps that are left. After each, `watch` is told its number, and now and then the figures that were logged."""
-        saved, recent = time.monotonic(), list[Figures]()
+        saved = time.monotonic()
+        recent = list[Figures]()
         resumed = {"resumed_from": self.step} if self.step else {}  # for the first line that is logged
         skipped = SkippedSteps(self.schedule.steps)
         if not self.step and is_first():
@@ -161,14 +162,17 @@ class Loop:
                 self.observer.warn(skipped.add(self.step, outcome))
             else:
                 recent.append(outcome | {"seconds": time.monotonic() - began})
-            figures, is_last = None, self.step == self.schedule.steps
+            figures = None
+            is_last = self.step == self.schedule.steps
             if recent and (self.step % LOG_EVERY == 0 or is_last):
                 figures = _means(recent)
                 self.log(figures, **resumed)
-                recent, resumed = [], {}
+                recent = []
+                resumed = {}
             if decide(time.monotonic() - saved > self.schedule.checkpoint_every_seconds, device=self.device) or is_last:
                 self._save()
-                saved, self.saved_step = time.monotonic(), self.step
+                saved = time.monotonic()
+                self.saved_step = self.step
             watch(self.step, figures)
 
     def _take_step(self) -> Figures | SkipReason:
@@ -204,7 +208,8 @@ class Loop:
     def _accumulate(self) -> list[_Batch]:
         """Add up the gradients of this rank's batches of the step."""
         own = self._batches_of(self.step)
-        losses, unread = list[Loss](), list[_Batch]()
+        losses = list[Loss]()
+        unread = list[_Batch]()
 
         def compute(number: int) -> Tensor:
             try:

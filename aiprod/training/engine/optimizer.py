@@ -8,7 +8,9 @@ from torch import Tensor, nn
 
 MOMENTUM = 0.95
 ROUNDS = 5  # Newton-Schulz iterations, with the coefficients below (Jordan et al. 2024)
-LINEAR, CUBIC, QUINTIC = 3.4445, -4.7750, 2.0315
+LINEAR = 3.4445
+CUBIC = -4.7750
+QUINTIC = 2.0315
 
 
 class Muon(torch.optim.Optimizer):

@@ -137,7 +137,8 @@ def _compare_clips(then: Sequence[Row], now: Sequence[Row]) -> dict[str, list[st
                 found[row["digest"]][key(row)] = row["video"]
         return found
 
-    before, after = by_content(then), by_content(now)
+    before = by_content(then)
+    after = by_content(now)
     kinds = {
         "new": [after[digest] for digest in after.keys() - before.keys()],
         "gone": [before[digest] for digest in before.keys() - after.keys()],

@@ -53,7 +53,8 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
     except ImportError as error:
         raise ConfigError(f"--workers needs Ray Train; install it with: {install_command('train')}") from error
 
-    folder, uses_gpu = training.folder.absolute(), training.recipe.device.startswith("cuda")
+    folder = training.folder.absolute()
+    uses_gpu = training.recipe.device.startswith("cuda")
     folder.mkdir(parents=True, exist_ok=True)
     failures, saved = 0, _last_save(folder)  # `saved` is the time of the last saved progress
     with (
@@ -128,7 +129,8 @@ class _EventWriter:
     """Implements `Watcher` in a worker. It appends events to a file, since the user's command is another process."""
 
     def __init__(self, file: Path, *, is_reporting: bool) -> None:
-        self._file, self._is_reporting = file, is_reporting
+        self._file = file
+        self._is_reporting = is_reporting
 
     def write(self, **record: Any) -> None:
         with self._file.open("a", encoding="utf-8") as file:
@@ -152,7 +154,9 @@ class _EventReader:
     """Passes the workers' events on to a watcher. `error` is the run's own error, which a restart would not mend."""
 
     def __init__(self, file: Path, watcher: Watcher) -> None:
-        self._file, self._watcher, self._read = file, watcher, 0
+        self._file = file
+        self._watcher = watcher
+        self._read = 0
         self._bar = ExitStack()
         self._show: Callable[[int], None] = lambda done: None
         self.error: AiprodError | None = None
