@@ -7,15 +7,15 @@ from pathlib import Path
 
 from aiprod_components.errors import StorageFullError
 
-NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
+NO_SPACE_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 RESERVE_FRACTION = 0.1  # default reserve, as a fraction of the disk
-LARGEST_RESERVE = 1_000_000_000  # upper limit of the default reserve, in bytes
+MAX_RESERVE_BYTES = 1_000_000_000  # upper limit of the default reserve, in bytes
 # The advice at the end of each "disk is full" message.
-WAY_OUT = "delete videos or files, or ask the server's operator for more space"
+FULL_DISK_ADVICE = "delete videos or files, or ask the server's operator for more space"
 
 
 @dataclass(frozen=True)
-class Space:
+class DiskSpace:
     """Holds a disk's sizes in bytes. New work is refused while `free` is below `reserve`."""
 
     total: int
@@ -25,12 +25,11 @@ class Space:
     def require(self, needed: int, *, store: str) -> None:
         """Raise StorageFullError unless `needed` bytes are free. `store` names what the disk holds, for the message."""
         if self.free < needed:
-            raise StorageFullError(
-                f"the disk of the server's {store} is full, or nearly so: {self.free} bytes are free, and {needed} are needed; {WAY_OUT}"
-            )
+            problem = f"the disk of the server's {store} is full, or nearly so"
+            raise StorageFullError(f"{problem}: {self.free} bytes are free, and {needed} are needed; {FULL_DISK_ADVICE}")
 
 
-def measure_space(folder: Path, reserve_bytes: int | None = None) -> Space | None:
+def measure_space(folder: Path, reserve_bytes: int | None = None) -> DiskSpace | None:
     """Return the space of a folder's disk, or None if its file system does not report it."""
     try:
         disk = os.statvfs(folder)
@@ -42,5 +41,5 @@ def measure_space(folder: Path, reserve_bytes: int | None = None) -> Space | Non
     lacks_inodes = disk.f_files > 0 and disk.f_favail == 0
     free = 0 if lacks_inodes else disk.f_bavail * disk.f_frsize
     if reserve_bytes is None:
-        reserve_bytes = min(int(total * RESERVE_FRACTION), LARGEST_RESERVE)
-    return Space(total, free, reserve_bytes)
+        reserve_bytes = min(int(total * RESERVE_FRACTION), MAX_RESERVE_BYTES)
+    return DiskSpace(total, free, reserve_bytes)

@@ -26,7 +26,7 @@ MAX_PASSES = 5  # max rounds of erasing and searching again
 
 
 @dataclass(frozen=True)
-class Found:
+class FoundData:
     """Lists what there is to erase."""
 
     jobs: list[str]  # job ids, the newest first
@@ -43,7 +43,7 @@ class Found:
 
 
 class Erasure:
-    """Erases some `users` of a tenant, or the whole tenant if none are given. Call `survey`, then `carry_out`."""
+    """Erases some `users` of a tenant, or the whole tenant if none are given. Call `survey`, then `erase`."""
 
     def __init__(self, storage: Storage, tenant: str, users: Sequence[str] = ()) -> None:
         self._storage = storage
@@ -55,7 +55,7 @@ class Erasure:
         self._eraser = Eraser(storage)
         self._job_ids: set[str] = set()  # all jobs found so far, including deleted ones
 
-    def survey(self) -> Found:
+    def survey(self) -> FoundData:
         """Find what there is to erase, and change nothing.
 
         Raises ConfigError if the artifact store is not this database's, and InvalidRequestError for an unknown tenant or user.
@@ -76,7 +76,7 @@ class Erasure:
         others = self._known.read("user") - self._users
         return sorted({alike for user in self._users for alike in find_look_alikes(user, others)})
 
-    def carry_out(self, found: Found) -> None:
+    def erase(self, found: FoundData) -> None:
         """Erase what `survey` has found, and any data added since. Raises ConflictError if new data keeps arriving."""
         storage = self._storage
         selection: dict[str, str | list[str]] = {"tenant": self._tenant, **({"user": ERASED} if self._users else {})}
@@ -99,20 +99,20 @@ class Erasure:
         if storage.database.backups is not None:
             storage.database.backups.delete()
 
-    def _find(self) -> Found:
+    def _find(self) -> FoundData:
         stored = self._traces.read_jobs()
         if self._users:
             return self._find_of_users(stored)
         events = self._traces.read_events()
         self._job_ids |= {*(job.id for job in stored), *events.values()}
-        return Found(
+        return FoundData(
             jobs=[job.id for job in stored],
             files=[file.id for file in self._traces.read_files()],
             webhooks=len(events),
             batches=[batch.id for batch in self._traces.read_batches()],
         )
 
-    def _find_of_users(self, stored: Sequence[StoredJob]) -> Found:
+    def _find_of_users(self, stored: Sequence[StoredJob]) -> FoundData:
         named = {job.id for job in stored if job.user in self._users}
         self._job_ids = with_derived({*self._job_ids, *named, *self._traces.read_ended(self._users)}, stored)
         theirs = [job for job in stored if job.id in self._job_ids]
@@ -120,7 +120,7 @@ class Erasure:
         media = self._find_media(lines.media, {digest for job in theirs for digest in job.uploads})
         others_uploads = {digest for job in stored if job.id not in self._job_ids for digest in job.uploads}
         shared = [file for file, digest in media.items() if file in lines.others_media or digest in others_uploads]
-        return Found(
+        return FoundData(
             jobs=[job.id for job in theirs],
             files=[file for file in media if file not in shared],
             webhooks=sum(job in self._job_ids for job in self._traces.read_events().values()),
@@ -140,7 +140,7 @@ class Erasure:
         is_stored = self._storage.artifacts.stat(key) is not None
         return hashlib.sha256(self._storage.artifacts.get(key)).hexdigest() if is_stored else ""
 
-    def _erase(self, found: Found) -> None:
+    def _erase(self, found: FoundData) -> None:
         storage = self._storage
         even_if_full = storage.database.run_deletion
         for batch in found.batches:

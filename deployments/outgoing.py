@@ -28,7 +28,7 @@ Resolver = Callable[[str, int], Sequence[str]]  # resolves a host name and a por
 
 PORTS = {"http": 80, "https": 443}
 # Ports below 1024 are refused, except 80 and 443: a service such as SMTP could mistake an HTTP request for its own protocol.
-FIRST_FREE_PORT, LAST_PORT = 1024, 65535
+FIRST_UNPRIVILEGED_PORT, LAST_PORT = 1024, 65535
 HOST_NAME = re.compile(r"[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9_])?")
 RESOLVER_THREADS = 8  # only for DNS: a slow name server must not use up the threads that everything else runs in
 MAX_ADDRESSES = 4  # addresses of one host that are tried
@@ -121,8 +121,8 @@ class Outgoing:
         if _is_address(host) and not self._reachable(ip_address(host)):
             raise _no_public_address(host, field=field)
 
-    async def fetch(self, url: str, *, field: str, max_bytes: int, count: Callable[[int], None] = lambda size: None) -> bytes:
-        """Return the body of the URL's response. `count` gets the size of each piece, and may raise.
+    async def fetch(self, url: str, *, field: str, max_bytes: int, charge: Callable[[int], None] = lambda size: None) -> bytes:
+        """Return the body of the URL's response. `charge` gets the size of each piece, and may raise.
 
         Raises InvalidRequestError, naming the field and the way out: a HostUnavailableError if a later try may succeed.
         """
@@ -131,7 +131,7 @@ class Outgoing:
             target = await self._target(url, field=field)
             async with self._answer(target, "GET", field=field) as answer:
                 _check_answer(answer, target.url, field=field)
-                return await _read(answer, field=field, max_bytes=maximum, count=count)
+                return await _read(answer, field=field, max_bytes=maximum, charge=charge)
 
     async def post(self, url: str, *, body: bytes, headers: Mapping[str, str], field: str = "webhook_url") -> Reply:
         """Post a body. The response's body is not read. Raises InvalidRequestError like `fetch`."""
@@ -249,8 +249,8 @@ def _parse(url: str, *, field: str) -> httpx2.URL:
     host = _host(parsed)
     if not HOST_NAME.fullmatch(host) and not _is_address(host):
         raise InvalidRequestError(f"{field} must name a host, got {shown(host)}", field=field)
-    if (port := _port(parsed)) not in PORTS.values() and not FIRST_FREE_PORT <= port <= LAST_PORT:
-        raise InvalidRequestError(f"{field} must have port 80, 443 or {FIRST_FREE_PORT} to {LAST_PORT}, got {port}", field=field)
+    if (port := _port(parsed)) not in PORTS.values() and not FIRST_UNPRIVILEGED_PORT <= port <= LAST_PORT:
+        raise InvalidRequestError(f"{field} must have port 80, 443 or {FIRST_UNPRIVILEGED_PORT} to {LAST_PORT}, got {port}", field=field)
     return parsed
 
 
@@ -311,14 +311,14 @@ def _check_answer(answer: httpx2.Response, url: httpx2.URL, *, field: str) -> No
         )
 
 
-async def _read(answer: httpx2.Response, *, field: str, max_bytes: int, count: Callable[[int], None]) -> bytes:
+async def _read(answer: httpx2.Response, *, field: str, max_bytes: int, charge: Callable[[int], None]) -> bytes:
     too_large = InvalidRequestError(f"{field} has more than {max_bytes} bytes, the most that is fetched; name a smaller file", field=field)
     length = answer.headers.get("content-length", "")
     if length.isdecimal() and int(length) > max_bytes:
         raise too_large
     data = bytearray()
     async for chunk in answer.aiter_raw():
-        count(len(chunk))
+        charge(len(chunk))
         data += chunk
         if len(data) > max_bytes:
             raise too_large

@@ -14,7 +14,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 EVENTS_PIPE = "AIPROD_SERVER_EVENTS"  # the environment variable with the pipe's path
-MAX_TEXT = 600  # max characters of each text in an event: Linux keeps a write to a pipe in one piece only up to 4096 bytes
+MAX_TEXT_LENGTH = 600  # max characters of each text in an event: Linux keeps a write to a pipe in one piece only up to 4096 bytes
 POLL_SECONDS = 0.25  # how often the receiving thread checks whether it should stop
 
 
@@ -63,7 +63,7 @@ def send_event(event: Event) -> None:
 
 
 def _shorten(value: object) -> object:
-    return f"{value[:MAX_TEXT]}…" if isinstance(value, str) and len(value) > MAX_TEXT else value
+    return f"{value[:MAX_TEXT_LENGTH]}…" if isinstance(value, str) and len(value) > MAX_TEXT_LENGTH else value
 
 
 @contextmanager

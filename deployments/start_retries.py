@@ -22,23 +22,23 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-FIRST_SECONDS = 1.0  # first pause; it doubles with every retry
-MAX_SECONDS = 15.0  # the longest pause
-COPYING = (FileChangingError, LoraChangingError)  # errors that mean that a file is still being written
+FIRST_PAUSE_SECONDS = 1.0  # first pause; it doubles with every retry
+MAX_PAUSE_SECONDS = 15.0  # the longest pause
+STILL_COPYING_ERRORS = (FileChangingError, LoraChangingError)  # errors that mean that a file is still being written
 # The errors that are retried. StoreRefusedError is among them because a missing bucket may still be created.
-TRANSIENT = (DatabaseAwayError, HubAwayError, StoreRefusedError, StoreUnavailableError, *COPYING)
+TRANSIENT_ERRORS = (DatabaseAwayError, HubAwayError, StoreRefusedError, StoreUnavailableError, *STILL_COPYING_ERRORS)
 
 T = TypeVar("T")
 
 
 def call_with_retries(
-    make: Callable[..., T], /, *arguments: object, timeout: float = math.inf, retry_on: tuple[type[AiprodError], ...] = TRANSIENT
+    make: Callable[..., T], /, *arguments: object, timeout: float = math.inf, retry_on: tuple[type[AiprodError], ...] = TRANSIENT_ERRORS
 ) -> T:
     """Return `make(*arguments)`, retrying with backoff after errors of the types `retry_on`.
 
     The error is raised once the pauses add up to `timeout` seconds. Any other error is raised at once.
     """
-    seconds = FIRST_SECONDS
+    seconds = FIRST_PAUSE_SECONDS
     while True:
         try:
             return make(*arguments)
@@ -49,4 +49,4 @@ def call_with_retries(
             send_event(StartWaiting(error.message))
         time.sleep(seconds)
         timeout -= seconds
-        seconds = min(2 * seconds, MAX_SECONDS)
+        seconds = min(2 * seconds, MAX_PAUSE_SECONDS)

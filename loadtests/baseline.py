@@ -18,7 +18,7 @@ from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import Slo
 from aiprod.capacity.traffic import Floats, Traffic
 from aiprod.cli.serving.server_setup import ServerError, child_environment
-from deployments.config.waiting_threads import spinning
+from deployments.config.waiting_threads import spin_wait_environment
 
 Baseline = Mapping[str, float]  # class -> seconds of one video
 
@@ -46,7 +46,7 @@ def measure_baseline(traffic: Traffic, config: Path, *, log: IO[bytes]) -> Basel
     plans_of(traffic, {family.name: family for family in families})  # refuses wrong input
     process = subprocess.run(
         [sys.executable, "-m", "loadtests.one_process", config],
-        env=spinning(settings) | child_environment(),
+        env=spin_wait_environment(settings) | child_environment(),
         input=traffic.model_dump_json().encode(),
         stdout=subprocess.PIPE,
         stderr=log,

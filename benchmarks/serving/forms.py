@@ -12,7 +12,7 @@ import yaml
 from aiprod.cli.serving.local_server import Server, free_port, running_server
 from benchmarks.measuring import ROOT
 from benchmarks.serving.whole_pipeline import ROUTE
-from deployments.config.defaults import MAX_TOGETHER, SHARED, SHARED_BUILDER
+from deployments.config.defaults import MAX_BATCH_SIZE, SHARED, SHARED_BUILDER
 
 FORMS = {"pools": "a deployment for each stage", "shared": "a shared process"}
 BOTH = ",".join(FORMS)
@@ -53,7 +53,7 @@ def config_of(form: str) -> dict[str, Any]:
     config = yaml.safe_load((ROOT / "serve_config.yaml").read_text(encoding="utf-8"))
     if form == "shared":
         family = config["applications"][0]
-        stages = {"name": SHARED, "user_config": {"threads": "auto", "batch": MAX_TOGETHER}, "ray_actor_options": {"num_cpus": 1}}
+        stages = {"name": SHARED, "user_config": {"threads": "auto", "batch": MAX_BATCH_SIZE}, "ray_actor_options": {"num_cpus": 1}}
         family |= {"import_path": SHARED_BUILDER, "args": {"families": [family["args"]]}, "deployments": [stages]}
     return config
 

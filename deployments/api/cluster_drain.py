@@ -12,9 +12,9 @@ from deployments.head.cluster import Cluster
 from deployments.head.drain import DrainState
 from deployments.service.dispatchers import DrainProgress
 
-ORDER_SECONDS = 10.0  # timeout for setting or clearing the drain flag
-ANSWER_SECONDS = 2.0  # timeout for asking the head and all dispatchers for their progress
-NO_ANSWER = (RayError, RayServeException, TimeoutError)  # the errors of a call that the head or a dispatcher did not answer
+SET_FLAG_TIMEOUT_SECONDS = 10.0  # timeout for setting or clearing the drain flag
+PROGRESS_TIMEOUT_SECONDS = 2.0  # timeout for asking the head and all dispatchers for their progress
+NO_ANSWER_ERRORS = (RayError, RayServeException, TimeoutError)  # the errors of a call that the head or a dispatcher did not answer
 
 
 class ClusterDrain:
@@ -25,12 +25,12 @@ class ClusterDrain:
         self._dispatcher = dispatcher
         self._thread = ThreadPoolExecutor(1, "drain")  # a call blocks for as long as the head is unreachable
 
-    async def order(self, is_draining: bool) -> None:
+    async def set_draining(self, is_draining: bool) -> None:
         """Set or clear the drain flag, which dispatchers read within seconds. Raises UnavailableError."""
         try:
-            async with asyncio.timeout(ORDER_SECONDS):
+            async with asyncio.timeout(SET_FLAG_TIMEOUT_SECONDS):
                 await asyncio.wrap_future(self._thread.submit(self._cluster.set_draining, is_draining))
-        except NO_ANSWER as error:
+        except NO_ANSWER_ERRORS as error:
             fault = "Ray's head does not answer, and may or may not get the order"
             raise UnavailableError(f"{fault}; try again, or pause the queue instead") from error
 
@@ -38,11 +38,11 @@ class ClusterDrain:
         """Count the cluster's jobs, once every dispatcher has seen the flag."""
         is_draining = None
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
+            async with asyncio.timeout(PROGRESS_TIMEOUT_SECONDS):
                 is_draining = await asyncio.wrap_future(self._thread.submit(self._cluster.is_draining))
                 calls = self._dispatcher.broadcast("drain_state")
                 states: list[DrainState] = await calls.results_async()
-        except NO_ANSWER:
+        except NO_ANSWER_ERRORS:
             return DrainProgress(is_draining)
         if any(state.is_draining != is_draining for state in states):
             return DrainProgress(is_draining)

@@ -13,7 +13,7 @@ from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import DatabaseReplacedError, DatabaseUnavailableError
 from aiprod_components.stages import stages_of
-from deployments.api.metrics_page import page
+from deployments.api.metrics_page import render_metrics
 from deployments.api.request_metrics import collect_requests
 from deployments.config.defaults import MODERATOR
 from deployments.config.families import LoadedFamilies
@@ -28,7 +28,7 @@ from deployments.messages.weights import StageWeights
 from deployments.service.reports.live_graph import ABSENT, Graph, Observed, describe_graph
 from deployments.storage.stores import Storage
 
-ANSWER_SECONDS = 1.5  # timeout for calls to dispatchers and ingresses
+CALL_TIMEOUT_SECONDS = 1.5  # timeout for calls to dispatchers and ingresses
 
 
 @dataclass(frozen=True)
@@ -111,7 +111,7 @@ class ClusterReport:
         )
         # Not in the store's threads, which may all wait for a bucket.
         disks = await in_database_thread(self._storage.measure_disks)
-        return page(
+        return render_metrics(
             gauges,
             args=self._args,
             applications=self.states(self.head.value),
@@ -143,16 +143,16 @@ class ClusterReport:
         answers: list[list[Family] | Exception] = []
         if self._ingresses is not None:
             with suppress(RayError, RayServeException, TimeoutError):
-                async with asyncio.timeout(2 * ANSWER_SECONDS):
+                async with asyncio.timeout(2 * CALL_TIMEOUT_SECONDS):
                     calls = (await self._ingresses.handle()).broadcast("figures")
                     # Only the blocking form keeps the others' answers when one is late.
-                    answers = await asyncio.to_thread(calls.results, timeout_s=ANSWER_SECONDS, return_exceptions=True)
+                    answers = await asyncio.to_thread(calls.results, timeout_s=CALL_TIMEOUT_SECONDS, return_exceptions=True)
         return [each for each in answers if isinstance(each, list)] or [collect_requests()]
 
     async def _ask(self, method: str, *arguments: object) -> list[Any]:
         """Ask all dispatchers. Returns an empty list when one does not answer in time."""
         try:
             asking = self._dispatchers.broadcast(method, *arguments).results_async()
-            return await asyncio.wait_for(asking, ANSWER_SECONDS)
+            return await asyncio.wait_for(asking, CALL_TIMEOUT_SECONDS)
         except (RayError, RayServeException, TimeoutError):
             return []

@@ -34,13 +34,13 @@ from deployments.service.videos import VideoService
 from deployments.start_retries import call_with_retries
 from deployments.storage.stores import check_shared_storage, open_storage
 from deployments.telemetry.logs import logger
-from deployments.telemetry.setup import start
+from deployments.telemetry.setup import start_telemetry
 
 log = logger(__name__)
 
 CANCEL_SECONDS = 35.0  # how long a cancellation waits for the job's replica to finish its current step
-# Ray runs at most RAYS_CALLS concurrent calls in a replica. Streams may occupy all but SPARE_CALLS of them.
-RAYS_CALLS, SPARE_CALLS = 1000, 100
+# Ray runs at most RAY_MAX_CONCURRENCY concurrent calls in a replica. Streams may occupy all but NON_STREAM_CALLS of them.
+RAY_MAX_CONCURRENCY, NON_STREAM_CALLS = 1000, 100
 
 
 @serve.ingress()
@@ -49,7 +49,7 @@ class Ingress(Stoppable):
     """Validates requests and stores jobs. Computes nothing: this process does not load torch."""
 
     def __init__(self, args: ApiArgs, dispatcher: DeploymentHandle, cluster: Cluster = RAY) -> None:
-        start()  # this process's telemetry
+        start_telemetry()  # this process's telemetry
         check_shared_storage(args, machines=cluster.count_machines())
         self._loaded = call_with_retries(load_families, args)
         self._reader = RequestReader(
@@ -74,7 +74,7 @@ class Ingress(Stoppable):
         self._head = self._report.head  # the cached last report of Ray's head
         dispatchers = Dispatchers(self._wake, self._cancel, ClusterDrain(cluster, self._dispatcher))
         self._service = VideoService(args, self._reader, storage, dispatchers, max_streams=_max_streams())
-        needs_keys = self._service.authenticator.are_needed
+        needs_keys = self._service.authenticator.keys_required
         check_exposure(needs_keys=needs_keys)
         self._front_calls = FrontCalls(storage, needs_keys=needs_keys)
         self.grpc_service = GrpcService(self._service, health=self._health, local_only=not needs_keys, public_url=args.public_url)
@@ -149,8 +149,9 @@ class Ingress(Stoppable):
 def _max_streams() -> int:
     """Return how many requests may stay open for long.
 
-    Above RAYS_CALLS, Serve lets a replica run exactly `max_ongoing_requests` calls, its health checks included: a full one would be killed.
+    Above RAY_MAX_CONCURRENCY, Serve lets a replica run exactly `max_ongoing_requests` calls, its health checks included.
+    So a replica that streams have filled would miss its health check, and be killed.
     """
     options = deployment_options()
     accepted: int = 0 if options is None else options.max_ongoing_requests
-    return max(accepted, RAYS_CALLS) - SPARE_CALLS
+    return max(accepted, RAY_MAX_CONCURRENCY) - NON_STREAM_CALLS

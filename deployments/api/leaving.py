@@ -12,10 +12,10 @@ from pathlib import Path
 import grpc
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-ENDING = Path("/tmp/aiprod-ending")  # exists once the pod is about to end; it may still get new connections
-UNLISTED = Path("/tmp/aiprod-unlisted")  # exists once the Service sends the pod no new connections
+POD_ENDING_FILE = Path("/tmp/aiprod-ending")  # exists once the pod is about to end; it may still get new connections
+POD_UNLISTED_FILE = Path("/tmp/aiprod-unlisted")  # exists once the Service sends the pod no new connections
 POLL_SECONDS = 1.0
-LONGEST_CALL_SECONDS = 24 * 3600.0  # grace period for open gRPC calls; in practice, the pod ends first
+GRPC_GRACE_SECONDS = 24 * 3600.0  # grace period for open gRPC calls; in practice, the pod ends first
 
 _watchers: set[asyncio.Task[None]] = set()  # the event loop holds its tasks only weakly
 
@@ -37,7 +37,7 @@ class CloseWhenEnding:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         async def send_closing(message: Message) -> None:
-            if message["type"] == "http.response.start" and ENDING.exists():
+            if message["type"] == "http.response.start" and POD_ENDING_FILE.exists():
                 message = {**message, "headers": [*message.get("headers", ()), (b"connection", b"close")]}
             await send(message)
 
@@ -45,7 +45,7 @@ class CloseWhenEnding:
 
 
 def stop_grpc_when_unlisted(servicer: object, server: grpc.aio.Server) -> None:
-    """Stop a proxy's gRPC server gracefully once the file UNLISTED exists: open calls finish, and new calls are refused.
+    """Stop a proxy's gRPC server gracefully once POD_UNLISTED_FILE exists: open calls finish, and new calls are refused.
 
     Serve calls this function at the proxy's start, because the config lists it in `grpc_servicer_functions`.
     """
@@ -56,6 +56,6 @@ def stop_grpc_when_unlisted(servicer: object, server: grpc.aio.Server) -> None:
 
 
 async def _stop_when_unlisted(server: grpc.aio.Server) -> None:
-    while not UNLISTED.exists():
+    while not POD_UNLISTED_FILE.exists():
         await asyncio.sleep(POLL_SECONDS)
-    await server.stop(LONGEST_CALL_SECONDS)
+    await server.stop(GRPC_GRACE_SECONDS)

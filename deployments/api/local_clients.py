@@ -39,7 +39,7 @@ def check_local(*, is_local: bool, headers: Iterable[tuple[str, str]]) -> None:
         )
 
 
-def check_owner(*, is_owner: bool) -> None:
+def check_same_user(*, is_owner: bool) -> None:
     """Raise UnauthenticatedError unless `is_owner`, which says that the client runs as the same user as the server."""
     if not is_owner:
         raise UnauthenticatedError(

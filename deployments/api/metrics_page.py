@@ -8,30 +8,30 @@ from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.registry import Collector
 
 from deployments.config.settings import ApiArgs
-from deployments.disks import Space
+from deployments.disks import DiskSpace
 from deployments.jobs.gauges import Gauges
 from deployments.jobs.records import IN_PROGRESS, QUEUED
 from deployments.service.reports.live_graph import Graph
 from deployments.telemetry import metric_table
 from deployments.telemetry.metric_table import Metric
-from deployments.telemetry.registry import merged
+from deployments.telemetry.registry import merge_metrics
 from deployments.version import find_version
 
-__all__ = ["CONTENT_TYPE_LATEST", "page"]
+__all__ = ["CONTENT_TYPE_LATEST", "render_metrics"]
 
 VERSION = find_version()  # read at the start, since a checkout can change under a running server
 
 Values = Mapping[tuple[str, ...], float]  # a metric's values, by the values of its labels
 
 
-def page(
+def render_metrics(
     measured: Gauges,
     *,
     args: ApiArgs,
     applications: Mapping[str, str],
     graph: Graph,
     counters: Sequence[Iterable[Family]],
-    disks: Mapping[str, Space] | None = None,
+    disks: Mapping[str, DiskSpace] | None = None,
     requests: Sequence[Iterable[Family]] = (),
 ) -> bytes:
     """Return the metrics page in Prometheus' text format.
@@ -41,19 +41,19 @@ def page(
     The type `Family` is a Prometheus metric family; everywhere else, a family is a model.
     """
     gauges = {
-        **_of_database(measured, families=list(graph["families"])),
-        **_of_graph(graph),
-        **_of_disks(disks or {}),
+        **_database_gauges(measured, families=list(graph["families"])),
+        **_graph_gauges(graph),
+        **_disk_gauges(disks or {}),
         metric_table.QUEUE_LIMIT: {(): args.queue.max_queued_of_all},
-        metric_table.KEPT_LIMIT: {(): args.cache.max_bytes},
+        metric_table.RESULT_CACHE_LIMIT: {(): args.cache.max_bytes},
         metric_table.RUNNING: {(name,): float(status == "RUNNING") for name, status in applications.items()},
         metric_table.DISPATCHERS: {(): len(counters)},
         metric_table.BUILD_INFO: {(VERSION,): 1},
     }
-    return generate_latest(_Page([*(_family(metric, values) for metric, values in gauges.items()), *merged([*counters, *requests])]))
+    return generate_latest(_Page([*(_family(metric, values) for metric, values in gauges.items()), *merge_metrics([*counters, *requests])]))
 
 
-def _of_database(measured: Gauges, *, families: Sequence[str]) -> dict[Metric, Values]:
+def _database_gauges(measured: Gauges, *, families: Sequence[str]) -> dict[Metric, Values]:
     """Return the database's gauges. Families without jobs get a zero, because a series that comes and goes has gaps in a graph."""
     counts = {(family, status): 0 for family in families for status in (QUEUED, IN_PROGRESS)} | measured.jobs
     zeros = dict.fromkeys(families, 0.0)
@@ -62,13 +62,13 @@ def _of_database(measured: Gauges, *, families: Sequence[str]) -> dict[Metric, V
         metric_table.OLDEST_WAIT: {(family,): seconds for family, seconds in (zeros | measured.oldest).items()},
         metric_table.OLDEST_CLAIM: {(family,): seconds for family, seconds in (zeros | measured.oldest_claimed).items()},
         metric_table.WEBHOOKS: {(state,): number for state, number in measured.webhooks.items()},
-        metric_table.KEPT_BYTES: {(): measured.kept_bytes},
+        metric_table.RESULT_CACHE_BYTES: {(): measured.kept_bytes},
         metric_table.BATCH_LINES: {(): measured.batch_lines},
         metric_table.FILE_BYTES: {(): measured.file_bytes},
     }
 
 
-def _of_disks(disks: Mapping[str, Space]) -> dict[Metric, Values]:
+def _disk_gauges(disks: Mapping[str, DiskSpace]) -> dict[Metric, Values]:
     return {
         metric_table.DISK_FREE: {(store,): space.free for store, space in disks.items()},
         metric_table.DISK_SIZE: {(store,): space.total for store, space in disks.items()},
@@ -76,7 +76,7 @@ def _of_disks(disks: Mapping[str, Space]) -> dict[Metric, Values]:
     }
 
 
-def _of_graph(graph: Graph) -> dict[Metric, Values]:
+def _graph_gauges(graph: Graph) -> dict[Metric, Values]:
     stages = {(family, stage["name"]): stage for family, described in graph["families"].items() for stage in described["stages"]}
     states = ("running", "queued")
     return {

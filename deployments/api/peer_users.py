@@ -20,20 +20,20 @@ from urllib.parse import unquote
 from deployments.addresses import Address, is_loopback, parse_ip
 
 # The front, our layer in Serve's proxy, tells the ingress under this key whether the client is the owner.
-OWNER = "aiprod.owner"  # a key of the ASGI scope, and of gRPC's `auth_context`
-KNOWS_USERS = sys.platform == "linux" and "microsoft" not in platform.release().lower()  # Linux, but not WSL
+IS_OWNER_KEY = "aiprod.owner"  # a key of the ASGI scope, and of gRPC's `auth_context`
+REPORTS_SOCKET_USERS = sys.platform == "linux" and "microsoft" not in platform.release().lower()  # Linux, but not WSL
 
 # Constants and message layouts of sock_diag(7), the netlink interface by which Linux describes its sockets.
 NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, NLM_F_DUMP = 4, 20, 0x1, 0x300
 HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence, port
-QUESTION = struct.Struct("=BB2xI36sIQ")  # family, protocol, states, ports and addresses, interface, cookie
-ENDS = struct.Struct("!HH16s16s")  # source port, destination port, source address, destination address
-ANSWER = struct.Struct("=BB6x16s40xII")  # family, state, address, user, inode
-CODE = struct.Struct("=i")  # the error number in an error message
+DIAG_REQUEST = struct.Struct("=BB2xI36sIQ")  # family, protocol, states, ports and addresses, interface, cookie
+ENDPOINTS = struct.Struct("!HH16s16s")  # source port, destination port, source address, destination address
+DIAG_RESPONSE = struct.Struct("=BB6x16s40xII")  # family, state, address, user, inode
+ERROR_CODE = struct.Struct("=i")  # the error number in an error message
 NO_COOKIE, LOOPBACK_INTERFACE = 2**64 - 1, 1
 ESTABLISHED, LISTEN = 1, 10  # TCP states
 CONNECTED = 1 << ESTABLISHED  # bit mask of the states that a query matches
-TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))  # the fallback where sock_diag is not available
+PROC_TCP_TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))  # the fallback where sock_diag is not available
 
 
 class _Socket(NamedTuple):
@@ -47,8 +47,8 @@ class _Socket(NamedTuple):
 
 def is_owners_request(scope: Mapping[str, Any]) -> bool:
     """Return whether an HTTP request comes from the owner. If the front has checked that already, return its result."""
-    if OWNER in scope:
-        return scope[OWNER]
+    if IS_OWNER_KEY in scope:
+        return scope[IS_OWNER_KEY]
     # If this header is present, uvicorn reports the address in it instead of the real client's, so no check is possible.
     is_forwarded = any(name == b"x-forwarded-for" for name, _ in scope["headers"])
     client = scope.get("client")
@@ -65,7 +65,7 @@ def is_owner(client: Address, server: Address | None) -> bool:
     """Return whether a connection's client is the owner. Without the `server` address, all connections are searched."""
     if not is_loopback(client[0]):
         return False
-    if not KNOWS_USERS:
+    if not REPORTS_SOCKET_USERS:
         return True
     try:
         found = _ask_kernel(client, server)
@@ -82,13 +82,13 @@ def _ask_kernel(client: Address, server: Address | None) -> list[_Socket]:
     source, target = parse_ip(client[0]), parse_ip(server[0]) if server else None
     if source and target and server and server[1]:
         family = socket.AF_INET if source.version == 4 else socket.AF_INET6
-        return list(_ask(family, ENDS.pack(client[1], server[1], source.packed, target.packed), is_search=False))
-    ends = ENDS.pack(client[1], 0, b"", b"")
+        return list(_ask(family, ENDPOINTS.pack(client[1], server[1], source.packed, target.packed), is_search=False))
+    ends = ENDPOINTS.pack(client[1], 0, b"", b"")
     return [*_ask(socket.AF_INET, ends, is_search=True), *_ask(socket.AF_INET6, ends, is_search=True)]
 
 
 def _ask(family: int, ends: bytes, *, is_search: bool) -> Iterator[_Socket]:
-    question = QUESTION.pack(family, socket.IPPROTO_TCP, CONNECTED, ends, LOOPBACK_INTERFACE, NO_COOKIE)
+    question = DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, CONNECTED, ends, LOOPBACK_INTERFACE, NO_COOKIE)
     flags = NLM_F_REQUEST | (NLM_F_DUMP if is_search else 0)
     with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, NETLINK_SOCK_DIAG) as kernel:
         kernel.send(HEADER.pack(HEADER.size + len(question), SOCK_DIAG_BY_FAMILY, flags, 0, 0) + question)
@@ -97,10 +97,10 @@ def _ask(family: int, ends: bytes, *, is_search: bool) -> Iterator[_Socket]:
             messages = messages or kernel.recv(2**15)
             length, kind, *_ = HEADER.unpack_from(messages)
             if kind != SOCK_DIAG_BY_FAMILY:  # the end, or an error
-                if code := -CODE.unpack_from(messages, HEADER.size)[0]:
+                if code := -ERROR_CODE.unpack_from(messages, HEADER.size)[0]:
                     raise OSError(code, os.strerror(code))
                 return
-            found_family, state, host, user, inode = ANSWER.unpack_from(messages, HEADER.size)
+            found_family, state, host, user, inode = DIAG_RESPONSE.unpack_from(messages, HEADER.size)
             yield _Socket(_host_of(host[:4] if found_family == socket.AF_INET else host), state, user, inode)
             if not is_search:
                 return
@@ -109,7 +109,7 @@ def _ask(family: int, ends: bytes, *, is_search: bool) -> Iterator[_Socket]:
 
 def _read_tables(port: int) -> Iterator[_Socket]:
     """Yield the sockets that have a port."""
-    for table in filter(Path.exists, TABLES):
+    for table in filter(Path.exists, PROC_TCP_TABLES):
         for line in table.read_text(encoding="ascii").splitlines()[1:]:
             _, local, _, state, _, _, _, user, _, inode, *_ = line.split()
             host, _, own_port = local.partition(":")

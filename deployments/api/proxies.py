@@ -12,14 +12,14 @@ from starlette.requests import HTTPConnection
 from starlette.responses import RedirectResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from deployments.config.settings import HOST, PREFIX
+from deployments.config.settings import HOST_PATTERN, PREFIX_PATTERN
 
 PUBLIC_URL = "aiprod.public_url"  # key of the public URL in a request's ASGI scope
 # The pattern that each forwarded value must match. Other values are ignored.
-FORMS = {"proto": re.compile("https?"), "host": re.compile(HOST), "prefix": re.compile(PREFIX)}
+FORWARDED_PATTERNS = {"proto": re.compile("https?"), "host": re.compile(HOST_PATTERN), "prefix": re.compile(PREFIX_PATTERN)}
 
 
-class UnderPrefix:
+class PathPrefix:
     """Makes the public URL's path prefix a request's `root_path` (ASGI middleware)."""
 
     def __init__(self, app: ASGIApp, public_url: str | None) -> None:
@@ -36,7 +36,7 @@ class UnderPrefix:
 
     def _split(self, scope: Scope) -> tuple[str, str]:
         """Return the prefix, and the path below it."""
-        path = own_path(scope)
+        path = path_without_prefix(scope)
         if self._public_url is None:
             return _forwarded(Headers(scope=scope), "prefix") or scope.get("root_path", ""), path
         prefix = urlsplit(self._public_url).path
@@ -64,7 +64,7 @@ class SlashRedirects:
         await RedirectResponse(location)(scope, receive, send)
 
 
-def own_path(scope: Scope) -> str:
+def path_without_prefix(scope: Scope) -> str:
     """Return a request's path without the prefix."""
     return scope["path"].removeprefix(scope.get("root_path", ""))
 
@@ -86,11 +86,11 @@ def _forwarded(headers: Headers, name: str) -> str | None:
         if not value and key.strip().lower() == name:
             value = given
     value = value.strip(' "').rstrip("/")
-    return value if FORMS[name].fullmatch(value) else None
+    return value if FORWARDED_PATTERNS[name].fullmatch(value) else None
 
 
 def _corrected_path(scope: Scope) -> str | None:
-    path = own_path(scope)
+    path = path_without_prefix(scope)
     name = quote(scope["path"].rstrip("/").rpartition("/")[2])
     if not path:
         return f"./{name}/"

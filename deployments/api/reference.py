@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from aiprod_components.architectures import make_family
 from deployments.api.http.app import make_app
-from deployments.api.http.documents import ALWAYS, MEANINGS, PROBLEM
+from deployments.api.http.documents import COMMON_ERRORS, PROBLEM, STATUS_MEANINGS
 from deployments.api.http.server_routes import ClusterStatus
 from deployments.config.settings import ApiArgs
 from deployments.service.catalogue import UPLOAD_LIMITS
@@ -64,7 +64,7 @@ def make_reference(document: Mapping[str, Any]) -> str:
     # A schema with a dot in its name describes one kind of video request.
     requests = {name.partition(".")[2]: schema for name, schema in schemas.items() if "." in name}
     others = {name: schema for name, schema in schemas.items() if "." not in name and name != "VideoRequest"}
-    errors = (f"| {status}{' *' if status in ALWAYS else ''} | {meaning} |" for status, meaning in MEANINGS.items())
+    errors = (f"| {status}{' *' if status in COMMON_ERRORS else ''} | {meaning} |" for status, meaning in STATUS_MEANINGS.items())
     return "\n".join([HEAD, *errors, "", *_routes(document), *_request_fields(requests), *_schemas(others)]) + "\n"
 
 
@@ -89,7 +89,7 @@ def _answers(responses: Mapping[str, Any]) -> Iterator[str]:
             yield f"Returns {content}.\n" if status == "200" else f"{status}: {answer['description']}\n"
             headers = (f"| `{name}` | {header['description']} |" for name, header in answer.get("headers", {}).items())
             yield from _table("| header of the answer | |", headers)
-    if own := [status for status in errors if int(status) not in ALWAYS]:
+    if own := [status for status in errors if int(status) not in COMMON_ERRORS]:
         yield f"Errors: {', '.join(own)}.\n"
 
 

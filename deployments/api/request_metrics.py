@@ -17,14 +17,14 @@ from deployments.telemetry.metric_table import API_REFUSALS, API_REQUESTS, API_S
 from deployments.telemetry.registry import Registry
 
 CLIENT_LEFT = 499  # nginx's status for a client that disconnected before the response
-OTHER = "other"  # the `operation` label of a request that matches no route; its path must not become a label
+OTHER_OPERATION = "other"  # the `operation` label of a request that matches no route; its path must not become a label
 # The errors by which a limit refuses a request.
-LIMITS = (errors.RateLimitedError, errors.OverloadedError, errors.QueueFullError, errors.QuotaError, errors.StorageFullError)
+LIMIT_ERRORS = (errors.RateLimitedError, errors.OverloadedError, errors.QueueFullError, errors.QuotaError, errors.StorageFullError)
 
 _registry = Registry(INGRESS_METRICS, label=INGRESS)
 # Create the series of refusals with the value 0, so that Prometheus sees the first refusal as an increase.
-_registry.start((API_REFUSALS, {"reason": limit.code}) for limit in LIMITS)
-_registry.start((API_REQUESTS, {"protocol": protocol, "operation": OTHER, "status": "429"}) for protocol in ("http", "grpc"))
+_registry.start((API_REFUSALS, {"reason": limit.code}) for limit in LIMIT_ERRORS)
+_registry.start((API_REQUESTS, {"protocol": protocol, "operation": OTHER_OPERATION, "status": "429"}) for protocol in ("http", "grpc"))
 
 
 @dataclass
@@ -43,7 +43,7 @@ class CountedRequest:
 
 
 @contextmanager
-def counting(protocol: str, operation: str) -> Iterator[CountedRequest]:
+def measure_request(protocol: str, operation: str) -> Iterator[CountedRequest]:
     """Time the request that the `with` block handles, and count it when the block ends."""
     request = CountedRequest(operation)
     began_at = time.monotonic()
@@ -68,7 +68,7 @@ def count_refusal(problem: Problem) -> None:
 
 def count_overload(protocol: str, refusals: int) -> None:
     """Count requests that a proxy has refused before any ingress saw them."""
-    _registry.add(API_REQUESTS, refusals, protocol=protocol, operation=OTHER, status="429")
+    _registry.add(API_REQUESTS, refusals, protocol=protocol, operation=OTHER_OPERATION, status="429")
     _registry.add(API_REFUSALS, refusals, reason=errors.OverloadedError.code)
 
 
@@ -87,7 +87,7 @@ class CountedRequests:
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
-        with counting("http", OTHER) as request:
+        with measure_request("http", OTHER_OPERATION) as request:
 
             async def watch(message: Message) -> None:
                 if message["type"] == "http.response.start":
@@ -101,6 +101,6 @@ class CountedRequests:
 
 
 def _operation_of(scope: Scope) -> str:
-    name = getattr(scope.get("route"), "name", OTHER)
+    name = getattr(scope.get("route"), "name", OTHER_OPERATION)
     is_long_poll = name == "get_video" and "wait" in QueryParams(scope["query_string"])
     return "wait_for_video" if is_long_poll else name

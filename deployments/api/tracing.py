@@ -5,23 +5,23 @@ from typing import Any
 from starlette.datastructures import Headers
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from deployments.api.proxies import own_path
+from deployments.api.proxies import path_without_prefix
 from deployments.telemetry.span_names import HTTP_METHOD, HTTP_ROUTE, HTTP_STATUS
-from deployments.telemetry.traces import answering
+from deployments.telemetry.traces import request_span
 
 TRACEPARENT = "traceparent"  # the W3C header that names the client's trace
-# HTTP requests are traced if they POST to a path under ROUTES, except for the path POLLED.
+# HTTP requests are traced if they POST to a path under TRACED_PATHS, except for WAIT_PATH.
 # Clients repeat the other requests while a video is made, so their spans would only add noise.
-METHOD, ROUTES, POLLED = "POST", ("/v1/videos", "/v1/images"), "/v1/videos/wait"
+TRACED_METHOD, TRACED_PATHS, WAIT_PATH = "POST", ("/v1/videos", "/v1/images"), "/v1/videos/wait"
 # The gRPC calls that are traced.
-RPCS = ("CreateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo", "GenerateVideo", "GenerateImages", "CancelVideo")
+TRACED_RPCS = ("CreateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo", "GenerateVideo", "GenerateImages", "CancelVideo")
 
 
 def _is_traced(scope: Scope) -> bool:
-    if scope["type"] != "http" or scope["method"] != METHOD:
+    if scope["type"] != "http" or scope["method"] != TRACED_METHOD:
         return False
-    path = own_path(scope)
-    return path.startswith(ROUTES) and path != POLLED
+    path = path_without_prefix(scope)
+    return path.startswith(TRACED_PATHS) and path != WAIT_PATH
 
 
 class TracedRequests:
@@ -34,8 +34,8 @@ class TracedRequests:
         if not _is_traced(scope):
             await self._app(scope, receive, send)
             return
-        attributes: dict[str, Any] = {HTTP_METHOD: METHOD}
-        with answering(Headers(scope=scope).get(TRACEPARENT), METHOD, attributes) as request:
+        attributes: dict[str, Any] = {HTTP_METHOD: TRACED_METHOD}
+        with request_span(Headers(scope=scope).get(TRACEPARENT), TRACED_METHOD, attributes) as request:
 
             async def watch(message: Message) -> None:
                 if message["type"] == "http.response.start":
@@ -51,4 +51,4 @@ class TracedRequests:
             finally:
                 # The router has set the route by now.
                 if route := getattr(scope.get("route"), "path", None):
-                    request.name, request.attributes[HTTP_ROUTE] = f"{METHOD} {route}", route
+                    request.name, request.attributes[HTTP_ROUTE] = f"{TRACED_METHOD} {route}", route

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from tempfile import TemporaryFile
 from typing import IO
 
-from deployments.batches.lines import CHUNK_BYTES, ERASED_LINE, WAS_ERASED, Line
+from deployments.batches.lines import CHUNK_BYTES, ERASED_LINE, ERASED_MESSAGE, Line
 from deployments.batches.results import request_id_of
 from deployments.jobs.batches import Result
 from deployments.jobs.files import INPUT, OUTPUT
@@ -140,7 +140,7 @@ def _job_of(result: Result) -> str | None:
 
 
 def _is_erased(result: Result) -> bool:
-    return result["error"] is not None and result["error"]["message"] == WAS_ERASED
+    return result["error"] is not None and result["error"]["message"] == ERASED_MESSAGE
 
 
 def _blank_request(text: bytes) -> bytes:
@@ -159,5 +159,5 @@ def _erased_result(batch_id: str, number: int) -> Result:
 
 def _erased(request_id: str, number: int) -> Result:
     """Return a result without the line's `custom_id`, which may name its end user."""
-    error = {"code": "erased", "message": WAS_ERASED}
+    error = {"code": "erased", "message": ERASED_MESSAGE}
     return {"id": request_id, "custom_id": None, "line": number, "response": None, "error": error}

@@ -14,10 +14,10 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-AT_ONCE = 4  # batches that are worked on at once, each of a different tenant
+MAX_CONCURRENT_BATCHES = 4  # batches that are worked on at once, each of a different tenant
 
 # One action on a batch, such as creating its next jobs or collecting its results.
-Act = Callable[[], Awaitable[None]]
+Action = Callable[[], Awaitable[None]]
 
 
 class FairQueue:
@@ -28,7 +28,7 @@ class FairQueue:
         self._tasks: dict[str, asyncio.Task[None]] = {}  # by batch id
         self._failures: dict[str, int] = {}  # consecutive failures, by batch
         self._tenants = defaultdict[str, asyncio.Lock](asyncio.Lock)  # a tenant's batches run one at a time
-        self._all = asyncio.Semaphore(AT_ONCE)
+        self._all = asyncio.Semaphore(MAX_CONCURRENT_BATCHES)
 
     def forget_ended(self) -> None:
         """Forget the finished tasks, so that `start` accepts their batches again.
@@ -37,7 +37,7 @@ class FairQueue:
         """
         self._tasks = {batch: task for batch, task in self._tasks.items() if not task.done()}
 
-    def start(self, batch: Batch, acts: Sequence[Act]) -> None:
+    def start(self, batch: Batch, acts: Sequence[Action]) -> None:
         """Queue the actions for a batch, unless it has a task already."""
         if acts and batch.id not in self._tasks:
             self._tasks[batch.id] = asyncio.create_task(self._run(batch, acts))
@@ -50,7 +50,7 @@ class FairQueue:
         for task in self._tasks.values():
             task.cancel()
 
-    async def _run(self, batch: Batch, acts: Sequence[Act]) -> None:
+    async def _run(self, batch: Batch, acts: Sequence[Action]) -> None:
         failures = self._failures.pop(batch.id, 0)
         try:
             async with self._tenants[batch.tenant], self._all:

@@ -14,8 +14,8 @@ from functools import partial
 
 from aiprod_components.errors import ConflictError
 from deployments.batches import results
-from deployments.batches.fair_queue import Act, FairQueue
-from deployments.batches.intake import LineTaker
+from deployments.batches.fair_queue import Action, FairQueue
+from deployments.batches.intake import LineSubmitter
 from deployments.config.families import LoadedFamilies
 from deployments.config.settings import ApiArgs
 from deployments.jobs.batches import EXPIRED, Batch, LiveBatch
@@ -23,7 +23,7 @@ from deployments.jobs.db.threads import in_database_thread
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 
-AHEAD = 8  # max queued jobs per batch; more are created once half of them have been claimed
+MAX_QUEUED_PER_BATCH = 8  # max queued jobs per batch; more are created once half of them have been claimed
 POLL_SECONDS = 1.0  # interval at which live batches are read from the database
 
 
@@ -35,14 +35,14 @@ class Feeder:
         self._storage = storage
         self._announce = announce
         self._checks_frames = args.checks_frames
-        self._taker = LineTaker(args, loaded, storage)
+        self._taker = LineSubmitter(args, loaded, storage)
         self._wake = asyncio.Event()
         # Two separate queues: taking a line may wait minutes for a media download, which must not delay results and cancellations.
         self._taking = FairQueue(self._wake.set)
         self._ending = FairQueue(self._wake.set)
         self._is_live = False  # whether any batch is believed to be live
 
-    def notice(self) -> None:
+    def note_live_batch(self) -> None:
         """Report that a live batch exists. This wakes the feeder only if it is not polling already."""
         if not self._is_live:
             self.wake()
@@ -75,18 +75,18 @@ class Feeder:
             batch = live.batch
             if batch.outcome is not None or live.is_late:  # the batch is ending, or its deadline has passed
                 self._taking.cancel(batch)
-            elif self._taker.is_due(live) and live.queued <= AHEAD // 2:
-                self._taking.start(batch, [partial(self._taker.take, batch, AHEAD - live.queued)])
+            elif self._taker.is_due(live) and live.queued <= MAX_QUEUED_PER_BATCH // 2:
+                self._taking.start(batch, [partial(self._taker.take, batch, MAX_QUEUED_PER_BATCH - live.queued)])
             self._ending.start(batch, self._endings(live))
 
-    def _endings(self, live: LiveBatch) -> list[Act]:
+    def _endings(self, live: LiveBatch) -> list[Action]:
         """Return the actions that are due to end a batch, or some of its lines."""
         batch = live.batch
         storage = self._storage
         if batch.is_settled:
             close = partial(results.close, batch, storage, self._checks_frames)
             return [partial(in_store_thread, close, seconds=None)]
-        due: list[Act] = []
+        due: list[Action] = []
         if batch.outcome is not None:
             due.append(partial(in_database_thread, storage.database.run_deletion, self._cancel_jobs, batch))
             if live.next_retry_at is not None:
@@ -105,11 +105,11 @@ class Feeder:
         """Give some deferred lines of a batch that has stopped their results."""
         store = self._storage.batches
         lines = store.deferred_lines(batch.id)
-        store.end_lines(batch.id, [results.ended(batch, line, None) for line in lines])
+        store.end_lines(batch.id, [results.ended_result(batch, line, None) for line in lines])
 
     def _collect(self, batch: Batch) -> None:
         """Give the lines whose jobs are over their results, whoever has ended or deleted these."""
         store = self._storage.batches
         over = [(line, self._storage.jobs.get(line.job or "")) for line in store.open_lines(batch.id, are_over=True)]
         batch = store.get(batch.tenant, batch.id)  # after the jobs: its outcome may be why they were cancelled
-        store.end_lines(batch.id, [results.ended(batch, line, job) for line, job in over])
+        store.end_lines(batch.id, [results.ended_result(batch, line, job) for line, job in over])

@@ -50,7 +50,7 @@ log = logger(__name__)
 
 
 @dataclass
-class _Wait:
+class _Backoff:
     """Holds a batch's backoff in this dispatcher, and the cost of the batch's next line."""
 
     version: int  # the version of the batch's database row; this object is out of date once that changes
@@ -59,7 +59,7 @@ class _Wait:
     cost: float | None = None  # the next line's estimated cost, known once the line has been planned
 
 
-class LineTaker:
+class LineSubmitter:
     """Creates the jobs for a batch's lines, each in its own transaction.
 
     The methods that take one line return the updated batch, or None if another dispatcher has changed the batch first.
@@ -70,7 +70,7 @@ class LineTaker:
         self._loaded = loaded
         self._storage = storage
         self._batches = storage.batches
-        self._waits: dict[str, _Wait] = {}  # by batch id
+        self._waits: dict[str, _Backoff] = {}  # by batch id
 
     @cached_property
     def _reader(self) -> RequestReader:
@@ -119,10 +119,10 @@ class LineTaker:
             with suppress(QuotaTooSmallError):  # taking the line refuses it
                 self._storage.jobs.check_quota(tenant, cost)
 
-    def _wait_of(self, batch: Batch) -> _Wait:
+    def _wait_of(self, batch: Batch) -> _Backoff:
         wait = self._waits.get(batch.id)
         if wait is None or wait.version != batch.version:
-            wait = self._waits[batch.id] = _Wait(batch.version)
+            wait = self._waits[batch.id] = _Backoff(batch.version)
         return wait
 
     async def _pause(self, batch: Batch, error: Exception, seconds: float) -> None:
@@ -184,9 +184,9 @@ class LineTaker:
         return None
 
     async def _submit(self, batch: Batch, line: Line, row: OpenLine, body: Body) -> Batch | None:
-        with self._intake.budget.hold(batch.tenant) as count:
+        with self._intake.budget.hold(batch.tenant) as charge:
             with image_errors() if batch.endpoint == IMAGES_ENDPOINT else nullcontext():
-                planned = await self._intake.plan(body, tenant=batch.tenant, count=count)
+                planned = await self._intake.plan(body, tenant=batch.tenant, charge=charge)
             # A batch that is stopped now must not leave uploads without a job.
             return await asyncio.shield(self._store(batch, line, row, planned))
 
@@ -216,7 +216,7 @@ class LineTaker:
     def _refuse(self, batch: Batch, line: Line, row: OpenLine, error: Exception) -> Batch | None:
         with self._storage.database.write(lasts=False):
             if after := self._batches.take_line(batch, row, start=line.start, end=line.end):
-                self._batches.end_lines(batch.id, [results.refused(batch, row, error)])
+                self._batches.end_lines(batch.id, [results.refused_result(batch, row, error)])
             return after
 
     def _defer(self, batch: Batch, line: Line, row: OpenLine, deferral: Deferral) -> Batch | None:

@@ -14,17 +14,17 @@ from deployments.jobs.batches import Batch, DeferredLine
 from deployments.service.batch_input import EXAMPLE, IMAGES_ENDPOINT
 from deployments.service.parsing.body import Body, check_count, check_marks
 from deployments.service.parsing.image_requests import read_images
-from deployments.service.parsing.job_options import LONGEST_USER
+from deployments.service.parsing.job_options import MAX_USER_LENGTH
 from deployments.service.parsing.other_clients import translate
 from deployments.storage.artifacts import ArtifactStore, batch_file_key
 
-LONGEST_ID = 512  # max characters of a line's `custom_id`
+MAX_CUSTOM_ID_LENGTH = 512  # max characters of a line's `custom_id`
 CHUNK_BYTES = 1 << 18  # size of one read from the artifact store
 # These two patterns find a line's `custom_id`, and its end user's name, even if the line is not valid JSON.
-CUSTOM_ID = re.compile(rb'"custom_id"\s*:\s*("(?:[^"\\]|\\.){1,%d}")' % LONGEST_ID)
+CUSTOM_ID = re.compile(rb'"custom_id"\s*:\s*("(?:[^"\\]|\\.){1,%d}")' % MAX_CUSTOM_ID_LENGTH)
 USER = re.compile(rb"""["'](?:user|safety_identifier)["']\s*:\s*(?:("(?:[^"\\]|\\.)*+")|'([^']*+)')""")
 ERASED_LINE = b'"erased"'  # overwrites an erased line; any line that names an end user is at least this long
-WAS_ERASED = "the line was erased with its end user's data"
+ERASED_MESSAGE = "the line was erased with its end user's data"
 
 
 @dataclass(frozen=True)
@@ -59,14 +59,16 @@ class Line:
             if written := USER.search(self.text):
                 with suppress(ValueError):
                     found = from_json(written[1]) if written[1] else written[2].decode()
-        return None if found in (None, "") else str(found)[:LONGEST_USER]
+        return None if found in (None, "") else str(found)[:MAX_USER_LENGTH]
 
     def body(self, endpoint: str) -> Body:
         """Return the body of the line's job, in a batch for this endpoint. Raises InvalidRequestError."""
         record = self._record()
         check_count(record)
         if not _is_id(custom_id := record.get("custom_id")):
-            message = f"custom_id must be a text of 1 to {LONGEST_ID} characters, got {shown(custom_id)}; write lines such as {EXAMPLE}"
+            message = (
+                f"custom_id must be a text of 1 to {MAX_CUSTOM_ID_LENGTH} characters, got {shown(custom_id)}; write lines such as {EXAMPLE}"
+            )
             raise InvalidRequestError(message, field="custom_id")
         route = {"method": "POST", "url": endpoint}
         for name, only in route.items():
@@ -83,7 +85,7 @@ class Line:
 
     def _record(self) -> dict[str, Any]:
         if self.text == ERASED_LINE:
-            raise InvalidRequestError(WAS_ERASED)
+            raise InvalidRequestError(ERASED_MESSAGE)
         check_marks(self.text)
         try:
             record = from_json(self.text)
@@ -107,7 +109,7 @@ def _image_body(sent: Body) -> Body:
 
 
 def _is_id(value: Any) -> bool:
-    return isinstance(value, str) and 1 <= len(value) <= LONGEST_ID
+    return isinstance(value, str) and 1 <= len(value) <= MAX_CUSTOM_ID_LENGTH
 
 
 def unread_lines(batch: Batch, artifacts: ArtifactStore) -> Iterator[Line]:

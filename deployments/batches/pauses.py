@@ -7,22 +7,22 @@ from deployments.jobs.batches import FailingHost, Obstacle
 
 # First and longest pauses, in seconds. Each pause is twice the one before.
 BATCH_PAUSE = 5.0
-LONGEST_BATCH_PAUSE = 300.0
+MAX_BATCH_PAUSE = 300.0
 MEDIA_PAUSE = 15.0
-LONGEST_MEDIA_PAUSE = 1800.0
+MAX_MEDIA_PAUSE = 1800.0
 
-DOWN_AFTER = 3  # after this many failures in a row, the whole host counts as down, and not only the URL
+HOST_DOWN_FAILURES = 3  # after this many failures in a row, the whole host counts as down, and not only the URL
 MAX_HOSTS = 32  # failing hosts that a batch remembers
 
 
 def batch_pause(failures: int) -> float:
     """Return the seconds for which a batch pauses after this many failures in a row."""
-    return min(BATCH_PAUSE * _doubling(failures), LONGEST_BATCH_PAUSE)
+    return min(BATCH_PAUSE * _backoff_factor(failures), MAX_BATCH_PAUSE)
 
 
 def media_pause(failures: int, error: HostUnavailableError) -> float:
     """Return the seconds until a URL or a host is tried again: the backoff, or the host's `Retry-After` if that is longer."""
-    own = min(MEDIA_PAUSE * _doubling(failures), LONGEST_MEDIA_PAUSE)
+    own = min(MEDIA_PAUSE * _backoff_factor(failures), MAX_MEDIA_PAUSE)
     return max(own, error.retry_after)
 
 
@@ -40,11 +40,11 @@ def add_failure(
     others = dict(hosts)
     before = others.pop(error.host, None)
     failures = 1 if before is None else before["failures"] + 1
-    is_paused = error.is_rate_limit or failures >= DOWN_AFTER
+    is_paused = error.is_rate_limit or failures >= HOST_DOWN_FAILURES
     pause = media_pause(failures, error) if is_paused else 0.0
     failing = FailingHost(failures=failures, paused_until=now + pause, obstacle=obstacle)
     return dict([*others.items(), (error.host, failing)][-MAX_HOSTS:])
 
 
-def _doubling(failures: int) -> int:
+def _backoff_factor(failures: int) -> int:
     return 2 ** min(failures - 1, 20)

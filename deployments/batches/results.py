@@ -24,7 +24,7 @@ from deployments.storage.stores import Storage
 MAX_INLINE_BYTES = 1_000_000_000
 UNEXPECTED = "the server failed on this line; its log says why under the batch's id"
 # The error for a line that was never finished, by the reason why its batch stopped. None: only the line's job was cancelled.
-UNFINISHED: dict[str | None, dict[str, Any]] = {
+UNFINISHED_ERRORS: dict[str | None, dict[str, Any]] = {
     None: {"code": "cancelled", "message": "the video was cancelled or deleted; send the line again if it is wanted"},
     CANCELLED: {"code": "batch_cancelled", "message": "the batch was cancelled before this video was made"},
     EXPIRED: {"code": "batch_expired", "message": "the completion window ended before this video was made; send the line again"},
@@ -32,7 +32,7 @@ UNFINISHED: dict[str | None, dict[str, Any]] = {
 }
 
 
-def refused(batch: Batch, line: OpenLine, error: Exception) -> Result:
+def refused_result(batch: Batch, line: OpenLine, error: Exception) -> Result:
     """Return the result of a line that was refused before it got a job.
 
     The error appears both in `response.body` and in `error`, because clients look for it in either place.
@@ -42,23 +42,23 @@ def refused(batch: Batch, line: OpenLine, error: Exception) -> Result:
     return _result(batch, line, answer=(problem.status, {"error": part}), error=part)
 
 
-def ended(batch: Batch, line: OpenLine, job: Job | None) -> Result:
+def ended_result(batch: Batch, line: OpenLine, job: Job | None) -> Result:
     """Return the result of a line whose job has ended, was deleted, or will never be created."""
     if job is not None and job.status == COMPLETED:
-        return _result(batch, line, answer=(200, _answer(batch, job)), error=None)
-    return _result(batch, line, answer=None, error=(job and job.error) or _unfinished(batch, line))
+        return _result(batch, line, answer=(200, _response_body(batch, job)), error=None)
+    return _result(batch, line, answer=None, error=(job and job.error) or _unfinished_error(batch, line))
 
 
-def _answer(batch: Batch, job: Job) -> dict[str, Any]:
+def _response_body(batch: Batch, job: Job) -> dict[str, Any]:
     """Return the response body for a completed job. It leaves out an image's bytes, since it is stored in the database."""
     if batch.endpoint == IMAGES_ENDPOINT:
         return dict(describe_images(job, [describe_image(job)]))
     return dict(video_object(job, position=None))
 
 
-def _unfinished(batch: Batch, line: OpenLine) -> dict[str, Any]:
+def _unfinished_error(batch: Batch, line: OpenLine) -> dict[str, Any]:
     """Return the error of a line that was not finished. If the batch has expired, the message adds what it was waiting for."""
-    error = UNFINISHED[batch.outcome]
+    error = UNFINISHED_ERRORS[batch.outcome]
     obstacle = line.obstacle or batch.obstacle
     if batch.outcome != EXPIRED or obstacle is None:
         return error
@@ -145,4 +145,4 @@ def _all_results(batch: Batch, storage: Storage) -> Iterator[Result]:
     yield from storage.batches.all_results(batch.id)
     with suppress(MissingArtifactError):
         for line in unread_lines(batch, storage.artifacts):
-            yield ended(batch, OpenLine(line.number, line.custom_id(), None), None)
+            yield ended_result(batch, OpenLine(line.number, line.custom_id(), None), None)

@@ -43,6 +43,6 @@ class PolicyArgs(BaseModel):
     cards: list[GPUsArgs] = []
 
 
-def is_ours(function: Any) -> bool:
+def is_work_policy(function: Any) -> bool:
     """Return whether a config's `policy_function` names POLICY. A colon and a dot count as the same separator."""
     return str(function).replace(":", ".") == POLICY.replace(":", ".")

@@ -14,9 +14,9 @@ FAMILY, INGRESS, DISPATCHER, MODERATOR = "family", "ingress", "dispatcher", "mod
 FAMILY_BUILDER, API_BUILDER = "deployments.graph:family", "deployments.graph:api"  # import paths of the applications
 SHARED_BUILDER, SHARED = "deployments.graph:shared", "stages"  # the builder of a process that several stages share, and its deployment
 API = "api"  # the name of the application with the ingress and the dispatcher
-MAX_TOGETHER = 8  # max requests batched into one sampler step on a GPU; a group of ranks works on one request
+MAX_BATCH_SIZE = 8  # max requests batched into one sampler step on a GPU; a group of ranks works on one request
 # The options that make a deployment use our own request router, which chooses a stage's replica for each call.
-ROUTED = {
+STAGE_ROUTER_OPTIONS = {
     "request_router_config": {"request_router_class": "deployments.head.stage_router:StageRouter", "request_routing_stats_period_s": 3}
 }
 
@@ -34,7 +34,7 @@ def _options(*, ongoing: int, queued: int, drain: float = 60, health_period: flo
 
 def _stage_options(stage: StageKind) -> dict[str, Any]:
     light = {"ray_actor_options": {"num_cpus": 0.02}} if stage.is_light else {}  # a light stage reserves almost no CPU
-    return _options(ongoing=stage.ongoing, queued=stage.queued, drain=stage.drain) | ROUTED | light
+    return _options(ongoing=stage.ongoing, queued=stage.queued, drain=stage.drain) | STAGE_ROUTER_OPTIONS | light
 
 
 # The default options, by deployment name. A replica accepts up to `ongoing` calls and runs the most urgent first; the denoiser
@@ -43,7 +43,7 @@ def _stage_options(stage: StageKind) -> dict[str, Any]:
 DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     **{name: _stage_options(stage) for name, stage in STAGES.items()},
     # A shared process accepts every call at once, so that it can prefer the calls whose weights are already on the GPU.
-    SHARED: _options(ongoing=256, queued=256, drain=max(stage.drain for stage in STAGES.values())) | ROUTED,
+    SHARED: _options(ongoing=256, queued=256, drain=max(stage.drain for stage in STAGES.values())) | STAGE_ROUTER_OPTIONS,
     # No `autoscaling_config` here: it would override a `num_replicas` that a config sets.
     FAMILY: {
         "max_ongoing_requests": 64,

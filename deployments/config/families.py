@@ -10,12 +10,12 @@ from aiprod_components.errors import AiprodError, CheckpointError
 from aiprod_components.families.base import Family
 from aiprod_components.hub.repositories import is_named
 from deployments.config.settings import ApiArgs, FamilyArgs
-from deployments.start_retries import COPYING, call_with_retries
+from deployments.start_retries import STILL_COPYING_ERRORS, call_with_retries
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-HUB_SECONDS = 60.0  # how long to retry a family whose model hub is unreachable; the other families wait meanwhile
+HUB_RETRY_SECONDS = 60.0  # how long to retry a family whose model hub is unreachable; the other families wait meanwhile
 
 
 @dataclass(frozen=True)
@@ -38,8 +38,8 @@ def load_families(args: ApiArgs) -> LoadedFamilies:
     for family in args.families:
         try:
             # Wait while the weights are still being copied, which ends by itself. An outage may not end, so its retries have a timeout.
-            once_copied = partial(call_with_retries, family.make, retry_on=COPYING)
-            made = families[family.name] = call_with_retries(once_copied, timeout=HUB_SECONDS)
+            once_copied = partial(call_with_retries, family.make, retry_on=STILL_COPYING_ERRORS)
+            made = families[family.name] = call_with_retries(once_copied, timeout=HUB_RETRY_SECONDS)
             if made.warning is not None:
                 log.warning("model %s: %s", family.name, made.warning)
         except AiprodError as error:

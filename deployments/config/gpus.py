@@ -18,7 +18,7 @@ def gpus_errors(config: ServeConfig) -> Iterator[str]:
     """
     policies = {each.name: each.policy for each in (*config.pools, *config.shared, *config.apis) if each.policy}
     # The deployments that a policy scales, by APPLICATION.DEPLOYMENT.
-    scaled = {each.place: each for each in config.deployments if each.application in policies and each.name != FAMILY}
+    scaled = {each.qualified_name: each for each in config.deployments if each.application in policies and each.name != FAMILY}
     for application, policy in policies.items():
         for number, gpus in enumerate(policy.cards):
             at = f"{application}.autoscaling_policy.policy_kwargs.cards.{number}"  # the option's path, for messages

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from aiprod_components.files.written_values import correct, describe
-from deployments.config.autoscaling import POLICY, PolicyArgs, is_ours
+from deployments.config.autoscaling import POLICY, PolicyArgs, is_work_policy
 from deployments.config.view import Application, Deployment, read_deployments
 
 
@@ -16,12 +16,12 @@ def policy_errors(application: Mapping[str, Any], *, at: str, stages: Collection
     policy = application.get("autoscaling_policy")
     deployments = read_deployments(application)
     for deployment in deployments:
-        if is_ours(deployment.scaling.policy.policy_function):
+        if is_work_policy(deployment.scaling.policy.policy_function):
             place = f"{at}.{deployment.name}.autoscaling_config.policy"
             yield f"{place} is {POLICY}, which scales all stages of a family together; set it once, as {at}.autoscaling_policy"
     if policy is None:
         return
-    if is_ours(policy.get("policy_function")):
+    if is_work_policy(policy.get("policy_function")):
         arguments = policy.get("policy_kwargs") or {}
         for error in correct(arguments, PolicyArgs):  # fixes unambiguous slips in place, and returns the other errors
             yield describe(arguments, error, PolicyArgs, at=f"{at}.autoscaling_policy.policy_kwargs")[1]
@@ -40,7 +40,7 @@ def slot_errors(application: Application[Any], *, slots: float) -> Iterator[str]
         return
     for deployment in application.deployments:
         if (maximum := deployment.scaling.max_replicas) is not None and maximum > slots:
-            place = f"{deployment.place}.autoscaling_config.max_replicas"
+            place = f"{deployment.qualified_name}.autoscaling_config.max_replicas"
             yield f"{place} is {maximum}, but the dispatchers run {slots} jobs at once; lower it, or raise dispatcher.user_config.slots"
 
 

@@ -16,7 +16,7 @@ def lacking_resources(config: ServeConfig, available: Mapping[str, float]) -> It
     for deployment in config.deployments:
         for resource, amount in deployment.needs.items():
             if total := amount * deployment.first_replicas:
-                needs.setdefault(resource, {})[deployment.place] = total
+                needs.setdefault(resource, {})[deployment.qualified_name] = total
     for resource, by_deployment in needs.items():
         needed, supply = sum(by_deployment.values()), available.get(resource, 0)
         if needed > supply + 1e-6:  # tolerates rounding in sums of fractions

@@ -48,7 +48,7 @@ BUILDERS: dict[str, tuple[type[BaseModel], dict[str, type[BaseModel]]]] = {
     API_BUILDER: (ApiArgs, {INGRESS: NoConfig, DISPATCHER: DispatcherConfig, MODERATOR: NoConfig}),
 }
 # The sections of a deployment in which Serve ignores unknown keys, each with the schema to check them against.
-BLOCKS: dict[str, type[BaseModel]] = {"ray_actor_options": RayActorOptionsSchema, "autoscaling_config": AutoscalingConfig}
+SECTION_SCHEMAS: dict[str, type[BaseModel]] = {"ray_actor_options": RayActorOptionsSchema, "autoscaling_config": AutoscalingConfig}
 
 
 class _Replicas(BaseModel):
@@ -78,7 +78,7 @@ def read_config(
     built = {name: _build(args) for name, args in config.families.items() if name not in elsewhere}
     # On a single machine, a server that other machines can reach must require API keys.
     exposure = () if in_cluster else _exposure_errors(config, host=config.proxies.http_options.host or LOOPBACK)
-    _refuse(file, [*_family_errors(config, built), *exposure])
+    _raise_if_errors(file, [*_family_errors(config, built), *exposure])
     return config, tuple(family for family in built.values() if isinstance(family, Family))
 
 
@@ -96,14 +96,14 @@ def _read(path: str | Path, *, in_cluster: bool) -> tuple[YamlFile, ServeConfig]
     file = read_yaml(path, refuse=ConfigError)
     if not isinstance(file.content, dict):
         raise ConfigError(f"{path} is not a Ray Serve config: it has no `applications:`; start from a copy of serve_config.yaml")
-    _refuse(file, list(_replica_errors(file.content)))
-    _refuse(file, [describe(file.content, error, ServeDeploySchema)[1] for error in correct(file.content, ServeDeploySchema)])
+    _raise_if_errors(file, list(_replica_errors(file.content)))
+    _raise_if_errors(file, [describe(file.content, error, ServeDeploySchema)[1] for error in correct(file.content, ServeDeploySchema)])
     if in_cluster:
         ours = [each for each in file.content["applications"] if not _is_foreign(each)]
         file.content["applications"] = ours
-    _refuse(file, list(_option_errors(file.content)))
+    _raise_if_errors(file, list(_option_errors(file.content)))
     config = ServeConfig(file.content)
-    _refuse(file, list(gpus_errors(config)))
+    _raise_if_errors(file, list(gpus_errors(config)))
     return file, config
 
 
@@ -122,7 +122,7 @@ def _mappings(listed: Any) -> list[dict[str, Any]]:
     return [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
 
 
-def _refuse(file: YamlFile, errors: Sequence[str]) -> None:
+def _raise_if_errors(file: YamlFile, errors: Sequence[str]) -> None:
     """Raise ConfigError if there are errors. Each begins with its option's path, which gives its line; repeats add their paths."""
     found: dict[str, tuple[str, set[int]]] = {}
     for error in errors:
@@ -182,7 +182,7 @@ def _application_errors(application: dict[str, Any]) -> Iterator[str]:
         if deployment["name"] == MODERATOR and not (application.get("args") or {}).get("moderation"):
             yield f"{at} has nothing to check; set moderation in the application's args, or remove the deployment"
         yield from _unknown_keys(deployment, DeploymentSchema, at=at)
-        for block, schema in BLOCKS.items():
+        for block, schema in SECTION_SCHEMAS.items():
             yield from _unknown_keys(deployment.get(block) or {}, schema, at=f"{at}.{block}")
         yield from _invalid_fields(deployment.get("user_config") or {}, deployments[deployment["name"]], at=f"{at}.user_config")
         if errors := correct(deployment, Deployment):
@@ -270,12 +270,12 @@ def _sharing_errors(config: ServeConfig, built: Mapping[str, Family | AiprodErro
                 yield from _folder_errors(family, at=at)
                 stages = application.args.stages_of(family)
                 if process.ranks > 1:
-                    yield from group_errors(family, stages, at=process.place)
+                    yield from group_errors(family, stages, at=process.qualified_name)
                 elif Sample.stage in stages and (error := family.unshared_error):
                     yield f"{at}.{error}"
                 for stage in stages:
                     if process.max_replicas > 1 and (error := family.replicas_error(stage)):
-                        yield f"{process.place} may have several replicas, and {error}; set num_replicas: 1"
+                        yield f"{process.qualified_name} may have several replicas, and {error}; set num_replicas: 1"
     shared = {each.name: each.args for each in config.shared}
     pooled = {each.name: each.args for each in config.pools}
     for name, family in built.items():
@@ -314,7 +314,7 @@ def _stage_errors(application: Application[FamilyArgs], family: Family) -> Itera
     """Check the options that depend on what a family's stages are."""
     for deployment in application.deployments:
         stage = deployment.name
-        at = deployment.place
+        at = deployment.qualified_name
         if stage in STAGES and stage not in stages_of(family):
             way_out = "set split: true" if stage == SampleRest.stage else f"name a folder as {stage}"
             yield f"{at} has no weights to run; {way_out} in the application's args, or remove the deployment"

@@ -23,9 +23,9 @@ from deployments.scheduling.state import JOBS_PER_ROUND
 MAX_DAYS = 400  # longest period that analytics can cover
 MIN_DRAFT_HOURS = 168.0  # drafts are stored at least this long by default, so that the user has time to choose one to finish
 HOST_BYTES = 2_000_000_000  # the default of `host_bytes`: the RAM for frames and calls that wait in a replica
-HOST = r"(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"  # a URL's host, with an optional port
-PREFIX = r"(?:/[A-Za-z0-9_~-][A-Za-z0-9._~:@-]*)*"  # a path under which a proxy serves the API
-OWN_FOLDERS = ("/v1/", "/docs/", "/playground/")  # the API's own paths; as a prefix they would be ambiguous
+HOST_PATTERN = r"(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"  # a URL's host, with an optional port
+PREFIX_PATTERN = r"(?:/[A-Za-z0-9_~-][A-Za-z0-9._~:@-]*)*"  # a path under which a proxy serves the API
+RESERVED_PATHS = ("/v1/", "/docs/", "/playground/")  # the API's own paths; as a prefix they would be ambiguous
 ORIGIN = re.compile(r"https?://[^/\s?#@,*]+")  # a web origin for CORS: scheme and host, without a path
 
 
@@ -231,10 +231,10 @@ class ApiArgs(_Strict):
     def _check_public_url(cls, named: str | None) -> str | None:
         if named is None:
             return None
-        url = re.fullmatch(f"https?://{HOST}({PREFIX})", named.strip().rstrip("/"))
+        url = re.fullmatch(f"https?://{HOST_PATTERN}({PREFIX_PATTERN})", named.strip().rstrip("/"))
         if url is None or url[1].endswith("/v1"):
             raise ValueError("must be such as https://example.com/video, without /v1 or a query")
-        if f"{url[1]}/".startswith(OWN_FOLDERS):
+        if f"{url[1]}/".startswith(RESERVED_PATHS):
             raise ValueError(f"{url[1]} begins like the API's own paths; choose another prefix")
         return url[0]
 

@@ -13,7 +13,7 @@ from deployments.config.view import Application
 def shared_errors(application: Application[SharedArgs]) -> Iterator[str]:
     """Yield a message for each option that a shared process cannot honour."""
     for deployment in application.deployments:
-        place = deployment.place
+        place = deployment.qualified_name
         # `user_config.prompts` needs the text encoder. A process without a list of `stages` has all stages.
         if deployment.stage_config.prompts and EncodePrompt.stage not in (application.args.stages or [EncodePrompt.stage]):
             yield f"{place}.user_config.prompts: these stages encode no prompts; move them to the process with {EncodePrompt.stage}"

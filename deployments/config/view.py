@@ -13,18 +13,18 @@ from typing import Any, Generic, Literal, Self, TypeVar
 from pydantic import BaseModel, ConfigDict, Field, NonNegativeFloat, NonNegativeInt, PositiveInt, model_validator
 
 from aiprod_components.stage_table import STAGES
-from deployments.config.autoscaling import PolicyArgs, is_ours
+from deployments.config.autoscaling import PolicyArgs, is_work_policy
 from deployments.config.defaults import API_BUILDER, DEFAULTS, DISPATCHER, FAMILY_BUILDER, SHARED, SHARED_BUILDER
 from deployments.config.settings import ApiArgs, DispatcherConfig, FamilyArgs, SharedArgs, SharedConfig, StageConfig
 
-UNNAMED = "default"  # Serve's name for an application without one
-MAX_AUTO = 100  # max replicas that Serve allows with `num_replicas: auto`
+DEFAULT_APPLICATION_NAME = "default"  # Serve's name for an application without one
+MAX_AUTO_REPLICAS = 100  # max replicas that Serve allows with `num_replicas: auto`
 ACCELERATOR_FRACTION = 1e-3  # how much of an accelerator_type resource Ray reserves for a replica
 # Serve's default ports.
 HTTP_PORT = 8000
 GRPC_PORT = 9000
 
-Written = Mapping[str, Any]  # a part of the config as the YAML file has it
+RawConfig = Mapping[str, Any]  # a part of the config as the YAML file has it
 Args = TypeVar("Args", bound=BaseModel)
 
 
@@ -89,7 +89,7 @@ class Deployment(_Options):
     """A deployment with the options that Serve will use. `application` is the name of the application that it belongs to."""
 
     name: str
-    application: str = UNNAMED
+    application: str = DEFAULT_APPLICATION_NAME
     num_replicas: int | Literal["auto"] = 1
     autoscaling_config: Autoscaling | None = None
     max_replicas_per_node: int | None = None
@@ -101,11 +101,11 @@ class Deployment(_Options):
     user_config: dict[str, Any] = {}
 
     @classmethod
-    def of(cls, written: Written, *, application: str = UNNAMED) -> Self:
+    def of(cls, written: RawConfig, *, application: str = DEFAULT_APPLICATION_NAME) -> Self:
         return cls.model_validate({**DEFAULTS.get(written["name"], {}), **written, "application": application})
 
     @property
-    def place(self) -> str:
+    def qualified_name(self) -> str:
         """APPLICATION.DEPLOYMENT, as messages and autoscaling policies name it."""
         return f"{self.application}.{self.name}"
 
@@ -127,7 +127,7 @@ class Deployment(_Options):
     def max_replicas(self) -> int:
         if not self.is_autoscaled:
             return int(self.num_replicas)
-        return self.scaling.max_replicas or (MAX_AUTO if self.num_replicas == "auto" else 1)
+        return self.scaling.max_replicas or (MAX_AUTO_REPLICAS if self.num_replicas == "auto" else 1)
 
     @property
     def ranks(self) -> int:
@@ -169,7 +169,7 @@ class Application(Generic[Args]):
 
     name: str
     args: Args
-    written_args: Written
+    written_args: RawConfig
     route_prefix: str | None
     policy: PolicyArgs | None
     deployments: tuple[Deployment, ...]
@@ -184,7 +184,7 @@ class Application(Generic[Args]):
 class ServeConfig:
     """A config whose options are valid. Each part is parsed when it is first read."""
 
-    content: Written
+    content: RawConfig
 
     @cached_property
     def pools(self) -> tuple[Application[FamilyArgs], ...]:
@@ -212,7 +212,7 @@ class ServeConfig:
         return tuple(each for application in self.content["applications"] for each in read_deployments(application))
 
     @cached_property
-    def served_args(self) -> dict[str, Written]:
+    def served_args(self) -> dict[str, RawConfig]:
         """The args of each family as they are written, by the name under which the API looks for it."""
         pooled = {each.name: each.written_args for each in self.pools}
         shared = {args["name"]: args for each in self.shared for args in each.written_args["families"]}
@@ -238,15 +238,15 @@ class ServeConfig:
         return tuple(_read_application(each, kind) for each in self.content["applications"] if each["import_path"] == builder)
 
 
-def name_of(application: Written) -> str:
-    return application.get("name", UNNAMED)
+def name_of(application: RawConfig) -> str:
+    return application.get("name", DEFAULT_APPLICATION_NAME)
 
 
-def read_deployments(application: Written) -> tuple[Deployment, ...]:
+def read_deployments(application: RawConfig) -> tuple[Deployment, ...]:
     return tuple(Deployment.of(each, application=name_of(application)) for each in application.get("deployments") or [])
 
 
-def _read_application(written: Written, kind: type[Args]) -> Application[Args]:
+def _read_application(written: RawConfig, kind: type[Args]) -> Application[Args]:
     args = written.get("args") or {}
     policy = Policy.model_validate(written.get("autoscaling_policy") or {})
     return Application(
@@ -254,6 +254,6 @@ def _read_application(written: Written, kind: type[Args]) -> Application[Args]:
         args=kind.model_validate(args),
         written_args=args,
         route_prefix=written.get("route_prefix", "/"),
-        policy=PolicyArgs.model_validate(policy.policy_kwargs) if is_ours(policy.policy_function) else None,
+        policy=PolicyArgs.model_validate(policy.policy_kwargs) if is_work_policy(policy.policy_function) else None,
         deployments=read_deployments(written),
     )

@@ -4,13 +4,13 @@ from deployments.config.view import ServeConfig
 
 # The iterations of OpenMP's spin loop, which take a fraction of a millisecond. Spinning pays off because a virtual machine
 # takes longer to wake a sleeping core than to run a small operation.
-SPINS = 10_000
+SPIN_COUNT = 10_000
 
 
-def spinning(config: ServeConfig) -> dict[str, str]:
+def spin_wait_environment(config: ServeConfig) -> dict[str, str]:
     """Return the environment variables that make threads spin briefly.
 
     They are set only if some stage has `threads: auto`, and no stage has a fixed number of threads above one.
     """
     threads = {each.stage_config.threads for each in config.deployments}
-    return {"GOMP_SPINCOUNT": str(SPINS)} if threads - {1} == {"auto"} else {}
+    return {"GOMP_SPINCOUNT": str(SPIN_COUNT)} if threads - {1} == {"auto"} else {}

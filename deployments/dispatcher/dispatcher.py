@@ -46,7 +46,7 @@ from deployments.start_retries import call_with_retries
 from deployments.storage.stores import Storage, check_shared_storage, open_storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import logger
-from deployments.telemetry.setup import start
+from deployments.telemetry.setup import start_telemetry
 from deployments.telemetry.span_export import flush
 
 log = logger(__name__)
@@ -62,7 +62,7 @@ class Dispatcher(Stoppable):
     """Claims and runs jobs. Any number of dispatchers share the queue. Its loops start in the first `reconfigure`."""
 
     def __init__(self, args: ApiArgs, moderator: DeploymentHandle | None = None, cluster: Cluster = RAY) -> None:
-        start()  # sets up this process's telemetry
+        start_telemetry()  # sets up this process's telemetry
         check_shared_storage(args, machines=cluster.count_machines())
         if args.provenance is not None:
             check_provenance(args.provenance)
@@ -87,7 +87,7 @@ class Dispatcher(Stoppable):
             args.queue,
             stages=lambda: self._stages.now,
             begin=self._begin,
-            notice_batches=self._feeder.notice,
+            notice_batches=self._feeder.note_live_batch,
         )
         self._worker = JobWorker(
             args,
@@ -284,7 +284,7 @@ class Dispatcher(Stoppable):
             for place in attempt.awaited & stages.absent.keys():
                 attempt.give_back(f"stage {place} has no replica: {stages.absent[place]}")
         if not self._claims.free_slots():  # then no look at the queue tells of batches, which must still be cancelled and expire
-            self._feeder.notice()
+            self._feeder.note_live_batch()
         self._claims.wake()
         await asyncio.sleep(MISSING_SECONDS if stages.missing or not stages.families else SURVEY_SECONDS)
 

@@ -10,13 +10,13 @@ from deployments.jobs.records import Job
 from deployments.messages.weights import Weights
 from deployments.results.job_results import JobResults
 from deployments.results.seen import source_chunks
-from deployments.service.job_plans import load_job_request, moderated
-from deployments.service.upload_budget import CountBytes
+from deployments.service.job_plans import add_moderation_steps, load_job_request
+from deployments.service.upload_budget import ChargeBytes
 from deployments.storage.stores import Storage
 
 
 def plan_job(
-    job: Job, weights: Weights, *, args: ApiArgs, families: Mapping[str, Family], storage: Storage, count: CountBytes | None = None
+    job: Job, weights: Weights, *, args: ApiArgs, families: Mapping[str, Family], storage: Storage, count: ChargeBytes | None = None
 ) -> JobResults:
     """Plan a claimed job, and compute the cache keys of its steps. The returned object holds the plan and these keys.
 
@@ -24,10 +24,10 @@ def plan_job(
     Raises InvalidRequestError if the job's family can no longer serve the request.
     """
     family = families[job.family]
-    request = load_job_request(job, family=family, storage=storage, count=count)
+    request = load_job_request(job, family=family, storage=storage, charge=count)
     plan = plan_video(request, family=family, families=families)
     # Add the steps that encode a stream's parts, and the moderator's checks.
-    plan = moderated(with_parts(plan) if job.is_streamed else plan, request, args=args)
+    plan = add_moderation_steps(with_parts(plan) if job.is_streamed else plan, request, args=args)
     # If the job extends an earlier video: the steps that yield the frames and audio of that video.
     seen = source_chunks(plan, request, family) if job.extended_from else ()
     return JobResults(job, plan, weights, args=args, storage=storage, source_chunks=seen)

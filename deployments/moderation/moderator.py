@@ -21,18 +21,18 @@ from deployments.moderation.scorers import Item, Scores, make_scorer
 from deployments.scheduling.gate import Gate
 from deployments.scheduling.job_priority import JobPriority
 from deployments.storage.artifacts import ArtifactStore, file_key
-from deployments.telemetry.setup import start
+from deployments.telemetry.setup import start_telemetry
 
 Items = Iterator[tuple[str, Item]]  # texts or images, each with its name for error messages
 
-MAX_REMEMBERED = 4096  # scores that are cached for retries
+MAX_CACHED_SCORES = 4096  # scores that are cached for retries
 
 
 class Moderator(Stoppable):
     """Runs the moderation steps of a plan, as a stage runs the other steps. It only reports: the dispatcher ends a refused job."""
 
     def __init__(self, args: ApiArgs) -> None:
-        start()  # this process's telemetry
+        start_telemetry()  # this process's telemetry
         assert args.moderation is not None, "without moderation the graph has no moderator"
         self._per_second = args.moderation.frames_per_second  # frames to check per second of video
         self._artifacts = ArtifactStore(args.artifacts_url)
@@ -113,7 +113,7 @@ class Moderator(Stoppable):
             scores = await self._scorers[kind].score(item)
         if key is not None:
             self._remembered[key] = scores
-            if len(self._remembered) > MAX_REMEMBERED:
+            if len(self._remembered) > MAX_CACHED_SCORES:
                 del self._remembered[next(iter(self._remembered))]
         return scores
 

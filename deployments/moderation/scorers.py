@@ -26,7 +26,7 @@ log = logger(__name__)
 Item = str | Image.Image
 
 # A classifier counts as hung after this many times `timeout_s`. That is generous, since it may share its cores or GPU with stages.
-HUNG_TIMEOUTS = 10
+HUNG_TIMEOUT_FACTOR = 10
 NO_CREDIT = b"insufficient_quota"  # OpenAI's code for a 429 that waiting does not fix
 
 
@@ -85,7 +85,7 @@ class ClassifierScorer:
 
     def check_health(self) -> None:
         seconds = time.monotonic() - self._busy_since
-        if seconds >= HUNG_TIMEOUTS * self._args.timeout_s:
+        if seconds >= HUNG_TIMEOUT_FACTOR * self._args.timeout_s:
             raise ModeratorError(
                 f"the classifier of {self._option} has worked on one item for {seconds:.0f} s, and counts as hung; "
                 f"if it needs that long, raise {self._option}.timeout_s"

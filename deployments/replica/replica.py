@@ -20,7 +20,7 @@ from aiprod_components.kernels.freed_memory import keep_freed_memory
 from aiprod_components.stages import stages_on_ranks
 from aiprod_components.stages.base import NotedStage
 from aiprod_components.stages.distributed.rank_group import OneGroup, Ranks
-from deployments.config.defaults import DISPATCHER, MAX_TOGETHER, SHARED
+from deployments.config.defaults import DISPATCHER, MAX_BATCH_SIZE, SHARED
 from deployments.config.placement import min_ranks_error
 from deployments.config.settings import FamilyArgs, SharedArgs, SharedConfig, StageConfig
 from deployments.failures import Failure, failure_of
@@ -44,9 +44,9 @@ from deployments.replica.preset_prompts import PresetPrompts
 from deployments.replica.rank_actors import ranks_here
 from deployments.replica.weight_swap import SwappableStage
 from deployments.scheduling.routing import Load
-from deployments.start_retries import COPYING, call_with_retries
+from deployments.start_retries import STILL_COPYING_ERRORS, call_with_retries
 from deployments.telemetry.logs import log_context, logger
-from deployments.telemetry.setup import start
+from deployments.telemetry.setup import start_telemetry
 from deployments.telemetry.span_export import flush
 from deployments.telemetry.step_spans import StepSpans
 
@@ -72,7 +72,7 @@ class Replica:
     _config: type[StageConfig] = StageConfig  # the schema of the deployment's `user_config`
 
     def __init__(self, name: str, stages: Sequence[tuple[Family, str]], cluster: Cluster = RAY) -> None:
-        start()  # sets up this process's telemetry
+        start_telemetry()  # sets up this process's telemetry
         self._cluster = cluster
         self._name, self._replica = name, replica_id()
         device, ranks = granted_device(), ranks_here()  # `ranks` is None unless the replica spans several GPUs
@@ -83,7 +83,7 @@ class Replica:
         self._thread = StageThread(name, self._gpu, ranks=count)
         self._gpus = 0 if device.type == "cpu" else count
         # The default max batch size. Only a replica on exactly one GPU batches by default.
-        self._usual_batch = self._thread.sizes.max_size = MAX_TOGETHER if self._gpus == 1 else 1
+        self._usual_batch = self._thread.sizes.max_size = MAX_BATCH_SIZE if self._gpus == 1 else 1
         if not self._gpus:
             keep_freed_memory()  # on a CPU, have malloc reuse freed memory instead of returning it to the OS
         vae_budget = partial(granted_vae_memory, process=stages, device=device, ranks=count)
@@ -258,7 +258,7 @@ class StageReplica(Replica):
     async def apply_config(self, config: StageConfig) -> None:
         began, weights = time.perf_counter(), config.weights
         if weights != self._stage.weights:
-            family = await asyncio.to_thread(call_with_retries, self._prepare, weights, retry_on=COPYING)
+            family = await asyncio.to_thread(call_with_retries, self._prepare, weights, retry_on=STILL_COPYING_ERRORS)
             async with self._health.updating():
                 await asyncio.wrap_future(self._thread.submit(self._stage.load, family, weights))
             log.info("stage %s serves %s after %.1f s", self._name, weights or "the family's weights", time.perf_counter() - began)

@@ -25,7 +25,7 @@ SCOPES = (READ, WRITE, METRICS, ADMIN, OPERATOR)
 # The default rate limit of polls allows this many for each job that a tenant may queue: twice what SGLang's client sends.
 POLLS_PER_MINUTE = 120
 LOCAL_TENANT = "local"  # the tenant of all requests on a server without keys
-LONGEST_WAIT = 120  # max seconds that a rate-limited caller is asked to wait
+MAX_RETRY_AFTER_SECONDS = 120  # max seconds that a rate-limited caller is asked to wait
 KEY_CHECK_SECONDS = 1.0  # how often a server without keys checks whether the first key has been created
 KEY_CHECK_TIMEOUT = 0.5  # timeout of that check: many requests need no database, and must not wait for one that is down
 
@@ -58,7 +58,7 @@ class Authenticator:
 
     def __init__(self, keys: KeyStore, args: ApiArgs) -> None:
         self._keys = keys
-        self.are_needed = args.keys or keys.has_any()
+        self.keys_required = args.keys or keys.has_any()
         self._looked_at = -math.inf
         # Each ingress replica counts its own requests, so two replicas allow twice the rate. A shared count would add a network call to
         # every request, and the job queue has limits of its own.
@@ -69,7 +69,7 @@ class Authenticator:
 
     async def needs_keys(self, key: str | None) -> bool:
         """Return whether a request that brings this key, or none, must be authenticated."""
-        if self.are_needed:
+        if self.keys_required:
             return True
         if key and SECRET.fullmatch(key):  # the first key may have just been created, so check at once
             await self._look_for_keys()
@@ -77,11 +77,11 @@ class Authenticator:
             self._looked_at = time.monotonic()
             with suppress(UnavailableError, TimeoutError):
                 await asyncio.wait_for(self._look_for_keys(), KEY_CHECK_TIMEOUT)
-        return self.are_needed
+        return self.keys_required
 
     async def _look_for_keys(self) -> None:
         if await in_database_thread(self._keys.has_any):
-            self.are_needed = True
+            self.keys_required = True
 
     async def caller(
         self,
@@ -131,7 +131,7 @@ class Authenticator:
         if limiter.hit(rate, name):
             return
         reset_at = limiter.get_window_stats(rate, name).reset_time
-        wait = min(max(math.ceil(reset_at - time.time()), 1), LONGEST_WAIT)
+        wait = min(max(math.ceil(reset_at - time.time()), 1), MAX_RETRY_AFTER_SECONDS)
         raise RateLimitedError(f"rate limit reached: {rate}; try again in {wait} s", retry_after=wait)
 
     async def _identify(self, key: str | None) -> Caller:

@@ -13,7 +13,7 @@ IMAGES_ENDPOINT = "/v1/images/generations"
 # The limits of a file, the same as OpenAI's.
 MAX_LINES = 50_000
 MAX_FILE_BYTES = 200_000_000
-MAX_BLANK = 4 * MAX_LINES  # max blank lines in a file; this limit is our own
+MAX_BLANK_LINES = 4 * MAX_LINES  # max blank lines in a file; this limit is our own
 EXAMPLE = '{"custom_id": "ball", "method": "POST", "url": "/v1/videos", "body": {"prompt": "a red ball"}}'
 
 
@@ -30,8 +30,8 @@ def copy_lines(source: IO[bytes], target: IO[bytes]) -> int:
             raise InvalidRequestError(f"file: line {number} has more than {MAX_BYTES} bytes; send smaller media", field="file")
         if count > MAX_LINES:
             raise InvalidRequestError(f"file has more than {MAX_LINES} requests; split it into several batches", field="file")
-        if number - count > MAX_BLANK:
-            raise InvalidRequestError(f"file has more than {MAX_BLANK} blank lines; leave them out", field="file")
+        if number - count > MAX_BLANK_LINES:
+            raise InvalidRequestError(f"file has more than {MAX_BLANK_LINES} blank lines; leave them out", field="file")
         target.write(data)
     if not count:
         raise InvalidRequestError(f"file has no requests; write one on each line, such as {EXAMPLE}", field="file")

@@ -30,10 +30,10 @@ from deployments.service.documents.batches import (
     file_object,
 )
 from deployments.service.idempotency import check_key
-from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
+from deployments.service.pages import DEFAULT_PAGE_SIZE, Page, check_page, page_of
 from deployments.service.parsing.body_threads import BodyThreads
-from deployments.service.temporary_space import temporary_space
-from deployments.service.upload_budget import CountBytes, UploadBudget
+from deployments.service.temporary_space import report_full_temp_disk
+from deployments.service.upload_budget import ChargeBytes, UploadBudget
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
@@ -41,7 +41,7 @@ from deployments.storage.threads import in_store_thread
 JSON_LINES, BYTES = "application/jsonl", "application/octet-stream"
 MAX_RESULTS = 100  # results per page
 MAX_UPLOADS = 16  # concurrent uploads per tenant
-LONGEST_NAME = 255  # max characters of a file's name
+MAX_FILENAME_LENGTH = 255  # max characters of a file's name
 
 Fields = TypeVar("Fields", bound=BaseModel)
 
@@ -57,7 +57,7 @@ class BatchService:
         self._uploads = Counter[str]()
 
     @contextmanager
-    def reserve_upload(self, caller: Caller) -> Iterator[CountBytes]:
+    def reserve_upload(self, caller: Caller) -> Iterator[ChargeBytes]:
         """Reserve one of the tenant's concurrent uploads for the block, and yield a function that charges the upload budget.
 
         Raises RateLimitedError if the tenant has too many uploads.
@@ -66,22 +66,22 @@ class BatchService:
             raise RateLimitedError(f"{MAX_UPLOADS} of your files are being uploaded; try again when one is stored")
         self._uploads[caller.tenant] += 1
         try:
-            with self._budget.hold(caller.tenant) as count:
-                yield count
+            with self._budget.hold(caller.tenant) as charge:
+                yield charge
         finally:
             self._uploads[caller.tenant] -= 1
 
     async def create_file(self, content: IO[bytes], fields: Mapping[str, Any], *, filename: str, caller: Caller) -> File:
         form = _validate(FileForm, {**fields, "file": None})
         async with self._threads.reserve(caller.tenant, media=True) as run:
-            return await run(self._create_file, content, form, filename[:LONGEST_NAME], caller.tenant)
+            return await run(self._create_file, content, form, filename[:MAX_FILENAME_LENGTH], caller.tenant)
 
     def _create_file(self, content: IO[bytes], form: FileForm, filename: str, tenant: str) -> File:
         """Store the content, then its row.
 
         Both happen in one thread call. Otherwise a client could disconnect in between, and leave content that no quota counts.
         """
-        with temporary_space(), TemporaryFile() as copy:
+        with report_full_temp_disk(), TemporaryFile() as copy:
             lines, stored = (copy_lines(content, copy), copy) if form.purpose == INPUT else (0, content)
             file = NewFile(new_file_id(), tenant, filename, form.purpose, stored.seek(0, io.SEEK_END), lines)
             if form.purpose != INPUT and not 1 <= file.bytes <= MAX_BYTES:
@@ -150,7 +150,7 @@ class BatchService:
         batch = await in_database_thread(self._storage.batches.get, caller.tenant, batch_id)
         return batch_object(batch, await in_database_thread(self._storage.jobs.read_holds))
 
-    async def list(self, *, caller: Caller, after: str | None = None, limit: int = USUAL_LIMIT) -> Page[Batch]:
+    async def list(self, *, caller: Caller, after: str | None = None, limit: int = DEFAULT_PAGE_SIZE) -> Page[Batch]:
         check_page(after, limit)
         found, has_more = await in_database_thread(self._storage.batches.page, caller.tenant, after, limit)
         holds = await in_database_thread(self._storage.jobs.read_holds)

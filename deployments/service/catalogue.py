@@ -37,7 +37,7 @@ def list_models(reader: RequestReader) -> dict[str, Any]:
     return {"object": "list", "data": data, "unavailable": [{"id": name, "reason": error} for name, error in reader.faults.items()]}
 
 
-def name_only_model(reader: RequestReader) -> ModelInfo:
+def describe_sole_model(reader: RequestReader) -> ModelInfo:
     """Return the name of the server's only model, for SGLang's benchmark.
 
     With several models the name is None, since the benchmark would use any name in place of its own `--model`.

@@ -15,7 +15,7 @@ class DrainProgress(NamedTuple):
 class Drain(Protocol):
     """Switches draining on or off. A draining cluster finishes its jobs and claims no more."""
 
-    async def order(self, is_draining: bool) -> None: ...  # sets or clears the drain flag
+    async def set_draining(self, is_draining: bool) -> None: ...
 
     async def progress(self) -> DrainProgress: ...
 

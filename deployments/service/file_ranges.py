@@ -5,8 +5,8 @@ The front, our layer in Serve's proxy, then fetches and sends them (`api/front/d
 
 from dataclasses import dataclass
 
-FRONT = "aiprod-front"  # key in a request's ASGI scope or gRPC metadata: the request has come through the front
-FILE = "aiprod-file"  # key in an ASGI message: the range to send
+VIA_FRONT_KEY = "aiprod-front"  # key in a request's ASGI scope or gRPC metadata: the request has come through the front
+FILE_RANGE_KEY = "aiprod-file"  # key in an ASGI message: the range to send
 CHUNK_BYTES = 256 * 1024  # size of one message to a client
 
 

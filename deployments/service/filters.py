@@ -17,7 +17,7 @@ from deployments.service.parsing.model_names import ModelNames
 
 UNITS = {"s": 1, "m": 60, "h": 3600, "d": DAY}  # seconds per unit, in times such as `30m`
 # The accepted formats of a time, for help texts and error messages.
-FORMS = "a month (2026-11), a day (2026-11-30), a time (2026-11-30T08:00Z), seconds since 1970, or how long ago (30m, 2h, 7d)"
+TIME_FORMATS = "a month (2026-11), a day (2026-11-30), a time (2026-11-30T08:00Z), seconds since 1970, or how long ago (30m, 2h, 7d)"
 
 
 # A filter's value. It must not be empty, so that an unset shell variable cannot select everyone's jobs.
@@ -78,7 +78,7 @@ def _read_span(text: str, *, field: str) -> tuple[float, float]:
             return _span_of_days(date.fromisoformat(text), 1)
         moment = _read_moment(text)
         return moment, moment
-    raise InvalidRequestError(f"{field} must be {FORMS}, got {shown(text)}", field=field)
+    raise InvalidRequestError(f"{field} must be {TIME_FORMATS}, got {shown(text)}", field=field)
 
 
 def _span_of_days(first: date, days: int) -> tuple[float, float]:

@@ -19,8 +19,8 @@ from deployments.service.documents.videos import Video, video_object
 from deployments.service.watcher import Watcher
 
 MAX_IN_FLIGHT = 1000  # max ids in one HTTP request, and max unread results of one gRPC stream
-MAX_ANSWERED = 100  # max videos in one response: gRPC clients accept 4 MB
-LONGEST_ID = 128  # max characters of an id that a client sends
+MAX_VIDEOS_PER_RESPONSE = 100  # max videos in one response: gRPC clients accept 4 MB
+MAX_ID_LENGTH = 128  # max characters of an id that a client sends
 VIDEO_ID = re.compile(r"video_\w{32}", re.ASCII)
 
 
@@ -28,12 +28,12 @@ class EndedVideos(TypedDict):
     """The jobs that have ended, among those that were waited for. Both lists are empty if no job has ended in time."""
 
     ended: Annotated[
-        list[Video], Field(description=f"Completed, failed or cancelled videos: the {MAX_ANSWERED} that ended first, at most.")
+        list[Video], Field(description=f"Completed, failed or cancelled videos: the {MAX_VIDEOS_PER_RESPONSE} that ended first, at most.")
     ]
     missing: Annotated[list[str], Field(description="The ids of which you have no video.")]
 
 
-class Followed:
+class FollowedJobs:
     """Tracks the jobs of one tenant that one call waits for. Each is reported once, and then forgotten."""
 
     def __init__(self, jobs: JobStore, watcher: Watcher, tenant: str) -> None:
@@ -53,7 +53,7 @@ class Followed:
             raise InvalidRequestError(
                 f"ids must have 1 to {MAX_IN_FLIGHT} ids, got {len(ids)}; send more when some have ended", field="ids"
             )
-        if len(longest := max(ids, key=len)) > LONGEST_ID:
+        if len(longest := max(ids, key=len)) > MAX_ID_LENGTH:
             raise InvalidRequestError(f"ids has a text of {len(longest)} characters; send ids such as video_0123…", field="ids")
         self._ids |= dict.fromkeys(ids)
         self._watcher.follow(filter(VIDEO_ID.fullmatch, ids), self._mark_due)
@@ -64,12 +64,12 @@ class Followed:
         self._watcher.unfollow(self._ids, self._mark_due)
 
     async def take(self) -> EndedVideos:
-        """Return up to MAX_ANSWERED jobs that have ended, and those that do not exist."""
+        """Return up to MAX_VIDEOS_PER_RESPONSE jobs that have ended, and those that do not exist."""
         due = [job_id for job_id in self._ids if job_id in self._due]
         self._due.clear()
         valid = list(filter(VIDEO_ID.fullmatch, due))
-        jobs, known = await in_database_thread(self._jobs.ended_among, self._tenant, valid, MAX_ANSWERED)
-        if len(jobs) == MAX_ANSWERED:  # more may have ended
+        jobs, known = await in_database_thread(self._jobs.ended_among, self._tenant, valid, MAX_VIDEOS_PER_RESPONSE)
+        if len(jobs) == MAX_VIDEOS_PER_RESPONSE:  # more may have ended
             self._due.update(due)
         missing = [job_id for job_id in due if job_id not in known]
         self._forget([*(job.id for job in jobs), *missing])

@@ -7,13 +7,13 @@ from aiprod_components.errors import InvalidRequestError
 from deployments.service.parsing.body import Body
 
 FIELD = "idempotency-key"  # the name of the HTTP header, for error messages
-LONGEST_KEY = 255  # max characters of an idempotency key
+MAX_IDEMPOTENCY_KEY_LENGTH = 255  # max characters of an idempotency key
 
 
 def check_key(key: str) -> None:
     """Raise InvalidRequestError for a key that cannot be stored."""
-    if not 1 <= len(key) <= LONGEST_KEY:
-        message = f"{FIELD} must have 1 to {LONGEST_KEY} characters, got {len(key)}"
+    if not 1 <= len(key) <= MAX_IDEMPOTENCY_KEY_LENGTH:
+        message = f"{FIELD} must have 1 to {MAX_IDEMPOTENCY_KEY_LENGTH} characters, got {len(key)}"
         raise InvalidRequestError(message, field=FIELD)
     if "\0" in key:  # gRPC's CreateVideos can carry a NUL in its key, and PostgreSQL cannot store one
         raise InvalidRequestError(f"{FIELD} contains the character NUL; leave it out", field=FIELD)

@@ -10,7 +10,7 @@ from deployments.service.auth import Caller
 from deployments.service.documents.images import Image, Images, describe_image, describe_images
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.image_requests import ImageFields, image_errors
-from deployments.service.sync_requests import created_for_waiting
+from deployments.service.sync_requests import create_for_waiting_client
 from deployments.service.videos import VideoService
 
 
@@ -25,7 +25,7 @@ async def make_images(service: VideoService, bodies: list[Body], *, caller: Call
             # Each job needs its own idempotency key, derived from the request's.
             key = idempotency_key and hashlib.sha256(f"image {number} {idempotency_key}".encode()).hexdigest()
             with image_errors():
-                created = await stack.enter_async_context(created_for_waiting(service, body, caller=caller, idempotency_key=key))
+                created = await stack.enter_async_context(create_for_waiting_client(service, body, caller=caller, idempotency_key=key))
             ids.append(created.video["id"])
         return [await service.ended(video_id, caller=caller) for video_id in ids]
 

@@ -21,7 +21,7 @@ from deployments.service.parsing.media_downloads import download_media
 from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
 from deployments.service.parsing.stored_media import read_stored_media
 from deployments.service.parsing.uploads import LARGE_MEDIA
-from deployments.service.upload_budget import CountBytes, UploadBudget
+from deployments.service.upload_budget import ChargeBytes, UploadBudget
 from deployments.storage.artifacts import job_folder, upload_folder, upload_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
@@ -64,12 +64,12 @@ class Intake:
         self.threads = BodyThreads()
         self.budget = UploadBudget()
 
-    async def plan(self, body: Body, *, tenant: str, count: CountBytes) -> PlannedRequest:
-        """Fetch the media that a body names by URL or file id, then validate and plan it. `count` charges the upload budget."""
+    async def plan(self, body: Body, *, tenant: str, charge: ChargeBytes) -> PlannedRequest:
+        """Fetch a body's media by their URLs or file ids, then validate and plan it. `charge` adds their bytes to the upload budget."""
         async with self.threads.reserve(tenant, media=has_media(body)) as run:
             body = await run(self._reader.as_json, body)
-            body = await download_media(body, self._outgoing, count)
-            body = await read_stored_media(body, self._storage, tenant=tenant, count=count)
+            body = await download_media(body, self._outgoing, charge)
+            body = await read_stored_media(body, self._storage, tenant=tenant, charge=charge)
             return await run(self._reader.plan, body)
 
     async def submit(self, planned: PlannedRequest, origin: Origin) -> tuple[Job, bool]:

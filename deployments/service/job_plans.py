@@ -7,29 +7,29 @@ from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import Job
-from deployments.service.upload_budget import CountBytes
+from deployments.service.upload_budget import ChargeBytes
 from deployments.storage.artifacts import upload_key
 from deployments.storage.stores import Storage
 
 
-def moderated(plan: Plan, request: VideoRequest, *, args: ApiArgs) -> Plan:
+def add_moderation_steps(plan: Plan, request: VideoRequest, *, args: ApiArgs) -> Plan:
     """Return the plan with the moderation steps that the config asks for, if any."""
     if args.moderation is None:
         return plan
     return with_checks(plan, request, of_text=args.moderation.text is not None, of_images=args.checks_frames)
 
 
-def load_job_request(job: Job, *, family: Family, storage: Storage, count: CountBytes | None = None) -> VideoRequest:
-    """Rebuild a job's request from its row and its stored uploads. `count` charges their bytes to the upload budget."""
+def load_job_request(job: Job, *, family: Family, storage: Storage, charge: ChargeBytes | None = None) -> VideoRequest:
+    """Rebuild a job's request from its row and its stored uploads. `charge` adds their bytes to the upload budget."""
 
     def read(digest: str) -> bytes:
-        return read_counted(upload_key(job.id, digest), storage, count)
+        return read_counted(upload_key(job.id, digest), storage, charge)
 
     return load_request(job.record, media=read, family=family)
 
 
-def read_counted(key: str, storage: Storage, count: CountBytes | None) -> bytes:
+def read_counted(key: str, storage: Storage, charge: ChargeBytes | None) -> bytes:
     """Read a stored file, after counting its size towards the upload budget. Raises MissingArtifactError."""
-    if count is not None and (stat := storage.artifacts.stat(key)) is not None:
-        count(stat.size)
+    if charge is not None and (stat := storage.artifacts.stat(key)) is not None:
+        charge(stat.size)
     return storage.artifacts.get(key)

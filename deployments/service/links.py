@@ -16,8 +16,8 @@ from aiprod_components.errors import ExpiredLinkError, InvalidLinkError
 from deployments.service.auth import Authenticator, Caller, Link
 from deployments.service.documents.videos import CurrentStep, Status, Video
 
-USUAL_SECONDS = 3600  # default lifetime of a link
-MAX_SECONDS = 7 * 86_400  # max lifetime: a week
+DEFAULT_LIFETIME_SECONDS = 3600  # default lifetime of a link
+MAX_LIFETIME_SECONDS = 7 * 86_400  # max lifetime: a week
 TOKEN = re.compile(r"([1-9]\d{0,11})\.(\w{0,64})\.[0-9a-f]{64}", re.ASCII)
 
 
@@ -25,9 +25,9 @@ class LinkFields(BaseModel, extra="forbid"):
     """The body of a request for links. It may be left out."""
 
     expires_in: int = Field(
-        default=USUAL_SECONDS,
+        default=DEFAULT_LIFETIME_SECONDS,
         ge=1,
-        le=MAX_SECONDS,
+        le=MAX_LIFETIME_SECONDS,
         description="Seconds until the links expire; at most a week.",
     )
 
@@ -78,7 +78,7 @@ def linked_video(video: Video) -> LinkedVideo:
     )
 
 
-def new_link(video_id: str, seconds: int = USUAL_SECONDS, *, caller: Caller) -> Link:
+def new_link(video_id: str, seconds: int = DEFAULT_LIFETIME_SECONDS, *, caller: Caller) -> Link:
     """Return a link that is valid for at least `seconds`, unless the caller's API key expires earlier."""
     expires_at = math.ceil(time.time()) + seconds
     return Link(video_id, expires_at=min(expires_at, caller.key_expires_at or expires_at))

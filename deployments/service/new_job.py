@@ -42,10 +42,10 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
         job = replace(job, shown={**job.shown, IS_PARTIAL: True})
     if planned.extends is not None:
         job = replace(job, shown={**job.shown, EXTENDED_FROM: planned.extends})
-    return job if planned.finishes is None else _finishing(job, planned.plan, *planned.finishes), media
+    return job if planned.finishes is None else _as_draft_finish(job, planned.plan, *planned.finishes), media
 
 
-def _finishing(job: NewJob, plan: Plan, draft_id: str, draft: Plan) -> NewJob:
+def _as_draft_finish(job: NewJob, plan: Plan, draft_id: str, draft: Plan) -> NewJob:
     """Return `job` as the job that finishes a draft: its work and cost leave out what the draft has already computed."""
     # The "lasting" steps are those whose results the draft has kept.
     whole, lasting = graph_of(plan), {step.name for step in lasting_steps(draft)}

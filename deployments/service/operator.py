@@ -155,7 +155,7 @@ class OperatorService:
 
     async def set_draining(self, is_draining: bool, *, caller: Caller) -> OperatorStatus:
         await self._log(caller, "drain" if is_draining else "undrain", {})
-        await self._dispatchers.drain.order(is_draining)
+        await self._dispatchers.drain.set_draining(is_draining)
         return await self.status()
 
     async def status(self) -> OperatorStatus:

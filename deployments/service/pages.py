@@ -7,8 +7,8 @@ from typing_extensions import TypedDict
 
 from aiprod_components.errors import InvalidRequestError, shown
 
-USUAL_LIMIT = 20  # default number of items per page
-MAX_LISTED = 100  # max items per page
+DEFAULT_PAGE_SIZE = 20  # default number of items per page
+MAX_PAGE_SIZE = 100  # max items per page
 
 Item = TypeVar("Item", bound=Mapping[str, object])
 
@@ -26,7 +26,7 @@ class Page(TypedDict, Generic[Item]):
     has_more: bool
 
 
-def check_page(after: str | None, limit: int, order: str = "desc", *, max_limit: int = MAX_LISTED) -> None:
+def check_page(after: str | None, limit: int, order: str = "desc", *, max_limit: int = MAX_PAGE_SIZE) -> None:
     """Raise InvalidRequestError unless these parameters can name a page."""
     if not 1 <= limit <= max_limit:
         raise InvalidRequestError(f"limit must be 1 to {max_limit}, got {limit}", field="limit")

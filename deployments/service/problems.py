@@ -52,7 +52,7 @@ JOB_STATUS: Mapping[str, int] = {
     errors.StorageFullError.code: 507,
 }
 # Seconds that a client should wait before a retry, by the kind of failure, unless the error states its own time.
-PAUSES: Mapping[Failure, int] = {
+RETRY_AFTER_SECONDS: Mapping[Failure, int] = {
     Failure.OUTAGE: 5,
     Failure.LOSS: 5,
     Failure.OBSTACLE: 120,
@@ -144,7 +144,7 @@ def problem_of(error: Exception, *, unexpected: str = UNEXPECTED) -> Problem:
         message=public.message,
         code=public.code,
         param=public.field,
-        retry_after=pause or PAUSES.get(failure),
+        retry_after=pause or RETRY_AFTER_SECONDS.get(failure),
         should_retry=failure in (Failure.OUTAGE, Failure.LOSS),
         subcode=public.subcode,
         hint=public.hint,

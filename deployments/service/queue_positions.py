@@ -19,7 +19,7 @@ from deployments.jobs.store import JobStore
 from deployments.scheduling.job_priority import JobClass
 
 # A queue of up to this many jobs is counted anew for each request, which is as fast as reading a page of videos.
-SHORT_QUEUE = 200
+MAX_SHORT_QUEUE_JOBS = 200
 # A longer queue's count is refreshed once its age is this many times what the counting took. At twice that age,
 # requests wait for the new count.
 REUSE_FACTOR = 30
@@ -32,8 +32,8 @@ class QueuePositions:
         self._jobs = jobs
         self.holds = Holds()
         # The last count, when it ended, and for how long it is reused.
-        self._shared, self._counted_at, self._reuse_seconds = _Count(()), 0.0, 0.0
-        self._counting: asyncio.Task[_Count] | None = None
+        self._shared, self._counted_at, self._reuse_seconds = _QueueSnapshot(()), 0.0, 0.0
+        self._counting: asyncio.Task[_QueueSnapshot] | None = None
 
     async def find(self, jobs: Iterable[Job]) -> dict[str, int]:
         """Return the positions of those jobs that wait, by id; 1 is next. The jobs of batches have none."""
@@ -41,8 +41,8 @@ class QueuePositions:
         if not queued:
             return {}
         waiting = [job for job in queued if job.job_class is JobClass.INTERACTIVE]
-        count = self._shared if self._shared.length > SHORT_QUEUE else await self._count_anew()
-        if count.length <= SHORT_QUEUE:
+        count = self._shared if self._shared.length > MAX_SHORT_QUEUE_JOBS else await self._count_anew()
+        if count.length <= MAX_SHORT_QUEUE_JOBS:
             return {job.id: count.positions[job.id] for job in waiting if job.id in count.positions}
         if (age := time.monotonic() - self._counted_at) > self._reuse_seconds:
             counting = self._join_count()
@@ -50,31 +50,31 @@ class QueuePositions:
                 count = await asyncio.shield(counting)
         return {job.id: count.positions.get(job.id) or count.estimate(job) for job in waiting}
 
-    async def _count_anew(self) -> "_Count":
+    async def _count_anew(self) -> "_QueueSnapshot":
         """Return a count that began after this call, so that it includes the caller's jobs.
 
         If a count is already running and finds a long queue, that count is returned instead.
         """
         async with database_limit():
-            if (earlier := self._running_count()) is not None and (count := await asyncio.shield(earlier)).length > SHORT_QUEUE:
+            if (earlier := self._running_count()) is not None and (count := await asyncio.shield(earlier)).length > MAX_SHORT_QUEUE_JOBS:
                 return count
             return await asyncio.shield(self._join_count())
 
-    def _running_count(self) -> "asyncio.Task[_Count] | None":
+    def _running_count(self) -> "asyncio.Task[_QueueSnapshot] | None":
         task = self._counting
         return task if task is not None and not task.done() and task.get_loop() is asyncio.get_running_loop() else None
 
-    def _join_count(self) -> "asyncio.Task[_Count]":
+    def _join_count(self) -> "asyncio.Task[_QueueSnapshot]":
         """Return the count that runs, or start one."""
         if (task := self._running_count()) is None:
             task = self._counting = asyncio.create_task(self._count(), context=Context())
             task.add_done_callback(lambda task: task.cancelled() or task.exception())  # the next request tries again
         return task
 
-    async def _count(self) -> "_Count":
+    async def _count(self) -> "_QueueSnapshot":
         began = time.monotonic()
         order, self.holds = await in_database_thread(self._read_queue)
-        self._shared = count = _Count(order)
+        self._shared = count = _QueueSnapshot(order)
         self._counted_at = time.monotonic()
         self._reuse_seconds = REUSE_FACTOR * (self._counted_at - began)
         return count
@@ -83,7 +83,7 @@ class QueuePositions:
         return self._jobs.queue_order(), self._jobs.read_holds()
 
 
-class _Count:
+class _QueueSnapshot:
     """Holds a snapshot of the queue: its front, and samples of the rest."""
 
     def __init__(self, order: Sequence[Waiting]) -> None:

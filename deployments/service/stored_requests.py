@@ -19,19 +19,19 @@ from aiprod_components.plan import describe
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import COMPLETED, IS_PARTIAL, Job
 from deployments.service.content import Content
-from deployments.service.job_plans import moderated
+from deployments.service.job_plans import add_moderation_steps
 from deployments.service.parsing.job_options import inherited_options
 from deployments.service.parsing.request_reader import RENAMED, RequestReader
 from deployments.storage.artifacts import ArtifactStore, upload_key
 
 # Fields that are included even if they equal the default. If left out, they would be drawn at random or derived from the media.
-EXPLICIT = ("prompt", "seed", "num_frames", "frame_rate", "width", "height")
+ALWAYS_INCLUDED_FIELDS = ("prompt", "seed", "num_frames", "frame_rate", "width", "height")
 # For each media field of a stored request: the client's field that sets its strength.
 STRENGTHS = {"image": "image_strength", "reference_video": "reference_strength"}
 # For each stored name of a kind of media: the name that clients see.
 KINDS = {"picture": "image", "footage": "video", "sound": "audio"}
 # The request fields that configure the sampler.
-SAMPLING = ("num_inference_steps", "guidance_scale", "guidance_scale_2", "flow_shift", "boundary_ratio", "sampler", "scheduler")
+SAMPLER_FIELDS = ("num_inference_steps", "guidance_scale", "guidance_scale_2", "flow_shift", "boundary_ratio", "sampler", "scheduler")
 
 Fields = dict[str, Any]
 
@@ -69,7 +69,7 @@ def describe_stored(job: Job, reader: RequestReader, args: ApiArgs) -> StoredReq
     family = reader.families[job.family]
     # Planning reads only each file's shape, which the stored record has. So a file's digest is passed in place of its bytes.
     request = load_request(job.record, media=str.encode, family=family)
-    path, fields, files = _repeat(job, request, family)
+    path, fields, files = _rebuild_request(job, request, family)
     if job.shown.get(IS_PARTIAL):
         fields["allow_partial"] = True
     can_be_extended = job.status == COMPLETED and not job.is_draft
@@ -89,7 +89,7 @@ def sampling_of(request: VideoRequest) -> dict[str, float | str]:
     fields = dict(request)
     if sigmas := fields.get("sigmas"):  # they replace the schedule
         fields |= dict.fromkeys(SCHEDULE) | {"num_inference_steps": len(sigmas) - 1}
-    return {name: fields[name] for name in SAMPLING if fields.get(name) is not None}
+    return {name: fields[name] for name in SAMPLER_FIELDS if fields.get(name) is not None}
 
 
 def find_upload(job: Job, name: str, store: ArtifactStore) -> Content:
@@ -106,7 +106,7 @@ def find_upload(job: Job, name: str, store: ArtifactStore) -> Content:
     return Content(name, key, "application/octet-stream", stat.size, stat.etag, store)
 
 
-def _repeat(job: Job, request: VideoRequest, family: Family) -> tuple[str, Fields, dict[str, str]]:
+def _rebuild_request(job: Job, request: VideoRequest, family: Family) -> tuple[str, Fields, dict[str, str]]:
     """Return the path, the fields and the files of the request. No plain one has the chunks of an extension."""
     if not job.record.get("extends"):
         files = {place: KINDS[kind] for place, kind, _ in _uploads(job.record)}
@@ -129,7 +129,7 @@ def _without_defaults(request: VideoRequest, family: Family) -> Fields:
 
     needed = {name: value for name, value in request if value is not None and name != "pipeline"}
     whole = complete(needed)
-    for name in [name for name in needed if name not in EXPLICIT]:
+    for name in [name for name in needed if name not in ALWAYS_INCLUDED_FIELDS]:
         others = {other: value for other, value in needed.items() if other != name}
         if whole is not None and complete(others) == whole:
             needed = others
@@ -176,7 +176,7 @@ def _uploads(record: Fields) -> Iterator[tuple[str, str, str]]:
 
 def _plan_steps(request: VideoRequest, family: Family, reader: RequestReader, args: ApiArgs) -> list[StoredStep] | None:
     try:
-        plan = moderated(plan_video(request, family=family, families=reader.families), request, args=args)
+        plan = add_moderation_steps(plan_video(request, family=family, families=reader.families), request, args=args)
     except InvalidRequestError:  # as when its LoRA was deleted; the settings are still of use
         return None
     steps = describe(plan)["steps"]

@@ -40,11 +40,11 @@ class Streams:
         self._store, self._content_of, self._must_be_checked = store, content_of, must_be_checked
 
     async def read(
-        self, job: Job, changes: AsyncIterator[Job | None], *, offset: int, length: int | None, names_files: bool = False
+        self, job: Job, changes: AsyncIterator[Job | None], *, offset: int, length: int | None, as_file_ranges: bool = False
     ) -> AsyncGenerator[Piece, None]:
         """Yield up to `length` bytes of a job's stream, from `offset` on. If `offset` is the stream's end, yield one empty piece.
 
-        `changes` yields the job whenever it changes, or None once it is deleted. With `names_files`, a large piece is not
+        `changes` yields the job whenever it changes, or None once it is deleted. With `as_file_ranges`, a large piece is not
         read: it has only its `file`. Raises ConflictError when the job fails or is cancelled.
         """
         if offset < 0:
@@ -56,7 +56,7 @@ class Streams:
                 # The range of the stream that is both wanted and inside this file.
                 at, end = max(offset, begin), begin + size if length is None else min(begin + size, offset + length)
                 file = FileRange(key, at - begin, end - begin)
-                if names_files and file.is_large:
+                if as_file_ranges and file.is_large:
                     yield Piece(b"", at, media_type, file)
                 else:
                     async for data in self._store.read(key, start=file.start, end=file.end):

@@ -19,7 +19,7 @@ _detached: set["asyncio.Task[Any]"] = set()  # keeps background tasks alive: the
 
 
 @asynccontextmanager
-async def created_for_waiting(
+async def create_for_waiting_client(
     service: VideoService, body: Body, *, caller: Caller, idempotency_key: str | None
 ) -> AsyncGenerator[Created, None]:
     """Create a video for a client that waits inside this context.

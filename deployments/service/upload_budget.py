@@ -13,15 +13,15 @@ from aiprod_components.errors import InvalidRequestError, RateLimitedError
 
 MAX_BYTES = 2_200_000_000  # the budget: enough for four bodies of the maximum size
 SMALL_BYTES = 1_000_000  # requests up to this size are always accepted
-SILENT_SECONDS = 120.0  # timeout between two chunks of an upload, so that a dead connection does not hold its bytes forever
+IDLE_TIMEOUT_SECONDS = 120.0  # timeout between two chunks of an upload, so that a dead connection does not hold its bytes forever
 
 # A function that charges a number of bytes to the budget, before they are read into memory. Any thread may call it.
 # It raises RateLimitedError if the bytes do not fit now, and InvalidRequestError if they could never fit.
-CountBytes = Callable[[int], None]
+ChargeBytes = Callable[[int], None]
 
 
 @dataclass
-class _Hold:
+class _Reservation:
     """The bytes that one request has charged to the budget."""
 
     tenant: str
@@ -39,9 +39,9 @@ class UploadBudget:
         self._lock = Lock()
 
     @contextmanager
-    def hold(self, tenant: str) -> Iterator[CountBytes]:
+    def hold(self, tenant: str) -> Iterator[ChargeBytes]:
         """Yield a function that counts one request's bytes until the block ends."""
-        hold = _Hold(tenant)
+        hold = _Reservation(tenant)
         try:
             yield lambda size: self._count(hold, size)
         finally:
@@ -51,7 +51,7 @@ class UploadBudget:
                 if not self._held[tenant]:
                     del self._held[tenant]
 
-    def _count(self, hold: _Hold, size: int) -> None:
+    def _count(self, hold: _Reservation, size: int) -> None:
         with self._lock:
             if hold.has_ended:  # a thread has outlived its cancelled request
                 return
@@ -60,7 +60,7 @@ class UploadBudget:
             hold.size += size
             self._held[hold.tenant] += size
 
-    def _check(self, hold: _Hold, size: int) -> None:
+    def _check(self, hold: _Reservation, size: int) -> None:
         per_tenant = self.max_bytes // 2
         if hold.size + size > per_tenant:
             message = f"a request's media must have at most {per_tenant} bytes, got {hold.size + size}"

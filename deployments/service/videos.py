@@ -37,14 +37,14 @@ from deployments.service.documents.catalogue import Model
 from deployments.service.documents.operator import BulkFields
 from deployments.service.documents.videos import DeletedVideo, Video, video_object
 from deployments.service.filters import stored_name
-from deployments.service.follower import Followed
+from deployments.service.follower import FollowedJobs
 from deployments.service.idempotency import check_key, hash_request
 from deployments.service.intake import Intake, Origin
-from deployments.service.job_plans import moderated
+from deployments.service.job_plans import add_moderation_steps
 from deployments.service.links import Links
 from deployments.service.names import NameService
 from deployments.service.operator import OperatorService
-from deployments.service.pages import USUAL_LIMIT, Page, check_page, page_of
+from deployments.service.pages import DEFAULT_PAGE_SIZE, Page, check_page, page_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.derived_requests import DerivedRequests, split_source
 from deployments.service.parsing.request_reader import PlannedRequest, RequestReader
@@ -55,7 +55,7 @@ from deployments.service.reports.timelines import Timelines
 from deployments.service.reports.usage import UsageService
 from deployments.service.stored_requests import StoredRequest, describe_stored, find_upload, sampling_of
 from deployments.service.streams import Piece, Streams
-from deployments.service.upload_budget import CountBytes
+from deployments.service.upload_budget import ChargeBytes
 from deployments.service.watcher import Watcher
 from deployments.storage.artifacts import preview_key
 from deployments.storage.stores import Storage
@@ -147,70 +147,70 @@ class VideoService:
         return await self.authenticator.caller(key, scope=scope, count=count, is_poll=is_poll)
 
     async def plan(self, body: Body, *, caller: Caller) -> PlannedRequest:
-        with self.upload_budget.hold(caller.tenant) as count:
-            count(body.count_bytes())
-            return await self._intake.plan(body, tenant=caller.tenant, count=count)
+        with self.upload_budget.hold(caller.tenant) as charge:
+            charge(body.count_bytes())
+            return await self._intake.plan(body, tenant=caller.tenant, charge=charge)
 
     async def describe_plan(self, body: Body, *, caller: Caller) -> dict[str, Any]:
         """Describe the plan that a dispatcher would run for a body."""
         self.authenticator.count(caller, WRITE)  # it reads uploads, as creating does
         planned = await self.plan(body, caller=caller)
-        described = describe_plan(replace(planned, plan=moderated(planned.plan, planned.request, args=self._args)))
+        described = describe_plan(replace(planned, plan=add_moderation_steps(planned.plan, planned.request, args=self._args)))
         return {**described, "sampling": sampling_of(planned.request), "expected": await self._estimator.expect(planned.plan)}
 
     async def create(self, body: Body, *, caller: Caller, idempotency_key: str | None = None, with_position: bool = True) -> Created:
-        async def plan(count: CountBytes) -> Planned:
-            return await self._intake.plan(body, tenant=caller.tenant, count=count), None
+        async def plan(charge: ChargeBytes) -> Planned:
+            return await self._intake.plan(body, tenant=caller.tenant, charge=charge), None
 
         return await self._create_once(plan, caller, idempotency_key, sent=("create", body), with_position=with_position)
 
     async def remix(self, video_id: str, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
         """Create a video with the seed and settings of another one and a new prompt."""
 
-        async def plan(count: CountBytes) -> Planned:
+        async def plan(charge: ChargeBytes) -> Planned:
             source = await self._find_job(video_id, caller)
             async with self._threads.reserve(caller.tenant, media=needs_media(source.record)) as run:
-                return await run(self._derived(count).remix, source, body), source
+                return await run(self._derived(charge).remix, source, body), source
 
         return await self._create_once(plan, caller, idempotency_key, sent=(f"remix {video_id}", body))
 
     async def finish(self, video_id: str, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
         """Create the video that a draft shows the beginning of."""
 
-        async def plan(count: CountBytes) -> Planned:
+        async def plan(charge: ChargeBytes) -> Planned:
             draft = await self._find_job(video_id, caller)
             if not draft.is_draft:
                 raise ConflictError(f"video {draft.id} is no draft; create one with draft: true, and finish that", field="video_id")
             if draft.status != COMPLETED:
                 raise not_completed(draft, field="video_id")
             async with self._threads.reserve(caller.tenant, media=needs_media(draft.record)) as run:
-                return await run(self._derived(count).finish, draft, body), None
+                return await run(self._derived(charge).finish, draft, body), None
 
         return await self._create_once(plan, caller, idempotency_key, sent=(f"finish {video_id}", body))
 
     async def edit(self, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
         """Edit a finished or uploaded video: create a new one with its motion and outlines."""
 
-        async def plan(count: CountBytes) -> Planned:
+        async def plan(charge: ChargeBytes) -> Planned:
             source, rest = await self._find_source(body, caller)
             if source is not None:
                 async with self._threads.reserve(caller.tenant, media=True) as run:
-                    rest = await run(self._derived(count).edit_body, source, rest)
-            return await self._intake.plan(rest, tenant=caller.tenant, count=count), source
+                    rest = await run(self._derived(charge).edit_body, source, rest)
+            return await self._intake.plan(rest, tenant=caller.tenant, charge=charge), source
 
         return await self._create_once(plan, caller, idempotency_key, sent=("edit", body))
 
     async def extend(self, body: Body, *, caller: Caller, idempotency_key: str | None = None) -> Created:
         """Create a longer video that begins with a finished one."""
 
-        async def plan(count: CountBytes) -> Planned:
+        async def plan(charge: ChargeBytes) -> Planned:
             source, rest = await self._find_source(body, caller)
             if source is None:
                 raise InvalidRequestError(
                     'video must be {"id": …} of a finished video here; an upload has no latents to carry on', field="video"
                 )
             async with self._threads.reserve(caller.tenant, media=needs_media(source.record)) as run:
-                return await run(self._derived(count).extend, source, rest), source
+                return await run(self._derived(charge).extend, source, rest), source
 
         return await self._create_once(plan, caller, idempotency_key, sent=("extend", body))
 
@@ -228,7 +228,7 @@ class VideoService:
         *,
         caller: Caller,
         after: str | None = None,
-        limit: int = USUAL_LIMIT,
+        limit: int = DEFAULT_PAGE_SIZE,
         order: str = "desc",
         status: str | None = None,
         model: str | None = None,
@@ -309,7 +309,7 @@ class VideoService:
 
     def look_at_jobs(self, ids: Iterable[str]) -> None:
         """Look at these jobs now: they have ended. Without this call that is seen a moment later."""
-        self._watcher.look(ids)
+        self._watcher.note_changes(ids)
 
     async def ended(self, video_id: str, *, caller: Caller) -> Job:
         """Return the job once its status is final, for callers that have reserved a stream."""
@@ -324,9 +324,9 @@ class VideoService:
         return job
 
     @contextmanager
-    def follow(self, caller: Caller) -> Iterator[Followed]:
+    def follow(self, caller: Caller) -> Iterator[FollowedJobs]:
         """Reserve a stream, and give an empty set of the caller's jobs to follow."""
-        followed = Followed(self._storage.jobs, self._watcher, caller.tenant)
+        followed = FollowedJobs(self._storage.jobs, self._watcher, caller.tenant)
         with self.reserve_stream(caller), closing(followed):
             yield followed
 
@@ -361,7 +361,7 @@ class VideoService:
         return await in_store_thread(find_content, job, variant, self._storage, self._args.checks_frames, seconds=CONTENT_SECONDS)
 
     async def stream(
-        self, video_id: str, *, caller: Caller, offset: int = 0, length: int | None = None, names_files: bool = False
+        self, video_id: str, *, caller: Caller, offset: int = 0, length: int | None = None, as_file_ranges: bool = False
     ) -> AsyncGenerator[Piece, None]:
         """Yield a video's bytes as they are made. See `Streams.read`."""
         streams = Streams(self._storage.artifacts, self.content_of, must_be_checked=self._args.checks_frames)
@@ -369,7 +369,7 @@ class VideoService:
             job = await self._find_job(video_id, caller)
             async with (
                 aclosing(self._watcher.changes(job)) as changes,
-                aclosing(streams.read(job, changes, offset=offset, length=length, names_files=names_files)) as pieces,
+                aclosing(streams.read(job, changes, offset=offset, length=length, as_file_ranges=as_file_ranges)) as pieces,
             ):
                 async for piece in pieces:
                     yield piece
@@ -409,7 +409,7 @@ class VideoService:
 
     async def _create_once(
         self,
-        plan: Callable[[CountBytes], Awaitable[Planned]],
+        plan: Callable[[ChargeBytes], Awaitable[Planned]],
         caller: Caller,
         key: str | None,
         *,
@@ -420,8 +420,8 @@ class VideoService:
 
         The key is looked up first, since what the request was made from may have been deleted since.
         """
-        with self.upload_budget.hold(caller.tenant) as count:
-            count(sent[1].count_bytes())
+        with self.upload_budget.hold(caller.tenant) as charge:
+            charge(sent[1].count_bytes())
             body_hash = None
             if key is not None:
                 check_key(key)
@@ -429,7 +429,7 @@ class VideoService:
                 job = await in_database_thread(self._storage.jobs.replayed, caller.tenant, key, body_hash)
                 if job is not None:
                     return Created(await self._describe(job), replayed=True)
-            planned, source = await plan(count)
+            planned, source = await plan(charge)
             origin = Origin(
                 caller.tenant,
                 key_id=caller.key_id,
@@ -443,8 +443,8 @@ class VideoService:
             await self._dispatchers.wake()
         return Created(await self._describe(job) if with_position else video_object(job, position=None), replayed)
 
-    def _derived(self, count: CountBytes) -> DerivedRequests:
-        return DerivedRequests(self._reader, self._storage, count)
+    def _derived(self, charge: ChargeBytes) -> DerivedRequests:
+        return DerivedRequests(self._reader, self._storage, charge)
 
     async def _find_job(self, video_id: str, caller: Caller, *, field: str | None = None) -> Job:
         job = await in_database_thread(self._storage.jobs.get_owned, caller.tenant, _check_id(video_id))

@@ -27,7 +27,7 @@ POLL_SECONDS = 0.25  # interval at which all watched jobs are polled, if the dat
 POLLS_PER_POSITION = 4  # queue positions are refreshed once in this many poll intervals
 # A queue position is reported again only when it has changed by this fraction. In a long queue, every claim moves all positions.
 POSITION_FRACTION = 0.1
-FOLLOWED_AT_ONCE = 5000  # followed jobs per poll: the others wait for later polls, so that watched jobs are not delayed
+MAX_FOLLOWED_PER_POLL = 5000  # followed jobs per poll: the others wait for later polls, so that watched jobs are not delayed
 RETRY_SECONDS = 1.0  # pause after a failed poll
 TIMEOUT_SECONDS = 300.0  # how long clients keep waiting while the database cannot be read
 
@@ -66,7 +66,7 @@ class Watcher:
         self._asked = asyncio.Event()
         self._failing_since: float | None = None
 
-    def look(self, ids: Iterable[str]) -> None:
+    def note_changes(self, ids: Iterable[str]) -> None:
         """Note that these jobs have changed. Watched jobs are read at once, and followed jobs within POLL_SECONDS."""
         for job_id in ids:
             if job_id in self._followed:
@@ -120,7 +120,7 @@ class Watcher:
             self._mark_all_due()
             self._asked.set()
         else:
-            self.look([job_id])
+            self.note_changes([job_id])
 
     def _mark_all_due(self) -> None:
         self._due.update(self._watched)
@@ -181,7 +181,7 @@ class Watcher:
                 self._watched[job_id].show(latest[job_id])
 
     async def _read_followed(self) -> None:
-        due = self._notified.union(islice(self._unpolled, FOLLOWED_AT_ONCE))
+        due = self._notified.union(islice(self._unpolled, MAX_FOLLOWED_PER_POLL))
         self._notified.clear()
         self._unpolled -= due
         if due:

@@ -36,7 +36,7 @@ from obstore.store import LocalStore, ObjectStore
 
 from aiprod_components.errors import ConfigError, MissingArtifactError
 from aiprod_components.files.private_files import denied_bits, is_private, make_private, make_private_folder
-from deployments.disks import Space, measure_space
+from deployments.disks import DiskSpace, measure_space
 from deployments.storage.buckets import LONG, Timeouts, open_bucket
 from deployments.storage.file_names import describe_name, with_extension
 from deployments.storage.store_errors import refused, translate_errors
@@ -199,7 +199,7 @@ class ArtifactStore:
                         if own.fullmatch(entry.name):
                             make_private(entry)
 
-    def measure_space(self) -> Space | None:
+    def measure_space(self) -> DiskSpace | None:
         """Return the space of the folder's disk. A bucket has none."""
         return None if self._folder is None else measure_space(self._folder, self._reserve_bytes)
 

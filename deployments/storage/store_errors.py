@@ -17,7 +17,7 @@ from aiprod_components.errors import (
     StoreRefusedError,
     StoreUnavailableError,
 )
-from deployments.disks import NO_SPACE, WAY_OUT
+from deployments.disks import FULL_DISK_ADVICE, NO_SPACE_ERRNOS
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -75,9 +75,9 @@ def _translate(key: str, error: Exception) -> AiprodError:
     number = int(found[1]) if found else getattr(error, "errno", None)
     if TRANSIENT.search(text):
         return StoreUnavailableError(UNREACHABLE)
-    if number in NO_SPACE or FULL.search(text):
+    if number in NO_SPACE_ERRNOS or FULL.search(text):
         log.error("the artifact store is full, so %s was not written: %s", key, text.partition("\n")[0])
-        return StorageFullError(f"the disk or bucket of the server's artifacts is full; {WAY_OUT}")
+        return StorageFullError(f"the disk or bucket of the server's artifacts is full; {FULL_DISK_ADVICE}")
     if number in REFUSAL_NUMBERS or isinstance(error, REFUSAL_TYPES) or REFUSAL.search(text):
         return refused(key, error)
     if isinstance(error, FileNotFoundError):

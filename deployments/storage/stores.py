@@ -12,7 +12,7 @@ from pathlib import Path
 from aiprod_components.errors import ConfigError
 from aiprod_components.files.private_files import is_private, make_private, make_private_folder
 from deployments.config.settings import ApiArgs
-from deployments.disks import Space
+from deployments.disks import DiskSpace
 from deployments.jobs.analytics import EndedJobs
 from deployments.jobs.audit_log import ActLog
 from deployments.jobs.batches import BatchStore
@@ -55,7 +55,7 @@ class Storage:
     pepper: bytes
     reserve_bytes: int | None = None  # the free disk space below which new work is refused; None for the default
 
-    def measure_disks(self) -> dict[str, Space]:
+    def measure_disks(self) -> dict[str, DiskSpace]:
         """Return the disk space of the stores `database` and `artifacts`, leaving out a store that is not on a local disk."""
         sqlite = self.database.space
         spaces = {

@@ -40,11 +40,11 @@ def install() -> None:
     if not isinstance(make, _Factory):
         logging.setLogRecordFactory(_Factory(make))
     serve = logging.getLogger(SERVE_LOGGER)
-    serve.addFilter(_is_worth_a_line)
+    serve.addFilter(_should_log)
     _format_stderr_like_file(serve)
 
 
-def _is_worth_a_line(record: logging.LogRecord) -> bool:
+def _should_log(record: logging.LogRecord) -> bool:
     """Drop Serve's lines about successful calls between the server's own processes: twenty for each video."""
     return INNER_CALL.match(record.getMessage()) is None if getattr(record, "serve_access_log", False) else True
 

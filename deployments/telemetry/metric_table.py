@@ -10,8 +10,8 @@ from typing import Literal
 DISPATCHER = "dispatcher"
 INGRESS = "ingress"
 # The upper bounds of histogram buckets: for durations, and for batch sizes.
-SECONDS = (0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0)
-SIZES = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
+DURATION_BUCKETS = (0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0)
+BATCH_SIZE_BUCKETS = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
 # The kinds of defect that the technical check of a finished video can report.
 FINDING_KINDS = ("black", "no_motion", "flicker", "cut", "silence", "first_frame", "low_quality")
 
@@ -39,8 +39,8 @@ OLDEST_CLAIM = Metric(
 )
 QUEUE_LIMIT = Metric("aiprod_queue_limit_jobs", "gauge", "Largest number of queued jobs; more are refused.")
 WEBHOOKS = Metric("aiprod_webhooks", "gauge", "Webhook events by state: waiting for delivery, given_up.", ("state",))
-KEPT_BYTES = Metric("aiprod_kept_bytes", "gauge", "Bytes in the result cache.")
-KEPT_LIMIT = Metric("aiprod_kept_limit_bytes", "gauge", "Bytes that the result cache may take before old steps are deleted.")
+RESULT_CACHE_BYTES = Metric("aiprod_kept_bytes", "gauge", "Bytes in the result cache.")
+RESULT_CACHE_LIMIT = Metric("aiprod_kept_limit_bytes", "gauge", "Bytes that the result cache may take before old steps are deleted.")
 BATCH_LINES = Metric("aiprod_batch_lines", "gauge", "Lines of batches without a result. The queue's metrics leave their jobs out.")
 FILE_BYTES = Metric("aiprod_file_bytes", "gauge", "Bytes of the batches' files: requests and results.")
 DISK_FREE = Metric("aiprod_disk_free_bytes", "gauge", "Free bytes on the disk of a local store: database, artifacts.", ("store",))
@@ -71,31 +71,35 @@ JOBS_ENDED = Metric(
     ("family", "pipeline", "status", "reason"),
 )
 ATTEMPTS = Metric("aiprod_attempts_total", "counter", "Ended attempts at jobs by outcome.", ("family", "outcome"))
-JOB_SECONDS = Metric("aiprod_job_seconds", "histogram", "Seconds from a job's creation to its completion.", ("family", "pipeline"), SECONDS)
-WAIT_SECONDS = Metric("aiprod_job_wait_seconds", "histogram", "Seconds from a job's creation to its first claim.", ("family",), SECONDS)
+JOB_SECONDS = Metric(
+    "aiprod_job_seconds", "histogram", "Seconds from a job's creation to its completion.", ("family", "pipeline"), DURATION_BUCKETS
+)
+WAIT_SECONDS = Metric(
+    "aiprod_job_wait_seconds", "histogram", "Seconds from a job's creation to its first claim.", ("family",), DURATION_BUCKETS
+)
 STAGE_SECONDS = Metric(
-    "aiprod_stage_run_seconds", "histogram", "Seconds that a step held its stage's device.", ("family", "stage"), SECONDS
+    "aiprod_stage_run_seconds", "histogram", "Seconds that a step held its stage's device.", ("family", "stage"), DURATION_BUCKETS
 )
 HOST_SECONDS = Metric(
     "aiprod_stage_host_seconds",
     "histogram",
     "Seconds that a step took on the host, before and after it held the device.",
     ("family", "stage"),
-    SECONDS,
+    DURATION_BUCKETS,
 )
 STAGE_WAIT = Metric(
     "aiprod_stage_queued_seconds",
     "histogram",
     "Seconds that a step waited with its inputs ready.",
     ("family", "stage"),
-    SECONDS,
+    DURATION_BUCKETS,
 )
 BATCH_SIZE = Metric(
     "aiprod_batch_size",
     "histogram",
     "Requests that took a sampler step together, counted for each of them.",
     ("family", "stage"),
-    SIZES,
+    BATCH_SIZE_BUCKETS,
 )
 GPU_SECONDS = Metric("aiprod_gpu_seconds_total", "counter", "Run seconds of steps times their GPUs.", ("family", "stage"))
 CACHE_HITS = Metric("aiprod_cache_hits_total", "counter", "Steps whose result came from the result cache.", ("family", "stage"))
@@ -128,12 +132,12 @@ API_SECONDS = Metric(
     "histogram",
     "Seconds from a request's start in an ingress until its answer begins, or its client leaves.",
     ("protocol", "operation"),
-    SECONDS,
+    DURATION_BUCKETS,
 )
 
 INGRESS_METRICS = (API_REQUESTS, API_REFUSALS, API_SECONDS)
 METRICS = (
-    *(QUEUE_JOBS, OLDEST_WAIT, QUEUE_LIMIT, WEBHOOKS, KEPT_BYTES, KEPT_LIMIT, RUNNING, DISPATCHERS, REPLICAS, STAGE_JOBS),
+    *(QUEUE_JOBS, OLDEST_WAIT, QUEUE_LIMIT, WEBHOOKS, RESULT_CACHE_BYTES, RESULT_CACHE_LIMIT, RUNNING, DISPATCHERS, REPLICAS, STAGE_JOBS),
     *(JOBS_ENDED, ATTEMPTS, JOB_SECONDS, WAIT_SECONDS, STAGE_SECONDS, STAGE_WAIT, BATCH_SIZE, GPU_SECONDS, CACHE_HITS, STORED_BYTES),
     *(HEAD_SILENCE, FINDINGS, LEASE_LOSSES, DELIVERIES, BATCH_LINES, FILE_BYTES, BUILD_INFO),
     *(OLDEST_CLAIM, DISK_FREE, DISK_SIZE, DISK_RESERVE, HOST_SECONDS, STAGE_BUSY, PAUSED, UPTIME),

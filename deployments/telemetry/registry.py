@@ -43,10 +43,10 @@ class Registry:
 
     def collect(self, name: str) -> list[Family]:
         """Return all series, labelled with the process's `name`, as plain data that can be sent to another process."""
-        return [_named(family, {self._label: name}) for family in self._registry.collect()]
+        return [_with_label(family, {self._label: name}) for family in self._registry.collect()]
 
 
-def _named(family: Family, label: dict[str, str]) -> Family:
+def _with_label(family: Family, label: dict[str, str]) -> Family:
     """Add the label, and leave out the `_created` series that the library adds for each one."""
     named = Family(family.name, family.documentation, family.type)
     named.samples = [
@@ -55,7 +55,7 @@ def _named(family: Family, label: dict[str, str]) -> Family:
     return named
 
 
-def merged(collected: Iterable[Iterable[Family]]) -> list[Family]:
+def merge_metrics(collected: Iterable[Iterable[Family]]) -> list[Family]:
     """Join the metrics of several processes, so that each name occurs once."""
     families: dict[str, Family] = {}
     for family in chain.from_iterable(collected):

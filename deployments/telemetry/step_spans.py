@@ -12,7 +12,7 @@ from deployments.telemetry.spans import Span, TraceContext
 from deployments.telemetry.traces import is_recorded, record
 
 # A range of denoising steps that has finished: its first step, its last step, the total number of steps, and the time of its end.
-Mark = tuple[int, int, int, float]
+SamplerStepRange = tuple[int, int, int, float]
 
 
 class StepSpans:
@@ -31,10 +31,10 @@ class StepSpans:
         self._started, self._queued = time.time(), 0.0  # when the work began, and the seconds that it waited before
         self._phases: list[tuple[str, float, float]] = []  # each phase's name, start and end
         self._work: Work | None = None  # the step's tokens and network calls
-        self.marks: Sequence[Mark] = ()  # set by the caller; each mark becomes a span
+        self.marks: Sequence[SamplerStepRange] = ()  # set by the caller; each mark becomes a span
 
     @property
-    def are_wanted(self) -> bool:
+    def are_exported(self) -> bool:
         """Whether the spans will be exported."""
         return self._parent is not None
 

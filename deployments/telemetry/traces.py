@@ -49,7 +49,7 @@ def current() -> TraceContext:
 
 
 @dataclass
-class Request:
+class RequestSpan:
     """Holds the name, attributes and error of a request's span. The HTTP or gRPC handler updates them while it answers."""
 
     name: str
@@ -58,9 +58,9 @@ class Request:
 
 
 @contextmanager
-def answering(traceparent: str | None, name: str, attributes: Mapping[str, Any]) -> Iterator[Request]:
+def request_span(traceparent: str | None, name: str, attributes: Mapping[str, Any]) -> Iterator[RequestSpan]:
     """Record the span of a request, in the client's trace or a new one. Jobs that are created inside belong to it."""
-    parent, request, start = TraceContext.parse(traceparent), Request(name, dict(attributes)), time.time()
+    parent, request, start = TraceContext.parse(traceparent), RequestSpan(name, dict(attributes)), time.time()
     context = _begin(parent, name)
     _current.set(context)  # never reset: each request has a task of its own, and a stream may end in another one
     try:

@@ -16,7 +16,7 @@ from aiprod_components.stages import stages_of
 from deployments.api.cluster_report import ClusterReport
 from deployments.api.http.app import make_app
 from deployments.api.http.server_routes import ClusterStatus, health_of
-from deployments.api.peer_users import OWNER
+from deployments.api.peer_users import IS_OWNER_KEY
 from deployments.config.families import LoadedFamilies
 from deployments.config.settings import ApiArgs
 from deployments.head.cluster import Cluster
@@ -104,7 +104,7 @@ class DrainStandIn:
 
     is_draining: bool = False
 
-    async def order(self, is_draining: bool) -> None:
+    async def set_draining(self, is_draining: bool) -> None:
         self.is_draining = is_draining
 
     async def progress(self) -> DrainProgress:
@@ -119,7 +119,7 @@ class OwnCalls:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         has_server = "spec_version" in scope.get("asgi", {})
-        await self._app(scope if has_server else {**scope, OWNER: True}, receive, send)
+        await self._app(scope if has_server else {**scope, IS_OWNER_KEY: True}, receive, send)
 
 
 def make_api(

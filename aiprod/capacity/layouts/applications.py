@@ -18,7 +18,7 @@ from aiprod.capacity.layouts.sizes import equal_fraction
 from aiprod.capacity.pools import LABEL
 from aiprod_components.stage_table import SAMPLING, STAGES
 from deployments.config.autoscaling import POLICY
-from deployments.config.defaults import DEFAULTS, FAMILY, FAMILY_BUILDER, MAX_TOGETHER, SHARED, SHARED_BUILDER
+from deployments.config.defaults import DEFAULTS, FAMILY, FAMILY_BUILDER, MAX_BATCH_SIZE, SHARED, SHARED_BUILDER
 from deployments.config.placement import ONE_NODE
 from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, VAE_MEMORY
 
@@ -173,7 +173,7 @@ def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single:
         options["user_config"]["min_ranks"] = MIN_RANKS
     if deployment.budget is not None:
         _variables(options)[VAE_MEMORY] = f"{deployment.budget / 1e9:.3f}"
-    if deployment.batch is not None and deployment.batch < MAX_TOGETHER:
+    if deployment.batch is not None and deployment.batch < MAX_BATCH_SIZE:
         options["user_config"]["batch"] = deployment.batch
     defaults = DEFAULTS[_served_as(deployment, layout)[1]]
     accepted = accepted_calls(deployment, layout, is_single=is_single)
@@ -193,7 +193,7 @@ def accepted_calls(deployment: Deployment, layout: Layout, *, is_single: bool) -
     """
     if deployment.is_shared:
         has_rounds = len({stage_id.family for stage_id in deployment.stage_ids}) > 1
-        return DEFAULTS[SHARED]["max_ongoing_requests"] if is_single or has_rounds else MAX_TOGETHER
+        return DEFAULTS[SHARED]["max_ongoing_requests"] if is_single or has_rounds else MAX_BATCH_SIZE
     stage = deployment.stage_ids[0].stage
     if is_single and stage in SAMPLING:
         return layout.slots

@@ -13,7 +13,7 @@ from aiprod.capacity.layouts.processes import Process, divide_memory
 from aiprod.capacity.layouts.shared_group import shared_group
 from aiprod.capacity.layouts.throughput import MIN_SECONDS
 from aiprod.capacity.simulation.model import Line, Model, Seat, Visit
-from deployments.config.defaults import MAX_TOGETHER
+from deployments.config.defaults import MAX_BATCH_SIZE
 
 
 def requests_of(costs: Costs) -> list[tuple[ModelCost, RequestCost]]:
@@ -68,7 +68,7 @@ class _Server:
             deployment.name,
             deployment.count,
             accepts=accepted_calls(deployment, self._layout, is_single=self._layout.is_fixed and deployment.count == 1),
-            batch=1 if self._is_shared_group else deployment.batch or MAX_TOGETHER,
+            batch=1 if self._is_shared_group else deployment.batch or MAX_BATCH_SIZE,
             seats=tuple(Seat(gpus, speeds[self._layout.gpu_kinds[gpus[0]]]) for gpus in groups),
             is_shared=self.process.is_shared,
             min_ranks=MIN_RANKS if ranks > 1 and not self._is_shared_group else None,

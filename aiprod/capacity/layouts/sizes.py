@@ -14,13 +14,13 @@ from aiprod.capacity.layouts.throughput import Flow, Load, Supply
 from aiprod.capacity.memory.host_memory import node_bytes
 from aiprod.capacity.pools import Pool
 from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB
-from deployments.config.defaults import MAX_TOGETHER
+from deployments.config.defaults import MAX_BATCH_SIZE
 
 RAY_UNITS = 10_000  # Ray counts a GPU in this many units
 # `num_gpus` of the replicas that autoscaling exchanges for each other on a GPU. It is above half, so that Ray never
 # puts two of them on one GPU.
 SWAPPING_FRACTION = 0.6
-BATCH_SLOTS = MAX_TOGETHER + 2  # job slots for a full batch, plus one job that is being encoded and one that is being decoded
+BATCH_SLOTS = MAX_BATCH_SIZE + 2  # job slots for a full batch, plus one job that is being encoded and one that is being decoded
 # Texts for `Layout.limit`, which says why a layout with multi-GPU replicas leaves GPU time unused.
 GROUPS_LIMIT = "the groups of ranks, which divide the cards in larger parts than single replicas"
 SHARED_GROUP_LIMIT = "the ranks' exchanges, and the stages that use no ranks"
@@ -223,7 +223,7 @@ def _largest_batch(process: Process, budget: float) -> int:
     A replica admits requests by the memory that is free at the moment. So without a limit a batch
     could take what a neighbour needs meanwhile.
     """
-    batch = MAX_TOGETHER
+    batch = MAX_BATCH_SIZE
     while batch > 1 and batch * process.working > budget:
         batch //= 2  # a replica tries powers of two
     return batch

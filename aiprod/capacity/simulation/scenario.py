@@ -16,7 +16,7 @@ from aiprod.capacity.traffic import Columns, Traffic
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Call, Plan
 from aiprod_components.stage_table import STAGES
-from deployments.config.defaults import MAX_TOGETHER
+from deployments.config.defaults import MAX_BATCH_SIZE
 from deployments.jobs.work import Graph, Task, graph_of
 
 Deployment = tuple[str, str]  # family, stage
@@ -89,7 +89,7 @@ class Setting:
             limits = self.limits.get(deployment, ReplicaLimits())
             accepts, batch = (
                 limits.accepts or STAGES[deployment[1]].ongoing,
-                limits.batch or (MAX_TOGETHER if 0 < resources.gpus <= 1 else 1),
+                limits.batch or (MAX_BATCH_SIZE if 0 < resources.gpus <= 1 else 1),
             )
             return Line(".".join(deployment), count, machine, float(resources.threads), accepts, batch)
 

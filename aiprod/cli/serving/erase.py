@@ -13,7 +13,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.names import show_name
 
 if TYPE_CHECKING:  # SQLAlchemy takes seconds to import
-    from deployments.erasure import Found
+    from deployments.erasure import FoundData
     from deployments.storage.stores import Storage
 
 Users = Annotated[
@@ -61,13 +61,13 @@ def erase(
         return
     if not (yes or typer.confirm(f"Erase {target}? This cannot be undone.", err=True)):
         raise typer.Exit(FAILED)
-    erasure.carry_out(found)
+    erasure.erase(found)
     _clear_database_files(storage)
     err.say(f"erased {target}")
     _report_unknown(storage)
 
 
-def _count(found: "Found", *, keys: int | None) -> dict[str, int]:
+def _count(found: "FoundData", *, keys: int | None) -> dict[str, int]:
     """Count what is erased. Only a whole tenant has `keys`."""
     if keys is None:
         own = {"derived_jobs": found.derived, "batch_lines": found.lines.count()}

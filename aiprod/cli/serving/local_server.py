@@ -217,9 +217,9 @@ def _has_keys(args: "ApiArgs") -> bool:
 
 def _spinning(settings: "ServeConfig") -> dict[str, str]:
     """Return the environment that sets how long idle OpenMP threads spin, unless the user has set it."""
-    from deployments.config.waiting_threads import spinning
+    from deployments.config.waiting_threads import spin_wait_environment
 
-    return {} if "GOMP_SPINCOUNT" in os.environ else spinning(settings)
+    return {} if "GOMP_SPINCOUNT" in os.environ else spin_wait_environment(settings)
 
 
 def _cache_reserve(settings: "ServeConfig") -> dict[str, str]:

@@ -18,7 +18,7 @@ from aiprod_components.pipelines.request.field_errors import OTHER_NAMES
 from deployments.service.parsing import other_clients
 from deployments.service.parsing.other_clients import Ignored, Neutral, Synonym
 from deployments.service.parsing.request_reader import INTERNAL, RENAMED, VideoFields
-from deployments.service.parsing.shapes import LINES, NAMED_LINES
+from deployments.service.parsing.shapes import NAMED_RESOLUTIONS, RESOLUTION
 from deployments.service.parsing.uploads import MEDIA_NAMES, URL
 
 # The names of the prompt column, in order of preference.
@@ -131,7 +131,7 @@ def read_cell(field: str, cell: Any) -> tuple[str, Any]:
     """Return the field and the value that a cell stands for. Raises InvalidRequestError."""
     if not isinstance(cell, str):
         return field, cell
-    if field == "size" and (LINES.fullmatch(cell.lower()) or cell.lower() in NAMED_LINES):
+    if field == "size" and (RESOLUTION.fullmatch(cell.lower()) or cell.lower() in NAMED_RESOLUTIONS):
         return "resolution", cell
     if field == "aspect_ratio" and (time := RATIO_AS_TIME.fullmatch(cell)):
         return field, f"{time[1]}:{time[2]}"

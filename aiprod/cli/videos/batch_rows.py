@@ -34,7 +34,7 @@ from deployments.service.batch_input import ENDPOINT, IMAGES_ENDPOINT
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.image_requests import read_images
 from deployments.service.parsing.shapes import SHAPE_FIELDS
-from deployments.service.parsing.uploads import LISTS, URL, URL_KEYS
+from deployments.service.parsing.uploads import LIST_URL_KEYS, URL, URL_KEYS
 
 Fields = dict[str, Any]
 
@@ -226,9 +226,9 @@ class _RowReader:
         body = dict(own)
         for field in own.keys() & URL_KEYS.keys():
             body[field] = self._medium(own[field], URL_KEYS[field])
-        for field in own.keys() & LISTS.keys():
+        for field in own.keys() & LIST_URL_KEYS.keys():
             listed = own[field] if isinstance(own[field], list) else [own[field]]
-            body[field] = [self._medium(each, LISTS[field]) for each in listed]
+            body[field] = [self._medium(each, LIST_URL_KEYS[field]) for each in listed]
         if own.get("output_format") in IMAGES and LENGTHS.isdisjoint(own):
             body["num_frames"] = 1
         replaced = _replaced_options(body)

@@ -131,7 +131,7 @@ def _whole(quantity: str) -> int:
 def _demands(config: ServeConfig, groups: Sequence[Group]) -> Iterator[Demand]:
     for deployment in config.deployments:
         yield Demand(
-            at=deployment.place,
+            at=deployment.qualified_name,
             per_node=deployment.max_replicas_per_node or math.inf,
             needs={name: amount for name in NOUNS if (amount := deployment.needs.get(name))},
             replicas=deployment.first_replicas,

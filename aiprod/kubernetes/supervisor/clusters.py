@@ -21,7 +21,7 @@ from aiprod.kubernetes.cluster.service import (
     Service,
     ray_path,
 )
-from deployments.api.leaving import ENDING, UNLISTED
+from deployments.api.leaving import POD_ENDING_FILE, POD_UNLISTED_FILE
 
 HELD_JOBS = re.compile(r"claims no more jobs, and holds (\d+)")  # captures the number of unfinished jobs from `aiprod drain`
 # A shell command that frees a terminating pod quickly. Serve would keep the pod's replicas until their replacements have loaded,
@@ -95,7 +95,7 @@ def move_connections(server: ApiServer, service: Service, cluster: Cluster) -> N
     """Tell the clients of a cluster that the Service has left to connect again."""
     for pod in service.pods_in(cluster):
         if pod.has_api and pod.has_started:
-            run_in_pod(server, service, pod, ["touch", str(ENDING), str(UNLISTED)])
+            run_in_pod(server, service, pod, ["touch", str(POD_ENDING_FILE), str(POD_UNLISTED_FILE)])
 
 
 def close_connections(server: ApiServer, service: Service, cluster: Cluster) -> None:

@@ -30,10 +30,10 @@ MIN_BLOCKING_SLOT_SECONDS, MAX_BLOCKING_SLOT_SECONDS = 0.03, 0.25
 SMOOTHING = 0.1  # weight of the latest response in the moving average of response times
 SHORT_WAIT_SECONDS = 0.5  # a backlog becomes a burst once its oldest request has waited this long
 BURST_SECONDS = 5.0  # a burst may grow to any size for this long
-GROWTH = 1.25  # a flood has grown to this multiple of the burst's peak size, and is late (next line)
-LATE_SECONDS = 6.0  # a backlog is late once its oldest request has waited this long
+FLOOD_GROWTH_FACTOR = 1.25  # a flood has grown to this multiple of the burst's peak size, and is late (next line)
+FLOOD_WAIT_SECONDS = 6.0  # a backlog is late once its oldest request has waited this long
 FLOOD_BACKLOG_SECONDS = 2.0  # a flood's backlog is cut to the number of requests that were admitted in this time
-REFUSAL = "you send more requests than this server can answer; try again in 5 s, and send fewer"
+OVERLOAD_MESSAGE = "you send more requests than this server can answer; try again in 5 s, and send fewer"
 
 
 @dataclass(frozen=True, eq=False)
@@ -62,7 +62,7 @@ class _Backlog:
             self.burst = len(self.waiters)
         elif now - self.since <= BURST_SECONDS:
             self.burst = max(self.burst, len(self.waiters))
-        elif len(self.waiters) > GROWTH * self.burst and longest_wait > LATE_SECONDS:
+        elif len(self.waiters) > FLOOD_GROWTH_FACTOR * self.burst and longest_wait > FLOOD_WAIT_SECONDS:
             self.is_flood = True
 
     def limit(self, now: float) -> int:
@@ -133,7 +133,7 @@ class Admission:
     @contextmanager
     def _holding(self, tenant: str, nbytes: int) -> Iterator[None]:
         if self._waiting_bytes[tenant] + nbytes > MAX_WAITING_BYTES:
-            raise OverloadedError(REFUSAL)
+            raise OverloadedError(OVERLOAD_MESSAGE)
         self._waiting_bytes[tenant] += nbytes
         try:
             yield
@@ -151,7 +151,7 @@ class Admission:
         limit = backlog.limit(now)
         while len(backlog.waiters) > limit:
             if not (newest := backlog.waiters.pop().admitted).cancelled():
-                newest.set_exception(OverloadedError(REFUSAL))
+                newest.set_exception(OverloadedError(OVERLOAD_MESSAGE))
         try:
             await waiter.admitted
         except asyncio.CancelledError:

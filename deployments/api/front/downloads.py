@@ -27,9 +27,9 @@ log = logger(__name__)
 # Max memory of all unsent parts. One tenant may use half. Once the budget is used up, each part is only one chunk long.
 BUDGET_BYTES = 128 * 2**20
 FIRST_PART_BYTES = 2 * 2**20
-LARGEST_PART_BYTES = 8 * 2**20  # parts are large because a call to an ingress costs as much as copying several megabytes
-HOLD_SECONDS = 2.0  # the unsent rest of a part is dropped after this time, and read again when the client resumes
-READS_AT_ONCE = 4  # max concurrent reads, so that downloads leave the ingress time for other requests
+MAX_PART_BYTES = 8 * 2**20  # parts are large because a call to an ingress costs as much as copying several megabytes
+MAX_BUFFER_SECONDS = 2.0  # the unsent rest of a part is dropped after this time, and read again when the client resumes
+MAX_CONCURRENT_READS = 4  # max concurrent reads, so that downloads leave the ingress time for other requests
 
 ReadRange = Callable[[FileRange], Coroutine[Any, Any, bytes]]
 # Writes bytes, given with their offset in the file, and returns when the connection can take more.
@@ -56,7 +56,7 @@ class Downloads:
 
     def __init__(self, read: ReadRange) -> None:
         self._read = read
-        self._reading = asyncio.Semaphore(READS_AT_ONCE)
+        self._reading = asyncio.Semaphore(MAX_CONCURRENT_READS)
         self._next_of = WeakValueDictionary[str, asyncio.Lock]()  # only one download per tenant waits to read, so tenants alternate
         self._held = Counter[str]()
 
@@ -71,7 +71,7 @@ class Downloads:
             size = max(min(wanted, free_bytes), CHUNK_BYTES)
             sent = await self._send_part(FileRange(file.key, start, min(start + size, file.end)), write, slot, tenant=tenant)
             start += sent
-            wanted = min(2 * sent, LARGEST_PART_BYTES)
+            wanted = min(2 * sent, MAX_PART_BYTES)
 
     async def _send_part(self, file: FileRange, write: WriteChunk, slot: Slot, *, tenant: str) -> int:
         """Send a part, and return how many bytes the client has read in time: at least one chunk."""
@@ -82,7 +82,7 @@ class Downloads:
             part.data = await self._fetch(file, slot)
             if len(part.data) != file.end - file.start:
                 raise UnavailableError(f"the file has changed or is gone at byte {file.start}; download it again")
-            held.callback(asyncio.get_running_loop().call_later(HOLD_SECONDS, part.drop).cancel)
+            held.callback(asyncio.get_running_loop().call_later(MAX_BUFFER_SECONDS, part.drop).cancel)
             while chunk := part.data[sent : sent + CHUNK_BYTES]:
                 await write(chunk, file.start + sent)
                 sent += len(chunk)

@@ -16,15 +16,15 @@ from ray.serve.exceptions import RayServeException
 
 from deployments.api.front.admission import Admission
 from deployments.api.front.downloads import Downloads
-from deployments.api.front.tenants import ANSWER_SECONDS, Tenants
+from deployments.api.front.tenants import CALL_TIMEOUT_SECONDS, TenantCache
 from deployments.config.defaults import INGRESS
 from deployments.head.peer import Peer
 from deployments.service.file_ranges import FileRange
 
 # Requests without a tenant fall into these groups: those without a valid API key, those with a signed link, and CORS
 # preflights. Admission control treats each group as one tenant.
-ANONYMOUS, VIEWERS, PREFLIGHTS = "no valid key", "signed links", "preflights"
-KEYLESS = (ANONYMOUS, "tenant local")  # the only tenants of a server without API keys
+ANONYMOUS, LINK_VIEWERS, PREFLIGHTS = "no valid key", "signed links", "preflights"
+KEYLESS_TENANTS = (ANONYMOUS, "tenant local")  # the only tenants of a server without API keys
 READ_SECONDS = 30.0  # timeout for reading one part of a file
 REPORT_SECONDS = 1.0  # interval at which refused requests are reported to an ingress
 
@@ -38,7 +38,7 @@ class Front:
 
     def __init__(self, ingress: Callable[[], Awaitable[Any]]) -> None:
         self._ingress = ingress
-        self._tenants = Tenants(self._find_tenants)
+        self._tenants = TenantCache(self._find_tenants)
         self._refused = Counter[str]()
         self._reporting: asyncio.Task[None] | None = None
         self.requests = Admission()
@@ -61,7 +61,7 @@ class Front:
             await asyncio.sleep(REPORT_SECONDS)
             refused, self._refused = self._refused, Counter[str]()
             with suppress(RayError, RayServeException, TimeoutError):
-                async with asyncio.timeout(ANSWER_SECONDS):
+                async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
                     await (await self._ingress()).count_overload.remote(dict(refused))
 
     async def _find_tenants(self, keys: Sequence[str]) -> Sequence[str | None]:
@@ -78,6 +78,6 @@ class Front:
 
 
 @cache
-def own_front() -> Front:
+def get_process_front() -> Front:
     """Return the front of this process."""
     return Front(Peer(INGRESS).handle)

@@ -20,23 +20,23 @@ from deployments import ray_internals
 from deployments.addresses import Address, is_wildcard, join_address
 from deployments.api.bearer import bearer_key
 from deployments.api.front.admission import Slot
-from deployments.api.front.front import KEYLESS, Front, own_front
+from deployments.api.front.front import KEYLESS_TENANTS, Front, get_process_front
 from deployments.api.grpc.errors import STATUS_TRAILER, status_code_of, status_of
 from deployments.api.grpc.file_chunks import FileChunks
 from deployments.api.leaving import is_behind_haproxy
-from deployments.api.peer_users import OWNER, is_owners_call
+from deployments.api.peer_users import IS_OWNER_KEY, is_owners_call
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import add_VideoServiceServicer_to_server
 from deployments.head.listeners import close_wide_listeners, own_host
-from deployments.service.file_ranges import FRONT
+from deployments.service.file_ranges import VIA_FRONT_KEY
 from deployments.service.problems import problem_of
 
 SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
-PROBE = "Health"  # the RPC of health checks, which have their own admission queue
+HEALTH_RPC = "Health"  # the RPC of health checks, which have their own admission queue
 # RPCs that may block for a long time before they send their first message.
-BLOCKING = ("CancelVideo", "GenerateImages", "StreamVideo", "CreateVideos", "FollowVideos")
+BLOCKING_RPCS = ("CancelVideo", "GenerateImages", "StreamVideo", "CreateVideos", "FollowVideos")
 # The kind of an RPC, as gRPC and Serve name it, by whether the client streams and whether the server does.
-KINDS = {
+RPC_KINDS = {
     (False, False): "unary_unary",
     (False, True): "unary_stream",
     (True, False): "stream_unary",
@@ -55,14 +55,14 @@ def add_video_service(servicer: object, server: grpc.aio.Server) -> None:
     # Use private methods of Serve's gRPC server, whose names are in `ray_internals`, to put our handlers around Serve's.
     getattr(server, ray_internals.keep_handlers)(SERVICE.full_name)
     address = _listen_on_own_host(server)
-    logging.getLogger("asyncio").addFilter(_is_worth_a_line)
+    logging.getLogger("asyncio").addFilter(_should_log)
 
     def forward_of(rpc: MethodDescriptor) -> Forward:
         """Return Serve's own handler of an RPC, which forwards the call to an ingress."""
         kind = ray_internals.grpc_kind.load()(_kind_of(rpc))
         return getattr(server, ray_internals.make_handler)(f"/{SERVICE.full_name}/{rpc.name}", kind)
 
-    server.add_generic_rpc_handlers([front_handlers(own_front(), forward_of, address=address)])
+    server.add_generic_rpc_handlers([front_handlers(get_process_front(), forward_of, address=address)])
 
 
 def _listen_on_own_host(server: grpc.aio.Server) -> Address | None:
@@ -78,7 +78,7 @@ def _listen_on_own_host(server: grpc.aio.Server) -> Address | None:
     return None
 
 
-def _is_worth_a_line(record: logging.LogRecord) -> bool:
+def _should_log(record: logging.LogRecord) -> bool:
     """Filter the log: return False for the harmless traceback that Serve causes when a client cancels a streaming call."""
     return not (record.exc_info and isinstance(record.exc_info[1], RequestCancelledError | StopAsyncIteration))
 
@@ -96,7 +96,7 @@ def front_handlers(
 
 
 def _kind_of(rpc: MethodDescriptor) -> str:
-    return KINDS[rpc.client_streaming, rpc.server_streaming]
+    return RPC_KINDS[rpc.client_streaming, rpc.server_streaming]
 
 
 class _Rpc:
@@ -128,11 +128,11 @@ class _Rpc:
 
     def _mark(self, context: Any, tenant: str) -> "_Marked":
         """Look for the client's user here, since the ingress may be on another machine."""
-        return _Marked(context, is_owner=tenant in KEYLESS and is_owners_call(context.peer(), self._address))
+        return _Marked(context, is_owner=tenant in KEYLESS_TENANTS and is_owners_call(context.peer(), self._address))
 
     @asynccontextmanager
     async def _slot(self, request: Any, context: Any) -> AsyncIterator[tuple[Slot, str]]:
-        if self._name == PROBE:
+        if self._name == HEALTH_RPC:
             admission, tenant = self._front.probes, context.peer().rpartition(":")[0]
         else:
             key = bearer_key(dict(context.invocation_metadata()).get("authorization"))
@@ -140,7 +140,7 @@ class _Rpc:
         waits_with_message = isinstance(request, Message) and not admission.has_free_slot(tenant)
         nbytes = request.ByteSize() if waits_with_message else 0  # measuring copies the message
         try:
-            slot = await admission.enter(tenant, may_wait=self._name in BLOCKING, nbytes=nbytes)
+            slot = await admission.enter(tenant, may_wait=self._name in BLOCKING_RPCS, nbytes=nbytes)
         except OverloadedError as error:
             self._front.count_refusal("grpc")
             await _abort(context, error)
@@ -188,10 +188,10 @@ class _Marked:
 
     def auth_context(self) -> dict[str, Any]:
         """Add whether the client is the server's user. Unlike metadata, no client can set this."""
-        return {**self._context.auth_context(), OWNER: self._is_owner}
+        return {**self._context.auth_context(), IS_OWNER_KEY: self._is_owner}
 
     def invocation_metadata(self) -> list[tuple[str, str | bytes]]:
-        return [*self._context.invocation_metadata(), (FRONT, "1")]
+        return [*self._context.invocation_metadata(), (VIA_FRONT_KEY, "1")]
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._context, name)

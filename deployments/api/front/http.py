@@ -17,23 +17,23 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from aiprod_components.errors import OverloadedError, UnavailableError
 from deployments.api.bearer import bearer_key
 from deployments.api.front.admission import Admission, Slot
-from deployments.api.front.front import PREFLIGHTS, VIEWERS, Front, own_front
+from deployments.api.front.front import LINK_VIEWERS, PREFLIGHTS, Front, get_process_front
 from deployments.api.leaving import is_behind_haproxy
-from deployments.api.peer_users import OWNER, is_owners_request
-from deployments.service.file_ranges import FILE, FRONT
+from deployments.api.peer_users import IS_OWNER_KEY, is_owners_request
+from deployments.service.file_ranges import FILE_RANGE_KEY, VIA_FRONT_KEY
 from deployments.service.problems import problem_of
 
 # The paths of health checks, which have their own admission queue. Both patterns allow a path prefix.
-PROBE = re.compile(r"(?!.*/v1/).*/(healthz|readyz|health)")
+HEALTH_PATH = re.compile(r"(?!.*/v1/).*/(healthz|readyz|health)")
 # The paths of requests that may block for a long time, for example until a video is done.
-BLOCKING = re.compile(r"/v1/(videos/(sync|wait|[^/]+/(stream|cancel))|images/generations)$")
+BLOCKING_PATH = re.compile(r"/v1/(videos/(sync|wait|[^/]+/(stream|cancel))|images/generations)$")
 SERVE_PATHS = ("/-/healthz", "/-/routes")  # paths that Serve's proxy answers itself
 READ_AHEAD_BYTES = 2**16  # how much of a waiting request's body is read, to notice a disconnect
 
 
 def middlewares() -> list[Middleware]:
     """Return the middleware that Serve adds to its proxy: none if HAProxy replaces that proxy."""
-    return [] if is_behind_haproxy() else [Middleware(HttpFront, front=own_front())]
+    return [] if is_behind_haproxy() else [Middleware(HttpFront, front=get_process_front())]
 
 
 class _Client:
@@ -77,20 +77,20 @@ class HttpFront:
         if scope["type"] != "http" or scope["path"] in SERVE_PATHS:
             await self._app(scope, receive, send)
             return
-        scope = {**scope, FRONT: True, OWNER: is_owners_request(scope)}  # the ingress may be on another machine
+        scope = {**scope, VIA_FRONT_KEY: True, IS_OWNER_KEY: is_owners_request(scope)}  # the ingress may be on another machine
         query = QueryParams(scope["query_string"])
         key = bearer_key(Headers(scope=scope).get("authorization"))
         admission = self._front.requests
-        if probe := PROBE.fullmatch(scope["path"]):
+        if probe := HEALTH_PATH.fullmatch(scope["path"]):
             address, _ = scope.get("client") or ("", 0)
             admission, tenant = self._front.probes, f"{address} {probe[1]}"
         elif scope["method"] == "OPTIONS":  # browsers send no key with a preflight
             tenant = PREFLIGHTS
         else:
-            tenant = VIEWERS if not key and "token" in query else await self._front.tenant_of(key)
+            tenant = LINK_VIEWERS if not key and "token" in query else await self._front.tenant_of(key)
         client = _Client(receive)
         try:
-            slot = await _enter(admission, tenant, client, may_wait="wait" in query or BLOCKING.search(scope["path"]) is not None)
+            slot = await _enter(admission, tenant, client, may_wait="wait" in query or BLOCKING_PATH.search(scope["path"]) is not None)
         except OverloadedError as error:
             self._front.count_refusal("http")
             await _refusal(error, scope)(scope, receive, send)
@@ -114,11 +114,11 @@ class HttpFront:
             slot.end()
             if is_broken:  # the response is left without its end, so that any client sees that it is cut off
                 return
-            if FILE not in message:
+            if FILE_RANGE_KEY not in message:
                 await send(message)
                 return
             try:
-                await self._front.downloads.send(message[FILE], write, tenant=tenant)
+                await self._front.downloads.send(message[FILE_RANGE_KEY], write, tenant=tenant)
             except (ClientDisconnect, UnavailableError):
                 is_broken = True
 

@@ -18,10 +18,10 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 MAX_KEYS = 100_000  # max number of cached API keys
-LONGEST_KEY = 100  # max characters of an API key; a longer key is not looked up
-KEYS_AT_ONCE = 500  # max keys in one call to an ingress
-FRESH_SECONDS = 60.0  # a key is looked up again after this time, since it may have been revoked
-ANSWER_SECONDS = 2.0  # timeout for one lookup
+MAX_KEY_LENGTH = 100  # max characters of an API key; a longer key is not looked up
+MAX_KEYS_PER_LOOKUP = 500  # max keys in one call to an ingress
+CACHE_TTL_SECONDS = 60.0  # a key is looked up again after this time, since it may have been revoked
+CALL_TIMEOUT_SECONDS = 2.0  # timeout for one lookup
 PAUSE_SECONDS = 0.05  # pause after each lookup, so that a flood of wrong keys is batched into the next one
 
 # Asks an ingress for the tenant of each API key. The result has None for an invalid key.
@@ -29,14 +29,14 @@ FindTenants = Callable[[Sequence[str]], Awaitable[Sequence[str | None]]]
 
 
 @dataclass(frozen=True)
-class _Found:
+class _CachedTenant:
     """A cached result of a lookup."""
 
     tenant: str
     at: float  # when the key was looked up, on the monotonic clock
 
 
-class Tenants:
+class TenantCache:
     """Caches the tenants of valid keys, by the keys' hashes.
 
     Only one lookup runs at a time. Keys that arrive during a lookup are collected for the next lookup.
@@ -44,19 +44,19 @@ class Tenants:
 
     def __init__(self, find: FindTenants) -> None:
         self._find = find
-        self._found: dict[bytes, _Found] = {}
+        self._found: dict[bytes, _CachedTenant] = {}
         self._unasked: dict[str, asyncio.Event] = {}  # keys for the next lookup; each event is set when it is done
         self._asking: asyncio.Task[None] | None = None
 
     async def tenant_of(self, key: str | None) -> str | None:
         """Return the key's tenant, or None if the key is missing or wrong, or no ingress could look it up."""
-        if not key or len(key) > LONGEST_KEY:
+        if not key or len(key) > MAX_KEY_LENGTH:
             return None
         found = self._found.get(_hash(key))
         if found is None:
             await self._ask(key).wait()
             found = self._found.get(_hash(key))
-        elif time.monotonic() - found.at > FRESH_SECONDS:
+        elif time.monotonic() - found.at > CACHE_TTL_SECONDS:
             self._ask(key)
         return None if found is None else found.tenant
 
@@ -70,9 +70,9 @@ class Tenants:
             asked, self._unasked = self._unasked, {}
             keys = list(asked)
             try:
-                async with asyncio.timeout(ANSWER_SECONDS):
-                    for start in range(0, len(keys), KEYS_AT_ONCE):
-                        some = keys[start : start + KEYS_AT_ONCE]
+                async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
+                    for start in range(0, len(keys), MAX_KEYS_PER_LOOKUP):
+                        some = keys[start : start + MAX_KEYS_PER_LOOKUP]
                         self._remember(some, await self._find(some))
             except (RayError, RayServeException, TimeoutError) as error:
                 log.info("looking up the tenants of %d keys failed: %s", len(keys), type(error).__name__)
@@ -85,7 +85,7 @@ class Tenants:
         for key, tenant in zip(keys, tenants, strict=True):
             self._found.pop(_hash(key), None)
             if tenant is not None:
-                self._found[_hash(key)] = _Found(tenant, time.monotonic())
+                self._found[_hash(key)] = _CachedTenant(tenant, time.monotonic())
         while len(self._found) > MAX_KEYS:
             del self._found[next(iter(self._found))]
 

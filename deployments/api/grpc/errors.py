@@ -14,10 +14,10 @@ from deployments.api.proto.aiprod.v1.video_pb2 import Refusal
 from deployments.service.problems import Problem
 
 # Max characters of a status message. The trailers contain it twice, once in Base64, and clients accept 8 KiB of trailers.
-MAX_DETAILS = 2700
+MAX_DETAILS_LENGTH = 2700
 STATUS_TRAILER = "grpc-status-details-bin"
 ERROR_DOMAIN = "aiprod"
-LONGEST_NAME = 80  # max characters of a field's name, and of a request's id
+MAX_NAME_LENGTH = 80  # max characters of a field's name, and of a request's id
 
 # The gRPC status code for each HTTP status.
 STATUS_CODES = {
@@ -56,7 +56,7 @@ def status_code_of(problem: Problem) -> StatusCode:
 
 
 def details_of(problem: Problem, *, request_id: str | None) -> str:
-    """Return the gRPC status message: the problem document as ASCII JSON, shortened to MAX_DETAILS.
+    """Return the gRPC status message: the problem document as ASCII JSON, shortened to MAX_DETAILS_LENGTH.
 
     The values that HTTP sends as headers, such as the request id, are added as fields.
     """
@@ -67,7 +67,7 @@ def details_of(problem: Problem, *, request_id: str | None) -> str:
     }
     given = {name: value for name, value in headers.items() if value is not None}
     text = json.dumps({**problem.document(), **given})
-    if len(text) + 2 * text.count("%") <= MAX_DETAILS:  # a % takes three characters on the wire
+    if len(text) + 2 * text.count("%") <= MAX_DETAILS_LENGTH:  # a % takes three characters on the wire
         return text
     half = problem.message[: len(problem.message) // 2]
     shorter = replace(problem, message=f"{half}…", param=_shorten(problem.param), hint=None, suggestion=None)
@@ -98,11 +98,11 @@ def refusal_of(problem: Problem) -> Refusal:
     return Refusal(
         status=problem.status,
         code=problem.code,
-        message=problem.message[:MAX_DETAILS],
+        message=problem.message[:MAX_DETAILS_LENGTH],
         param=_shorten(problem.param),
         retry_after=problem.retry_after,
     )
 
 
 def _shorten(name: str | None) -> str | None:
-    return name and name[:LONGEST_NAME]
+    return name and name[:MAX_NAME_LENGTH]

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.service.file_ranges import FileRange
 
-MARK = b"\0"  # marks a serialized FileChunks: no protobuf message begins with this byte
+MAGIC_PREFIX = b"\0"  # marks a serialized FileChunks: no protobuf message begins with this byte
 
 
 @dataclass(frozen=True)
@@ -30,12 +30,12 @@ class FileChunks:
         return pb.VideoChunk(data=data, offset=offset + self.shift, media_type=self.media_type, size=self.size, etag=self.etag)
 
     def SerializeToString(self) -> bytes:  # noqa: N802 Serve calls this method on every message that a replica yields
-        return MARK + json.dumps(asdict(self)).encode()
+        return MAGIC_PREFIX + json.dumps(asdict(self)).encode()
 
     @classmethod
     def parse(cls, serialized: bytes) -> "FileChunks | None":
         """Parse a serialized FileChunks. Return None for an ordinary message."""
-        if not serialized.startswith(MARK):
+        if not serialized.startswith(MAGIC_PREFIX):
             return None
-        fields = json.loads(serialized.removeprefix(MARK))
+        fields = json.loads(serialized.removeprefix(MAGIC_PREFIX))
         return cls(FileRange(**fields.pop("file")), **fields)

@@ -27,13 +27,13 @@ from deployments.api.failed_requests import report_error
 from deployments.api.grpc.errors import STATUS_TRAILER, EndedJobError, status_code_of, status_of
 from deployments.api.grpc.health import HEALTH_RPCS
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
-from deployments.api.request_metrics import CountedRequest, counting
-from deployments.api.tracing import RPCS as RPCS_TRACED
+from deployments.api.request_metrics import CountedRequest, measure_request
+from deployments.api.tracing import TRACED_RPCS as RPCS_TRACED
 from deployments.api.tracing import TRACEPARENT
-from deployments.service.file_ranges import FRONT
+from deployments.service.file_ranges import VIA_FRONT_KEY
 from deployments.service.problems import Problem, problem_of
 from deployments.telemetry.span_names import RPC_METHOD, RPC_STATUS, RPC_SYSTEM
-from deployments.telemetry.traces import answering
+from deployments.telemetry.traces import request_span
 
 SERVICE = pb.DESCRIPTOR.services_by_name["VideoService"]
 RPCS = SERVICE.methods
@@ -65,7 +65,7 @@ def traced(context: RayServegRPCContext, *, rpc: str) -> Iterator[None]:
     """Trace a request that may create a video. As over HTTP, only a server error (5xx) marks the span as failed."""
     name = f"{SERVICE.full_name}/{rpc}"
     attributes = {RPC_SYSTEM: "grpc", RPC_METHOD: name}
-    with answering(read_metadata(context, TRACEPARENT), name, attributes) as request:
+    with request_span(read_metadata(context, TRACEPARENT), name, attributes) as request:
         code = grpc.StatusCode.CANCELLED
         try:
             yield
@@ -102,7 +102,7 @@ def _streaming(rpc: str, find: FindMethod) -> Callable[..., AsyncGenerator[Messa
                     yield message
         if counted.status == 200:
             return
-        if read_metadata(grpc_context, FRONT) is None:
+        if read_metadata(grpc_context, VIA_FRONT_KEY) is None:
             # A class of this package would make the proxy import the package, which takes seconds.
             raise RuntimeError(f"{rpc} has ended with status {counted.status}")
         yield Empty()
@@ -113,7 +113,7 @@ def _streaming(rpc: str, find: FindMethod) -> Callable[..., AsyncGenerator[Messa
 @contextmanager
 def _answering(context: RayServegRPCContext, *, rpc: str) -> Iterator[CountedRequest]:
     """Count and trace a call. An exception ends here, and becomes the status in the context."""
-    with counting("grpc", method_of(rpc)) as counted:
+    with measure_request("grpc", method_of(rpc)) as counted:
         try:
             with traced(context, rpc=rpc) if rpc in RPCS_TRACED else nullcontext():
                 try:

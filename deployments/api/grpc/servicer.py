@@ -24,8 +24,8 @@ from deployments.api.grpc.serve_methods import SERVICE, read_metadata, traced
 from deployments.api.grpc.streams import create_each, follow_each
 from deployments.api.grpc.uploads import receive_media
 from deployments.api.heartbeats import with_heartbeats
-from deployments.api.local_clients import check_local, check_owner
-from deployments.api.peer_users import OWNER, is_owners_call
+from deployments.api.local_clients import check_local, check_same_user
+from deployments.api.peer_users import IS_OWNER_KEY, is_owners_call
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import (
     model_message,
@@ -44,16 +44,16 @@ from deployments.service.content import Content
 from deployments.service.documents.batches import Batch
 from deployments.service.documents.images import describe_image
 from deployments.service.documents.videos import Video, requested_of
-from deployments.service.file_ranges import CHUNK_BYTES, FRONT
+from deployments.service.file_ranges import CHUNK_BYTES, VIA_FRONT_KEY
 from deployments.service.images import make_images
 from deployments.service.link_urls import file_url, links_object
 from deployments.service.links import LinkFields, new_link
-from deployments.service.pages import USUAL_LIMIT
+from deployments.service.pages import DEFAULT_PAGE_SIZE
 from deployments.service.parsing.image_requests import read_images
 from deployments.service.problems import JOB_STATUS, problem_of, problem_of_job
 from deployments.service.reports.usage import UsageFields
-from deployments.service.sync_requests import created_for_waiting
-from deployments.service.temporary_space import temporary_space
+from deployments.service.sync_requests import create_for_waiting_client
+from deployments.service.temporary_space import report_full_temp_disk
 from deployments.service.videos import Created, Event, VideoEvent, VideoService
 
 # Max bytes that one StreamVideo call sends. Serve's proxy buffers all that a slow client has not read, unless the front
@@ -182,7 +182,7 @@ class GrpcService:
         length = min(request.length, STREAM_BYTES) if request.HasField("length") else STREAM_BYTES
         if length < 1:
             raise errors.InvalidRequestError(f"length must be at least 1, got {length}; or leave it out", field="length")
-        stream = self._service.stream(request.id, caller=caller, offset=request.offset, length=length, names_files=_has_front(context))
+        stream = self._service.stream(request.id, caller=caller, offset=request.offset, length=length, as_file_ranges=_has_front(context))
         # Only on request: other clients take the media type from the first chunk.
         async with aclosing(with_heartbeats(stream) if request.heartbeats else stream) as pieces:
             async for piece in pieces:
@@ -206,7 +206,7 @@ class GrpcService:
     ) -> AsyncGenerator[pb.GenerateVideoResponse | FileChunks, None]:
         caller, key = await self._caller(context, scope=WRITE), read_metadata(context, "idempotency-key")
         content: Content | None = None
-        async with created_for_waiting(self._service, read_body(request), caller=caller, idempotency_key=key) as created:
+        async with create_for_waiting_client(self._service, read_body(request), caller=caller, idempotency_key=key) as created:
             video = created.video
             changes = self._service.events(video["id"], caller=caller)
             async with aclosing(_repeat_status(changes)) as events:
@@ -253,8 +253,8 @@ class GrpcService:
     async def upload_media(self, pieces: AsyncIterator[pb.UploadMediaRequest], context: RayServegRPCContext) -> pb.File:
         caller = await self._caller(context, scope=WRITE)
         batches = self._service.batches
-        with batches.reserve_upload(caller) as count, temporary_space(), TemporaryFile() as content:
-            first = await receive_media(pieces, content, count)
+        with batches.reserve_upload(caller) as charge, report_full_temp_disk(), TemporaryFile() as content:
+            first = await receive_media(pieces, content, charge)
             fields = {"purpose": "user_data", **read_lifetime(first, "expires_after")}
             file = await batches.create_file(content, fields, filename=first.filename, caller=caller)
         return to_message(file, pb.File)
@@ -266,8 +266,8 @@ class GrpcService:
                 f"content must be at most {MAX_FILE_BYTES} bytes; split it into several batches", field="content"
             )
         batches = self._service.batches
-        with batches.reserve_upload(caller) as count:
-            count(len(content))
+        with batches.reserve_upload(caller) as charge:
+            charge(len(content))
             fields = {"purpose": "batch", **read_lifetime(request, "expires_after")}
             file = await batches.create_file(io.BytesIO(content), fields, filename=request.filename, caller=caller)
         return to_message(file, pb.File)
@@ -279,7 +279,7 @@ class GrpcService:
     async def list_files(self, request: pb.ListFilesRequest, context: RayServegRPCContext) -> pb.ListFilesResponse:
         caller = await self._caller(context, scope=READ, is_poll=True)
         options = read_fields(request)
-        options.setdefault("limit", USUAL_LIMIT)  # all of them could exceed a client's 4 MB
+        options.setdefault("limit", DEFAULT_PAGE_SIZE)  # all of them could exceed a client's 4 MB
         return to_message(await self._service.batches.list_files(caller=caller, **options), pb.ListFilesResponse)
 
     async def download_file(
@@ -308,7 +308,7 @@ class GrpcService:
 
     async def list_batches(self, request: pb.ListBatchesRequest, context: RayServegRPCContext) -> pb.ListBatchesResponse:
         caller = await self._caller(context, scope=READ, is_poll=True)
-        limit = request.limit if request.HasField("limit") else USUAL_LIMIT
+        limit = request.limit if request.HasField("limit") else DEFAULT_PAGE_SIZE
         page = await self._service.batches.list(caller=caller, after=request.after or None, limit=limit)
         return to_message(page, pb.ListBatchesResponse)
 
@@ -354,7 +354,7 @@ class GrpcService:
         key = bearer_key(read_metadata(context, "authorization"))
         if self._local_only and not await self._service.authenticator.needs_keys(key):
             check_local(is_local=is_local(context.peer()), headers=context.invocation_metadata())
-            check_owner(is_owner=_is_owners(context))
+            check_same_user(is_owner=_is_owners(context))
         return await self._service.authenticate(key, scope=scope, count=count, is_poll=is_poll)
 
 
@@ -366,12 +366,12 @@ def is_local(peer: str) -> bool:
 
 def _is_owners(context: RayServegRPCContext) -> bool:
     """Return whether the server's user calls. The front's verdict counts, if it has given one."""
-    told = context.auth_context().get(OWNER)
+    told = context.auth_context().get(IS_OWNER_KEY)
     return is_owners_call(context.peer()) if told is None else told
 
 
 def _has_front(context: RayServegRPCContext) -> bool:
-    return read_metadata(context, FRONT) is not None
+    return read_metadata(context, VIA_FRONT_KEY) is not None
 
 
 def _created(created: Created) -> pb.CreateVideoResponse:

@@ -17,21 +17,21 @@ from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.messages import video_message
 from deployments.api.request_metrics import count_streamed
 from deployments.failures import Failure, failure_of
-from deployments.service.follower import MAX_IN_FLIGHT, Followed, count_results
+from deployments.service.follower import MAX_IN_FLIGHT, FollowedJobs, count_results
 from deployments.service.problems import problem_of
 
-FIRST_PAUSE = 0.1  # seconds before a request that met a limit is tried again; each further pause is twice as long
+FIRST_PAUSE_SECONDS = 0.1  # seconds before a request that met a limit is tried again; each further pause is twice as long
 # These errors end the whole stream, since its next request would fail in the same way.
 STREAM_ERRORS = (errors.UnauthenticatedError, errors.ForbiddenError, errors.UnavailableError)
 
 # A function that checks the stream's API key again, and counts one request towards the key's rate limit.
-Count = Callable[[], Awaitable[object]]
+CountRequest = Callable[[], Awaitable[object]]
 
 
 async def create_each(
     requests: AsyncIterator[pb.CreateVideosRequest],
     *,
-    count_request: Count,
+    count_request: CountRequest,
     create: Callable[[pb.CreateVideosRequest], Awaitable[pb.CreateVideoResponse]],
 ) -> AsyncGenerator[pb.CreateVideosResponse, None]:
     """Create a video for each request, and yield the results in the order of the requests.
@@ -65,7 +65,7 @@ async def create_each(
 
 
 async def follow_each(
-    requests: AsyncIterator[pb.FollowVideosRequest], followed: Followed, *, count_request: Count
+    requests: AsyncIterator[pb.FollowVideosRequest], followed: FollowedJobs, *, count_request: CountRequest
 ) -> AsyncGenerator[pb.FollowVideosResponse, None]:
     """Yield the videos as they end, until the client has sent its last id and none is left. The first response may be empty."""
 
@@ -120,7 +120,7 @@ def _check_window(*, results: int, read: int, sent: int) -> None:
         )
 
 
-async def _count_when_allowed(count_request: Count) -> None:
+async def _count_when_allowed(count_request: CountRequest) -> None:
     """Count a request, as soon as the rate allows it."""
     for tries in count():
         try:
@@ -131,4 +131,4 @@ async def _count_when_allowed(count_request: Count) -> None:
 
 
 async def _pause(error: errors.BusyError, *, tries: int) -> None:
-    await asyncio.sleep(min(FIRST_PAUSE * 2 ** min(tries, 20), error.retry_after))
+    await asyncio.sleep(min(FIRST_PAUSE_SECONDS * 2 ** min(tries, 20), error.retry_after))

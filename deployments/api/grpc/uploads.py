@@ -7,20 +7,20 @@ from typing import IO
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.readers.video_probe import MAX_BYTES
 from deployments.api.proto.aiprod.v1.video_pb2 import UploadMediaRequest
-from deployments.service.upload_budget import SILENT_SECONDS, CountBytes
+from deployments.service.upload_budget import IDLE_TIMEOUT_SECONDS, ChargeBytes
 
 
-async def receive_media(pieces: AsyncIterator[UploadMediaRequest], file: IO[bytes], count: CountBytes) -> UploadMediaRequest:
+async def receive_media(pieces: AsyncIterator[UploadMediaRequest], file: IO[bytes], charge: ChargeBytes) -> UploadMediaRequest:
     """Write the streamed pieces into `file`, and return the first piece, which states the file's size and other properties.
 
-    `count` is called with that size, to charge the upload budget. Raises InvalidRequestError if the size is out of range
+    `charge` is called with that size, to charge the upload budget. Raises InvalidRequestError if the size is out of range
     or differs from the bytes received. Only this comparison detects a broken stream, which Serve ends without an error.
     """
     piece = first = await _next_piece(pieces) or UploadMediaRequest()
     if not 1 <= first.size <= MAX_BYTES:
         message = f"size must be 1 to {MAX_BYTES} bytes, got {first.size}"
         raise InvalidRequestError(f"{message}; state that of the whole file in the first message", field="size")
-    count(first.size)
+    charge(first.size)
     received = 0
     while piece is not None:
         received += len(data := piece.data)
@@ -35,8 +35,8 @@ async def receive_media(pieces: AsyncIterator[UploadMediaRequest], file: IO[byte
 
 async def _next_piece(pieces: AsyncIterator[UploadMediaRequest]) -> UploadMediaRequest | None:
     try:
-        async with asyncio.timeout(SILENT_SECONDS):
+        async with asyncio.timeout(IDLE_TIMEOUT_SECONDS):
             return await anext(pieces, None)
     except TimeoutError as error:
-        message = f"no data has come for {SILENT_SECONDS:g} s; send the file again"
+        message = f"no data has come for {IDLE_TIMEOUT_SECONDS:g} s; send the file again"
         raise InvalidRequestError(message, field="data") from error

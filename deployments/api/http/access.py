@@ -9,8 +9,8 @@ from aiprod_components.errors import UnauthenticatedError
 from deployments.addresses import is_local_host, is_loopback
 from deployments.api.bearer import bearer_key
 from deployments.api.http.link_urls import read_link
-from deployments.api.http.other_sites import refuse_origin
-from deployments.api.local_clients import check_local, check_owner
+from deployments.api.http.other_sites import origin_refusal_message
+from deployments.api.local_clients import check_local, check_same_user
 from deployments.api.peer_users import is_owners_request
 from deployments.service.auth import METRICS, READ, Caller
 from deployments.service.videos import VideoService
@@ -34,7 +34,7 @@ class Access:
 
     @property
     def needs_keys(self) -> bool:
-        return self.service.authenticator.are_needed
+        return self.service.authenticator.keys_required
 
     async def authorize(self, request: Request, scope: str, *, is_poll: bool) -> Caller:
         """Return the caller, who needs the permission `scope`. Raises UnauthenticatedError, ForbiddenError or RateLimitedError.
@@ -44,17 +44,17 @@ class Access:
         key = bearer_key(request.headers.get("authorization"))
         is_keyless = not await self.service.authenticator.needs_keys(key)
         if is_keyless:
-            _check_machine(request)
+            _check_same_machine(request)
         if scope == READ and (link := read_link(request)) is not None:
             return await self.service.links.verify(link.token, link.video_id, link.target)
         if is_keyless:
             _check_origin(request, self.allowed_origins)
         if is_keyless and scope != METRICS:
-            check_owner(is_owner=is_owners_request(request.scope))
+            check_same_user(is_owner=is_owners_request(request.scope))
         return await self.service.authenticate(key, scope=scope, is_poll=is_poll)
 
 
-def _check_machine(request: Request) -> None:
+def _check_same_machine(request: Request) -> None:
     """Refuse clients on other machines. Refuse foreign host names too, which protects against DNS rebinding."""
     peer = request.client.host if request.client else ""
     host = request.url.hostname or ""
@@ -67,4 +67,4 @@ def _check_origin(request: Request, allowed_origins: Sequence[str]) -> None:
     origin = request.headers.get("origin")
     own = f"{request.url.scheme}://{request.url.netloc}"
     if origin is not None and origin not in (own, *allowed_origins):
-        raise UnauthenticatedError(refuse_origin(origin))
+        raise UnauthenticatedError(origin_refusal_message(origin))

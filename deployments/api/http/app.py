@@ -19,13 +19,13 @@ from deployments.api.http.image_routes import ImageRoutes
 from deployments.api.http.model_routes import ModelRoutes
 from deployments.api.http.openrouter_routes import OpenRouterRoutes
 from deployments.api.http.operator_routes import OperatorRoutes
-from deployments.api.http.other_sites import OtherSites
+from deployments.api.http.other_sites import CrossOriginAccess
 from deployments.api.http.routing import add_route
 from deployments.api.http.server_routes import ClusterStatus, ServerRoutes
 from deployments.api.http.usage_routes import UsageRoutes
 from deployments.api.http.video_routes import VideoRoutes
 from deployments.api.leaving import CloseWhenEnding, is_in_pod
-from deployments.api.proxies import SlashRedirects, UnderPrefix
+from deployments.api.proxies import PathPrefix, SlashRedirects
 from deployments.api.request_metrics import CountedRequests
 from deployments.api.tracing import TracedRequests
 from deployments.service.parsing.request_reader import RequestReader
@@ -84,8 +84,8 @@ def make_app(service: VideoService, reader: RequestReader, cluster: ClusterStatu
     app.router.redirect_slashes = False
     # Each middleware wraps those added before it. So OtherSites adds its CORS headers to errors and redirects too.
     app.add_middleware(SlashRedirects)
-    app.add_middleware(OtherSites, origins=cluster.allowed_origins)
-    app.add_middleware(UnderPrefix, public_url=cluster.public_url)
+    app.add_middleware(CrossOriginAccess, origins=cluster.allowed_origins)
+    app.add_middleware(PathPrefix, public_url=cluster.public_url)
     if is_in_pod():
         app.add_middleware(CloseWhenEnding)
     return app

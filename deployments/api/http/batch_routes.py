@@ -12,27 +12,29 @@ from starlette.formparsers import MultiPartException, MultiPartParser
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.readers.video_probe import MAX_BYTES
 from deployments.api.http.bodies import read_body, time_limited
-from deployments.api.http.documents import BINARY, BODY_ERRORS, JSON, answers, ref, takes
+from deployments.api.http.documents import BINARY_SCHEMA, BODY_ERRORS, JSON, openapi_body, openapi_responses, schema_ref
 from deployments.api.http.downloads import ContentResponse
 from deployments.api.http.routing import Authorized, Route
 from deployments.jobs.files import MAX_FILES
 from deployments.service.auth import READ, WRITE
 from deployments.service.batch_input import MAX_FILE_BYTES, MAX_LINES
 from deployments.service.batches import BYTES, JSON_LINES, BatchService
-from deployments.service.idempotency import LONGEST_KEY
-from deployments.service.pages import MAX_LISTED, USUAL_LIMIT
+from deployments.service.idempotency import MAX_IDEMPOTENCY_KEY_LENGTH
+from deployments.service.pages import DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE
 from deployments.service.parsing.body import parse_form
-from deployments.service.temporary_space import temporary_space
-from deployments.service.upload_budget import CountBytes
+from deployments.service.temporary_space import report_full_temp_disk
+from deployments.service.upload_budget import ChargeBytes
 from deployments.storage.file_names import describe_name
 
 FORM = "multipart/form-data"
-FORM_BYTES = 10_000  # bytes that an upload's form may have in addition to the file
+FORM_OVERHEAD_BYTES = 10_000  # bytes that an upload's form may have in addition to the file
 
 FileId = Annotated[str, Path(description="The file's id.")]
 BatchId = Annotated[str, Path(description="The batch's id.")]
 After = Annotated[str | None, Query(description="Return those after this id: the previous page's `last_id`.")]
-Key = Annotated[str | None, Header(min_length=1, max_length=LONGEST_KEY, description="The same key and body return the same batch.")]
+BatchIdempotencyKey = Annotated[
+    str | None, Header(min_length=1, max_length=MAX_IDEMPOTENCY_KEY_LENGTH, description="The same key and body return the same batch.")
+]
 
 
 class BatchRoutes:
@@ -42,34 +44,34 @@ class BatchRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `answers` describes a route's responses and error statuses, and `takes` its body.
-        file = {JSON: ref("File")}
-        batch = {JSON: ref("Batch")}
-        form = {"requestBody": {"required": True, "content": {FORM: {"schema": ref("FileForm")}}}}
-        files = answers({JSON: ref("FilePage")}, 404)
-        deleted = answers({JSON: ref("DeletedFile")}, 404, 409)
-        content = answers(dict.fromkeys((JSON_LINES, BYTES), BINARY), 404)
-        created = answers(batch, *BODY_ERRORS, 404, 422, 507)
-        batches = answers({JSON: ref("BatchPage")}, 404)
-        cancelled = answers(batch, 404, 409)
-        results = answers({JSON: ref("BatchResults")}, 404)
+        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses, and `openapi_body` its body.
+        file = {JSON: schema_ref("File")}
+        batch = {JSON: schema_ref("Batch")}
+        form = {"requestBody": {"required": True, "content": {FORM: {"schema": schema_ref("FileForm")}}}}
+        files = openapi_responses({JSON: schema_ref("FilePage")}, 404)
+        deleted = openapi_responses({JSON: schema_ref("DeletedFile")}, 404, 409)
+        content = openapi_responses(dict.fromkeys((JSON_LINES, BYTES), BINARY_SCHEMA), 404)
+        created = openapi_responses(batch, *BODY_ERRORS, 404, 422, 507)
+        batches = openapi_responses({JSON: schema_ref("BatchPage")}, 404)
+        cancelled = openapi_responses(batch, 404, 409)
+        results = openapi_responses({JSON: schema_ref("BatchResults")}, 404)
         return [
-            Route("POST", "/v1/files", self.create_file, WRITE, answers(file, *BODY_ERRORS, 507), form),
+            Route("POST", "/v1/files", self.create_file, WRITE, openapi_responses(file, *BODY_ERRORS, 507), form),
             Route("GET", "/v1/files", self.list_files, READ, files),
-            Route("GET", "/v1/files/{file_id}", self.get_file, READ, answers(file, 404)),
+            Route("GET", "/v1/files/{file_id}", self.get_file, READ, openapi_responses(file, 404)),
             Route("DELETE", "/v1/files/{file_id}", self.delete_file, WRITE, deleted),
             Route("GET", "/v1/files/{file_id}/content", self.download_file, READ, content),
-            Route("POST", "/v1/batches", self.create_batch, WRITE, created, takes("BatchFields")),
+            Route("POST", "/v1/batches", self.create_batch, WRITE, created, openapi_body("BatchFields")),
             Route("GET", "/v1/batches", self.list_batches, READ, batches),
-            Route("GET", "/v1/batches/{batch_id}", self.get_batch, READ, answers(batch, 404)),
+            Route("GET", "/v1/batches/{batch_id}", self.get_batch, READ, openapi_responses(batch, 404)),
             Route("POST", "/v1/batches/{batch_id}/cancel", self.cancel_batch, WRITE, cancelled),
             Route("GET", "/v1/batches/{batch_id}/results", self.list_batch_results, READ, results),
         ]
 
     async def create_file(self, request: Request, caller: Authorized) -> Response:
         """Upload a media file, or the requests of a batch: at most 50,000 JSON lines and 200 MB, stored in UTF-8 with Unix line ends."""
-        with self._service.reserve_upload(caller) as count:
-            form = await _read_form(request, count)
+        with self._service.reserve_upload(caller) as charge:
+            form = await _read_form(request, charge)
             try:
                 if not isinstance(file := form.get("file"), UploadFile):
                     message = "file is required; send it as a file of the form, as in curl -F file=@requests.jsonl"
@@ -106,7 +108,7 @@ class BatchRoutes:
         headers = {"content-length": str(content.size), "content-disposition": describe_name(content.name)}
         return ContentResponse(content, headers, end=0 if request.method == "HEAD" else content.size)
 
-    async def create_batch(self, request: Request, caller: Authorized, idempotency_key: Key = None) -> Response:
+    async def create_batch(self, request: Request, caller: Authorized, idempotency_key: BatchIdempotencyKey = None) -> Response:
         """Create a batch, which makes a video for each line of a file while replicas have nothing else to do."""
         return JSONResponse(await self._service.create((await read_body(request)).fields, caller=caller, idempotency_key=idempotency_key))
 
@@ -114,7 +116,7 @@ class BatchRoutes:
         self,
         caller: Authorized,
         after: After = None,
-        limit: Annotated[int, Query(ge=1, le=MAX_LISTED, description="Per page.")] = USUAL_LIMIT,
+        limit: Annotated[int, Query(ge=1, le=MAX_PAGE_SIZE, description="Per page.")] = DEFAULT_PAGE_SIZE,
     ) -> Response:
         """List your batches, the newest first."""
         return JSONResponse(await self._service.list(caller=caller, after=after, limit=limit))
@@ -137,7 +139,7 @@ class BatchRoutes:
         return JSONResponse(await self._service.results(batch_id, caller=caller, after=after))
 
 
-async def _read_form(request: Request, count: CountBytes) -> FormData:
+async def _read_form(request: Request, charge: ChargeBytes) -> FormData:
     """Read a form whose one file goes to the disk. Raises InvalidRequestError, or HTTPException 408, 413 or 415."""
     if not (kind := request.headers.get("content-type", "")).lower().startswith(FORM):
         raise HTTPException(415, f"content-type must be {FORM}, got {kind[:60]!r}")
@@ -148,16 +150,16 @@ async def _read_form(request: Request, count: CountBytes) -> FormData:
         size = 0
         async for chunk in Request(request.scope, time_limited(request.receive)).stream():
             _check_size(size := size + len(chunk))
-            count(len(chunk))
+            charge(len(chunk))
             yield chunk
 
     try:
-        with temporary_space():
+        with report_full_temp_disk():
             return await MultiPartParser(request.headers, chunks(), max_files=1, max_fields=10).parse()
     except MultiPartException as error:
         raise InvalidRequestError(f"the body is not a valid form: {error.message}; send one file, and the field purpose") from error
 
 
 def _check_size(size: int) -> None:
-    if size > MAX_BYTES + FORM_BYTES:
+    if size > MAX_BYTES + FORM_OVERHEAD_BYTES:
         raise HTTPException(413, f"a medium must be at most {MAX_BYTES} bytes, and a batch {MAX_FILE_BYTES}; send a smaller file")

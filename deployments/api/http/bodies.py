@@ -11,14 +11,14 @@ from starlette.types import Message, Receive
 
 from aiprod_components.errors import InvalidRequestError
 from deployments.service.auth import Caller
-from deployments.service.parsing.body import MAX_BYTES, MAX_WITH_FILES, Body, parse_form, parse_json
-from deployments.service.temporary_space import temporary_space
-from deployments.service.upload_budget import SILENT_SECONDS, CountBytes, UploadBudget
+from deployments.service.parsing.body import MAX_BYTES, MAX_MULTIPART_BYTES, Body, parse_form, parse_json
+from deployments.service.temporary_space import report_full_temp_disk
+from deployments.service.upload_budget import IDLE_TIMEOUT_SECONDS, ChargeBytes, UploadBudget
 
 # Max bytes of JSON that are parsed on the event loop. Larger bodies are parsed in a thread, so that other requests need not wait.
-PARSED_AT_ONCE = 100_000
+MAX_INLINE_PARSE_BYTES = 100_000
 # A multipart part whose content type starts with one of these is a file.
-FILE_KINDS = (b"image/", b"video/", b"audio/", b"application/octet-stream")
+FILE_TYPE_PREFIXES = (b"image/", b"video/", b"audio/", b"application/octet-stream")
 
 
 async def receive_body(request: Request, budget: UploadBudget, caller: Caller, *, may_be_empty: bool = False) -> Body:
@@ -26,23 +26,23 @@ async def receive_body(request: Request, budget: UploadBudget, caller: Caller, *
 
     The charge ends on return. The service then charges the complete body itself.
     """
-    with budget.hold(caller.tenant) as count:
-        return await read_body(request, may_be_empty=may_be_empty, count=count)
+    with budget.hold(caller.tenant) as charge:
+        return await read_body(request, may_be_empty=may_be_empty, charge=charge)
 
 
-async def read_body(request: Request, *, may_be_empty: bool = False, count: CountBytes | None = None) -> Body:
+async def read_body(request: Request, *, may_be_empty: bool = False, charge: ChargeBytes | None = None) -> Body:
     """Read a request's body. Raises InvalidRequestError, or HTTPException 408, 413 or 415.
 
     A body that is not multipart and starts with `{` is read as JSON whatever its content type, because `curl -d` labels
-    JSON as a form. `count` charges the received bytes to an upload budget. The higher size limit for files applies only
-    to multipart bodies, and only if `count` is given.
+    JSON as a form. `charge` adds the received bytes to an upload budget. The higher size limit for files applies only
+    to multipart bodies, and only if `charge` is given.
     """
     kind, charset = _media_type(request)
     if charset not in ("utf-8", "us-ascii"):
         raise HTTPException(415, f"the body must be in UTF-8, got {charset!r}")
     is_multipart = kind == "multipart/form-data"
-    maximum = MAX_WITH_FILES if is_multipart and count is not None else MAX_BYTES
-    bounded = Request(request.scope, _bounded(time_limited(request.receive), max_bytes=maximum, count=count))
+    maximum = MAX_MULTIPART_BYTES if is_multipart and charge is not None else MAX_BYTES
+    bounded = Request(request.scope, _size_limited(time_limited(request.receive), max_bytes=maximum, charge=charge))
     if is_multipart:
         return parse_form(await _multipart_items(bounded))
     data = await bounded.body()
@@ -51,7 +51,7 @@ async def read_body(request: Request, *, may_be_empty: bool = False, count: Coun
             return parse_json(b"{}")
         raise InvalidRequestError('the body is empty; send JSON, such as {"prompt": "a red ball"}')
     if kind == "application/json" or data.removeprefix(BOM_UTF8).lstrip()[:1] == b"{":
-        return parse_json(data) if len(data) <= PARSED_AT_ONCE else await asyncio.to_thread(parse_json, data)
+        return parse_json(data) if len(data) <= MAX_INLINE_PARSE_BYTES else await asyncio.to_thread(parse_json, data)
     if kind == "application/x-www-form-urlencoded":
         return parse_form([(name, value) for name, value in (await bounded.form()).multi_items() if isinstance(value, str)])
     raise HTTPException(415, f"content-type must be application/json or multipart/form-data, got {kind!r}")
@@ -64,7 +64,7 @@ class _PartsParser(MultiPartParser):
         part = self._current_part
         kind = dict(part.item_headers).get(b"content-type", b"").lower()
         disposition = part.content_disposition or b""
-        if kind.startswith(FILE_KINDS) and b"filename" not in parse_options_header(disposition)[1]:
+        if kind.startswith(FILE_TYPE_PREFIXES) and b"filename" not in parse_options_header(disposition)[1]:
             part.content_disposition = disposition + b'; filename="unnamed"'
         super().on_headers_finished()
 
@@ -72,7 +72,7 @@ class _PartsParser(MultiPartParser):
 async def _multipart_items(request: Request) -> list[tuple[str, str | bytes]]:
     """Return the names and values of a form's parts, without the file fields in which a browser's user chose no file."""
     try:
-        with temporary_space():
+        with report_full_temp_disk():
             form = await _PartsParser(request.headers, request.stream(), max_part_size=MAX_BYTES).parse()
     except MultiPartException as error:
         raise InvalidRequestError(f"the body is not a valid form: {error.message}; check its boundary and send it whole") from error
@@ -111,16 +111,16 @@ def time_limited(receive: Receive) -> Receive:
 
     async def receive_in_time() -> Message:
         try:
-            async with asyncio.timeout(SILENT_SECONDS):
+            async with asyncio.timeout(IDLE_TIMEOUT_SECONDS):
                 return await receive()
         except TimeoutError as error:
-            message = f"no part of the body has come for {SILENT_SECONDS:g} s; send the request again"
+            message = f"no part of the body has come for {IDLE_TIMEOUT_SECONDS:g} s; send the request again"
             raise HTTPException(408, message) from error
 
     return receive_in_time
 
 
-def _bounded(receive: Receive, *, max_bytes: int, count: CountBytes | None) -> Receive:
+def _size_limited(receive: Receive, *, max_bytes: int, charge: ChargeBytes | None) -> Receive:
     size = 0
 
     async def receive_within_limit() -> Message:
@@ -131,8 +131,8 @@ def _bounded(receive: Receive, *, max_bytes: int, count: CountBytes | None) -> R
         if size > max_bytes:
             way_out = "send smaller files" if max_bytes > MAX_BYTES else "send videos as files of a multipart body"
             raise HTTPException(413, f"the body must be at most {max_bytes} bytes; {way_out}")
-        if count is not None:
-            count(piece)
+        if charge is not None:
+            charge(piece)
         return message
 
     return receive_within_limit

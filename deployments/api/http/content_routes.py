@@ -8,23 +8,23 @@ from fastapi.responses import JSONResponse, RedirectResponse, Response, Streamin
 from aiprod_components.errors import ConflictError
 from aiprod_components.pipelines.request.field_errors import validated
 from deployments.api.http.bodies import read_body
-from deployments.api.http.documents import BINARY, BODY_ERRORS, FILES, JSON, answers, ref, takes
+from deployments.api.http.documents import BINARY_SCHEMA, BODY_ERRORS, FILE_CONTENT, JSON, openapi_body, openapi_responses, schema_ref
 from deployments.api.http.downloads import cache_headers, file_response
-from deployments.api.http.etags import is_known
+from deployments.api.http.etags import matches_etag
 from deployments.api.http.link_urls import TOKEN_PARAMETER
 from deployments.api.http.routing import Authorized, Route, VideoId
 from deployments.api.http.streams import StreamResponse, event_stream
 from deployments.api.proxies import base_url
 from deployments.service.auth import READ
-from deployments.service.file_ranges import FRONT
+from deployments.service.file_ranges import VIA_FRONT_KEY
 from deployments.service.link_urls import links_object
 from deployments.service.links import LinkFields, new_link
 from deployments.service.parsing.body import drop_blanks
 from deployments.service.videos import VideoService
 
-EVENTS = "text/event-stream"
+EVENT_STREAM_TYPE = "text/event-stream"
 # The OpenAPI schema of one server-sent event.
-EVENT = {
+EVENT_SCHEMA = {
     "type": "object",
     "description": (
         "A server-sent event. `video` carries a Video as JSON, or through a link a LinkedVideo. "
@@ -42,19 +42,19 @@ class ContentRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `answers` describes a route's responses and error statuses, and `takes` its body.
-        whole = answers(FILES, 404, 409, 416)
+        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses, and `openapi_body` its body.
+        whole = openapi_responses(FILE_CONTENT, 404, 409, 416)
         content = {
             **whole,
             206: {**whole[200], "description": "The requested range."},
             302: {"description": "Redirect to the file in the artifact bucket."},
             304: {"description": "Not modified: the client's copy (`if-none-match`) is current."},
         }
-        events = answers({EVENTS: EVENT}, 404)
+        events = openapi_responses({EVENT_STREAM_TYPE: EVENT_SCHEMA}, 404)
         token = {"parameters": [TOKEN_PARAMETER]}
-        links = answers({JSON: ref("VideoLinks")}, *BODY_ERRORS, 404)
-        lifetime = takes("LinkFields", required=False)
-        upload = answers({"application/octet-stream": BINARY}, 404, 409)
+        links = openapi_responses({JSON: schema_ref("VideoLinks")}, *BODY_ERRORS, 404)
+        lifetime = openapi_body("LinkFields", required=False)
+        upload = openapi_responses({"application/octet-stream": BINARY_SCHEMA}, 404, 409)
         return [
             Route("GET", "/v1/videos/{video_id}/content", self.download_video, READ, content, token),
             Route("GET", "/v1/videos/{video_id}/stream", self.stream_video, READ, whole, token),
@@ -90,7 +90,7 @@ class ContentRoutes:
         """Download the finished video, its thumbnail or spritesheet, or the latest preview."""
         content = await self._service.content(video_id, caller=caller, variant=variant)
         tag = f'"{content.etag}"'
-        if is_known(tag, if_none_match=if_none_match):
+        if matches_etag(tag, if_none_match=if_none_match):
             return Response(status_code=304, headers=cache_headers(tag))
         if request.method == "HEAD":  # answered here for a bucket's files too, whose links are signed for GET
             return file_response(content, None, tag=tag, is_head=True)
@@ -125,7 +125,7 @@ class ContentRoutes:
         Asking again then answers 409.
         """
         length = 1 if request.method == "HEAD" else length
-        pieces = self._service.stream(video_id, caller=caller, offset=offset, length=length, names_files=FRONT in request.scope)
+        pieces = self._service.stream(video_id, caller=caller, offset=offset, length=length, as_file_ranges=VIA_FRONT_KEY in request.scope)
         try:
             return StreamResponse(await anext(pieces), pieces)
         except ConflictError as error:
@@ -149,4 +149,4 @@ class ContentRoutes:
             await events.aclose()
         is_linked = caller.link is not None
         stream = () if request.method == "HEAD" else event_stream(first, events, is_linked=is_linked)
-        return StreamingResponse(stream, media_type=EVENTS, headers={"cache-control": "no-store", "x-accel-buffering": "no"})
+        return StreamingResponse(stream, media_type=EVENT_STREAM_TYPE, headers={"cache-control": "no-store", "x-accel-buffering": "no"})

@@ -15,7 +15,7 @@ from deployments.service.documents.catalogue import ModelInfo, ModelList, VideoP
 from deployments.service.documents.images import Images
 from deployments.service.documents.operator import BulkFields, BulkResult, OperatorAct, OperatorJob, OperatorStatus
 from deployments.service.documents.videos import DeletedVideo, OpenRouterVideo, Video
-from deployments.service.follower import LONGEST_ID, MAX_IN_FLIGHT, EndedVideos
+from deployments.service.follower import MAX_ID_LENGTH, MAX_IN_FLIGHT, EndedVideos
 from deployments.service.links import LinkedVideo, LinkFields, VideoLinks
 from deployments.service.names import Names
 from deployments.service.pages import Page
@@ -31,17 +31,17 @@ from deployments.service.stored_requests import StoredRequest
 
 JSON = "application/json"
 PROBLEM = "application/problem+json"
-REF = "#/components/schemas/"  # prefix of a reference to a named schema
-TEXT = {"type": "string", "minLength": 1}  # schema of a non-empty string
-BINARY = {"type": "string", "format": "binary"}  # schema of a file's bytes
+SCHEMA_REF_PREFIX = "#/components/schemas/"  # prefix of a reference to a named schema
+TEXT_SCHEMA = {"type": "string", "minLength": 1}  # schema of a non-empty string
+BINARY_SCHEMA = {"type": "string", "format": "binary"}  # schema of a file's bytes
 FILE_TYPES = ("video/mp4", "image/png", "image/webp", "image/jpeg", *AUDIO_TYPES.values())
-FILES = dict.fromkeys(FILE_TYPES, BINARY)  # content of a response that is a file: a schema for each media type
+FILE_CONTENT = dict.fromkeys(FILE_TYPES, BINARY_SCHEMA)  # content of a response that is a file: a schema for each media type
 
 
 class VideoIds(BaseModel, extra="forbid"):
     """The video jobs to wait for."""
 
-    ids: list[Annotated[str, Field(max_length=LONGEST_ID)]] = Field(
+    ids: list[Annotated[str, Field(max_length=MAX_ID_LENGTH)]] = Field(
         min_length=1, max_length=MAX_IN_FLIGHT, description=f"1 to {MAX_IN_FLIGHT} ids."
     )
 
@@ -100,7 +100,7 @@ SCHEMAS: Mapping[str, Any] = {
     "Readiness": Readiness,
     "Problem": ProblemDocument,
 }
-MEANINGS = {
+STATUS_MEANINGS = {
     400: "Invalid request. `detail` says what is wrong and how to fix it, `error.param` names the field.",
     401: "The API key is missing, unknown, expired or revoked.",
     403: "The API key lacks the scope that this needs, or a signed link is altered or expired.",
@@ -116,9 +116,9 @@ MEANINGS = {
     503: "A part of the server is unavailable. Retry after the time in `retry-after`.",
     507: "The server's disk is nearly full, so it takes no new work. Deleting videos or files frees space.",
 }
-ALWAYS = (400, 401, 403, 429, 500, 503)
+COMMON_ERRORS = (400, 401, 403, 429, 500, 503)
 BODY_ERRORS = (408, 413, 415)  # error statuses of any request with a body
-REFUSED = (*BODY_ERRORS, 404, 409, 422, 507)  # error statuses of a request that creates a job
+CREATE_ERRORS = (*BODY_ERRORS, 404, 409, 422, 507)  # error statuses of a request that creates a job
 TAGS = {
     "/v1/videos": "Videos",
     "/v1/plans": "Videos",
@@ -133,26 +133,30 @@ TAGS = {
 SERVERS = [{"url": "/", "description": "The server that this document comes from."}]
 
 
-def ref(name: str) -> dict[str, Any]:
-    return {"$ref": f"{REF}{name}"}
+def schema_ref(name: str) -> dict[str, Any]:
+    return {"$ref": f"{SCHEMA_REF_PREFIX}{name}"}
 
 
-def answers(media: dict[str, dict[str, Any]], *problems: int, headers: Mapping[str, str] | None = None) -> dict[int | str, dict[str, Any]]:
-    """Describe a route's responses: its content by media type, its headers, and its errors besides those of ALWAYS."""
+def openapi_responses(
+    media: dict[str, dict[str, Any]], *problems: int, headers: Mapping[str, str] | None = None
+) -> dict[int | str, dict[str, Any]]:
+    """Describe a route's responses: its content by media type, its headers, and its errors besides those of COMMON_ERRORS."""
     success: dict[str, Any] = {"description": "Success.", "content": {kind: {"schema": schema} for kind, schema in media.items()}}
     if headers:
         success["headers"] = {name: {"schema": {"type": "string"}, "description": text} for name, text in headers.items()}
-    return {200: success, **{status: problem_answer(status) for status in (*problems, *ALWAYS)}}
+    return {200: success, **{status: problem_answer(status) for status in (*problems, *COMMON_ERRORS)}}
 
 
 def problem_answer(status: int) -> dict[str, Any]:
     headers = {"retry-after": {"schema": {"type": "string"}, "description": "Seconds to wait."}} if status in (429, 503, 507) else {}
-    return {"description": MEANINGS[status], "content": {PROBLEM: {"schema": ref("Problem")}}, "headers": headers}
+    return {"description": STATUS_MEANINGS[status], "content": {PROBLEM: {"schema": schema_ref("Problem")}}, "headers": headers}
 
 
-def takes(schema: str, form: str | None = None, *, required: bool = True) -> dict[str, Any]:
+def openapi_body(schema: str, form: str | None = None, *, required: bool = True) -> dict[str, Any]:
     """Describe a route's request body, as JSON and optionally as a form."""
-    content = {kind: {"schema": ref(name)} for kind, name in {"application/json": schema, "multipart/form-data": form}.items() if name}
+    content = {
+        kind: {"schema": schema_ref(name)} for kind, name in {"application/json": schema, "multipart/form-data": form}.items() if name
+    }
     return {"requestBody": {"required": required, "content": content}}
 
 
@@ -165,7 +169,7 @@ def describe_api(app: FastAPI, reader: RequestReader) -> dict[str, Any]:
     """Return the OpenAPI document of this server."""
     document = get_openapi(title=app.title, version=app.version, description=app.description, routes=app.routes, servers=SERVERS)
     components: dict[str, Any] = document.setdefault("components", {})
-    analytics = ANALYTICS.json_schema(ref_template=f"{REF}{{model}}", mode="serialization")
+    analytics = ANALYTICS.json_schema(ref_template=f"{SCHEMA_REF_PREFIX}{{model}}", mode="serialization")
     components["schemas"] = {**_named_schemas(), **analytics.pop("$defs"), "Analytics": analytics, **_request_schemas(reader)}
     components["securitySchemes"] = {
         "key": {"type": "http", "scheme": "bearer", "description": "An API key. Ignored where the server requires none."}
@@ -181,7 +185,7 @@ def _named_schemas() -> dict[str, Any]:
     """Describe the types of SCHEMAS and those inside them, sorted by name."""
     schemas: dict[str, Any] = {}
     for name, kind in SCHEMAS.items():
-        schema = TypeAdapter(kind).json_schema(ref_template=f"{REF}{{model}}")
+        schema = TypeAdapter(kind).json_schema(ref_template=f"{SCHEMA_REF_PREFIX}{{model}}")
         schemas |= schema.pop("$defs", {})
         schemas[name] = {**schema, "title": name}
     return dict(sorted(schemas.items()))
@@ -194,11 +198,11 @@ def _request_schemas(reader: RequestReader) -> dict[str, Any]:
         own = dict(schema)
         schemas |= own.pop("$defs", {})
         schemas[f"{family}.{pipeline}"] = own
-    schemas["VideoRequest"] = {"anyOf": [ref(f"{family}.{pipeline}") for family, pipeline in reader.schemas]}
+    schemas["VideoRequest"] = {"anyOf": [schema_ref(f"{family}.{pipeline}") for family, pipeline in reader.schemas]}
     schemas |= {
         "VideoForm": VIDEO_FORM,
         "EditRequest": _edit(VIDEO_ID),
-        "EditForm": _edit(VIDEO_ID, BINARY),
+        "EditForm": _edit(VIDEO_ID, BINARY_SCHEMA),
         "ExtensionRequest": _extension(),
     }
     return _at_components(schemas)
@@ -213,7 +217,7 @@ VIDEO_ID = {
 VIDEO_FORM = {
     "type": "object",
     "description": "The fields of VideoRequest as text (objects and lists as JSON, or as object[field] and list[]) and media as files.",
-    "properties": {"prompt": TEXT, "model": TEXT, **dict.fromkeys(URL_KEYS, BINARY)},
+    "properties": {"prompt": TEXT_SCHEMA, "model": TEXT_SCHEMA, **dict.fromkeys(URL_KEYS, BINARY_SCHEMA)},
     "required": ["prompt"],
     "additionalProperties": True,
 }
@@ -223,7 +227,7 @@ def _edit(*videos: dict[str, Any]) -> dict[str, Any]:
     return {
         "type": "object",
         "description": "Also takes the fields of pipeline ic_lora. Shape and length default to those of the source video.",
-        "properties": {"prompt": TEXT, "video": {"anyOf": list(videos)}},
+        "properties": {"prompt": TEXT_SCHEMA, "video": {"anyOf": list(videos)}},
         "required": ["prompt", "video"],
         "additionalProperties": True,
     }
@@ -238,7 +242,7 @@ def _at_components(schema: Any) -> Any:
     """Point a model's references at the document's components. A default of null says only that a field may be absent."""
     if isinstance(schema, dict):
         return {
-            name: value.replace("#/$defs/", REF) if name == "$ref" else _at_components(value)
+            name: value.replace("#/$defs/", SCHEMA_REF_PREFIX) if name == "$ref" else _at_components(value)
             for name, value in schema.items()
             if (name, value) != ("default", None)
         }

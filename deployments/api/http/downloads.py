@@ -8,7 +8,7 @@ from starlette.types import Receive, Scope, Send
 
 from aiprod_components.errors import UnsatisfiableRangeError
 from deployments.service.content import Content
-from deployments.service.file_ranges import FILE, FRONT
+from deployments.service.file_ranges import FILE_RANGE_KEY, VIA_FRONT_KEY
 from deployments.storage.file_names import describe_name
 
 RANGE = re.compile(r"bytes=(\d{0,18})-(\d{0,18})", re.ASCII | re.IGNORECASE)
@@ -25,11 +25,11 @@ class ContentResponse(StreamingResponse):
         self._file = content.large_range(start, end)  # None if the range is small
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if self._file is None or FRONT not in scope:  # the front sets FRONT in the requests that pass through it
+        if self._file is None or VIA_FRONT_KEY not in scope:  # the front sets this key in the requests that pass through it
             await super().__call__(scope, receive, send)
             return
         await send({"type": "http.response.start", "status": self.status_code, "headers": self.raw_headers})
-        await send({"type": "http.response.body", "body": b"", "more_body": True, FILE: self._file})
+        await send({"type": "http.response.body", "body": b"", "more_body": True, FILE_RANGE_KEY: self._file})
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 
 

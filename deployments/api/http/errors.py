@@ -18,7 +18,7 @@ from starlette.routing import Match
 
 from aiprod_components import errors
 from deployments.api.failed_requests import report_error
-from deployments.api.proxies import own_path
+from deployments.api.proxies import path_without_prefix
 from deployments.jobs.records import Job
 from deployments.service.problems import Problem, problem_of_job
 
@@ -30,13 +30,13 @@ CODES = {
     413: "body_too_large",
     415: "unsupported_media_type",
 }
-# Advice that several entries of UNSUPPORTED share.
-LORAS = "each request names its own LoRAs in `loras`, and GET /v1/models lists them"
-IMAGES = "no served model changes a given picture; POST /v1/images/generations makes new ones"
+# Advice that several entries of UNSUPPORTED_ROUTES share.
+LORA_ADVICE = "each request names its own LoRAs in `loras`, and GET /v1/models lists them"
+IMAGE_EDIT_ADVICE = "no served model changes a given picture; POST /v1/images/generations makes new ones"
 # Routes of OpenAI, SGLang and vLLM-Omni that this server lacks, each with advice on what to do instead.
-UNSUPPORTED = {
-    "/v1/images/edits": IMAGES,
-    "/v1/images/variations": IMAGES,
+UNSUPPORTED_ROUTES = {
+    "/v1/images/edits": IMAGE_EDIT_ADVICE,
+    "/v1/images/variations": IMAGE_EDIT_ADVICE,
     "/v1/chat/completions": "ask POST /v1/images/generations or POST /v1/videos",
     "/models": "ask GET /v1/models",
     "/model_info": "ask GET /v1/model_info",
@@ -44,10 +44,10 @@ UNSUPPORTED = {
     "/stats": "ask GET /v1/graph",
     "/liveness": "ask GET /healthz",
     "/health_generate": "ask GET /readyz",
-    "/v1/set_lora": LORAS,
-    "/v1/list_loras": LORAS,
-    "/v1/merge_lora_weights": LORAS,
-    "/v1/unmerge_lora_weights": LORAS,
+    "/v1/set_lora": LORA_ADVICE,
+    "/v1/list_loras": LORA_ADVICE,
+    "/v1/merge_lora_weights": LORA_ADVICE,
+    "/v1/unmerge_lora_weights": LORA_ADVICE,
 }
 
 
@@ -96,7 +96,7 @@ def _invalid_parameter(request: Request, error: Exception) -> JSONResponse:
 def _http_error(request: Request, error: Exception) -> JSONResponse:
     assert isinstance(error, HTTPException)
     status, path = error.status_code, request.url.path
-    if status == 404 and (way_out := UNSUPPORTED.get(own_path(request.scope))):
+    if status == 404 and (way_out := UNSUPPORTED_ROUTES.get(path_without_prefix(request.scope))):
         message = f"{path} is not supported: {way_out}"
         return respond(Problem(404, message, code="not_supported"))
     headers = {name.lower(): value for name, value in (error.headers or {}).items()}

@@ -8,7 +8,7 @@ from fastapi.responses import JSONResponse, Response
 
 from deployments.api.http import errors
 from deployments.api.http.bodies import read_body
-from deployments.api.http.documents import FILES, JSON, REFUSED, answers, ref, takes
+from deployments.api.http.documents import CREATE_ERRORS, FILE_CONTENT, JSON, openapi_body, openapi_responses, schema_ref
 from deployments.api.http.downloads import file_response
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route
 from deployments.api.proxies import base_url
@@ -29,11 +29,11 @@ class ImageRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `answers` describes a route's responses and error statuses, and `takes` its body.
-        made = answers({JSON: ref("Images")}, *REFUSED)
-        file = answers(FILES, 404, 409)
+        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses, and `openapi_body` its body.
+        made = openapi_responses({JSON: schema_ref("Images")}, *CREATE_ERRORS)
+        file = openapi_responses(FILE_CONTENT, 404, 409)
         return [
-            Route("POST", "/v1/images/generations", self.generate_images, WRITE, made, takes("ImageFields")),
+            Route("POST", "/v1/images/generations", self.generate_images, WRITE, made, openapi_body("ImageFields")),
             Route("GET", "/v1/images/{image_id}/content", self.download_image, READ, file),
         ]
 

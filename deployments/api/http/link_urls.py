@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from starlette.requests import HTTPConnection
 
 from deployments.api.bearer import bearer_key
-from deployments.api.proxies import own_path
+from deployments.api.proxies import path_without_prefix
 
 LINKED_PATH = re.compile(r"/v1/videos/([^/]+)/(content|stream|events)")  # the routes that accept a signed link
 # The OpenAPI description of the query parameter `token`.
@@ -29,7 +29,7 @@ class SentLink:
 
 def read_link(request: HTTPConnection) -> SentLink | None:
     """Return the signed link that a request uses. Return None if it has no token, or has an API key too."""
-    path = LINKED_PATH.fullmatch(own_path(request.scope))
+    path = LINKED_PATH.fullmatch(path_without_prefix(request.scope))
     if path is None or "token" not in request.query_params:
         return None
     if bearer_key(request.headers.get("authorization")):

@@ -5,7 +5,7 @@ from typing import Annotated
 from fastapi import Path
 from fastapi.responses import JSONResponse, Response
 
-from deployments.api.http.documents import JSON, answers, ref
+from deployments.api.http.documents import JSON, openapi_responses, schema_ref
 from deployments.api.http.routing import Route
 from deployments.service import catalogue
 from deployments.service.auth import READ
@@ -23,10 +23,10 @@ class ModelRoutes:
         self._reader = reader
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `answers` describes a route's responses and error statuses.
-        models = answers({JSON: ref("ModelList")})
-        model = answers({JSON: ref("Model")}, 404)
-        info = answers({JSON: ref("ModelInfo")})
+        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses.
+        models = openapi_responses({JSON: schema_ref("ModelList")})
+        model = openapi_responses({JSON: schema_ref("Model")}, 404)
+        info = openapi_responses({JSON: schema_ref("ModelInfo")})
         return [
             Route("GET", "/v1/models", self.list_models, READ, models),
             Route("GET", "/v1/models/{model:path}", self.get_model, READ, model),
@@ -43,4 +43,4 @@ class ModelRoutes:
 
     async def get_model_info(self) -> Response:
         """Get the name of the server's only model. SGLang's benchmark asks for it."""
-        return JSONResponse(catalogue.name_only_model(self._reader))
+        return JSONResponse(catalogue.describe_sole_model(self._reader))

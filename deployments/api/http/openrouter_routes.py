@@ -10,7 +10,7 @@ from fastapi import Query, Request
 from fastapi.responses import JSONResponse, RedirectResponse, Response
 
 from deployments.api.http.bodies import receive_body
-from deployments.api.http.documents import JSON, REFUSED, answers, ref, takes
+from deployments.api.http.documents import CREATE_ERRORS, JSON, openapi_body, openapi_responses, schema_ref
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route, VideoId
 from deployments.api.proxies import base_url
 from deployments.service.auth import READ, WRITE, Caller
@@ -29,17 +29,17 @@ class OpenRouterRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `answers` describes a route's responses, with 200 for success. Here 202 and 307 replace it.
-        video = {JSON: ref("OpenRouterVideo")}
-        accepted = answers(video, *REFUSED)
+        # For the OpenAPI document: `openapi_responses` describes a route's responses, with 200 for success. Here 202 and 307 replace it.
+        video = {JSON: schema_ref("OpenRouterVideo")}
+        accepted = openapi_responses(video, *CREATE_ERRORS)
         accepted = {202: accepted.pop(200), **accepted}
-        redirect = answers({}, 404)
+        redirect = openapi_responses({}, 404)
         del redirect[200]
         redirect = {307: {"description": "Redirect to `/v1/videos/{video_id}/content`."}, **redirect}
         one = f"{VIDEOS}/{{video_id}}"
         return [
-            Route("POST", VIDEOS, self.create_openrouter_video, WRITE, accepted, takes("VideoRequest")),
-            Route("GET", one, self.get_openrouter_video, READ, answers(video, 404)),
+            Route("POST", VIDEOS, self.create_openrouter_video, WRITE, accepted, openapi_body("VideoRequest")),
+            Route("GET", one, self.get_openrouter_video, READ, openapi_responses(video, 404)),
             Route("GET", f"{one}/content", self.download_openrouter_video, READ, redirect),
         ]
 

@@ -10,13 +10,13 @@ from starlette.exceptions import HTTPException
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.pipelines.request.field_errors import explain
 from deployments.api.http.bodies import read_body
-from deployments.api.http.documents import BODY_ERRORS, JSON, answers, ref, takes
+from deployments.api.http.documents import BODY_ERRORS, JSON, openapi_body, openapi_responses, schema_ref
 from deployments.api.http.routing import Authorized, Route, VideoId
 from deployments.jobs.audit_log import Action
 from deployments.service.auth import OPERATOR
 from deployments.service.documents.operator import BulkFields, ListFields
 from deployments.service.operator import OperatorService
-from deployments.service.pages import MAX_LISTED, USUAL_LIMIT
+from deployments.service.pages import DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE
 from deployments.service.parsing.body import Body
 
 ROOT = "/v1/operator"
@@ -29,14 +29,14 @@ class OperatorRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `answers` describes a route's responses and error statuses, and `takes` its body.
-        page = answers({JSON: ref("OperatorJobPage")}, 404)
-        job = answers({JSON: ref("OperatorJob")}, 404)
-        selects = takes("BulkFields")
-        changed = answers({JSON: ref("BulkResult")}, *BODY_ERRORS, 404, 507)
-        status = answers({JSON: ref("OperatorStatus")})
-        switched = answers({JSON: ref("OperatorStatus")}, *BODY_ERRORS)
-        acts = answers({JSON: ref("OperatorActPage")}, 404)  # a page of the audit log
+        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses, and `openapi_body` its body.
+        page = openapi_responses({JSON: schema_ref("OperatorJobPage")}, 404)
+        job = openapi_responses({JSON: schema_ref("OperatorJob")}, 404)
+        selects = openapi_body("BulkFields")
+        changed = openapi_responses({JSON: schema_ref("BulkResult")}, *BODY_ERRORS, 404, 507)
+        status = openapi_responses({JSON: schema_ref("OperatorStatus")})
+        switched = openapi_responses({JSON: schema_ref("OperatorStatus")}, *BODY_ERRORS)
+        acts = openapi_responses({JSON: schema_ref("OperatorActPage")}, 404)  # a page of the audit log
         return [
             Route("GET", f"{ROOT}/status", self.get_operator_status, OPERATOR, status),
             Route("GET", f"{ROOT}/jobs", self.list_jobs, OPERATOR, page),
@@ -102,7 +102,7 @@ class OperatorRoutes:
     async def list_acts(
         self,
         after: Annotated[str | None, Query(description="The previous page's `last_id`.")] = None,
-        limit: Annotated[int, Query(ge=1, le=MAX_LISTED, description="Per page.")] = USUAL_LIMIT,
+        limit: Annotated[int, Query(ge=1, le=MAX_PAGE_SIZE, description="Per page.")] = DEFAULT_PAGE_SIZE,
         action: Annotated[Action | None, Query(description="Return only such acts.")] = None,
         reads: Annotated[bool, Query(description="Return the acts `list` and `show` too.")] = True,
     ) -> Response:

@@ -16,7 +16,7 @@ from deployments.service.problems import Problem
 PREFLIGHT_SECONDS = 600  # how long a browser may cache the response to a preflight
 
 
-class OtherSites:
+class CrossOriginAccess:
     """Lets pages from `origins` call the API, and lets any page open a signed link (ASGI middleware).
 
     Cookies are not allowed: pages send an API key in `authorization` instead. Pages may send and read any header,
@@ -41,7 +41,7 @@ class OtherSites:
         await answer(scope, receive, send)
 
 
-def refuse_origin(origin: str) -> str:
+def origin_refusal_message(origin: str) -> str:
     """Return the message for a page that is not allowed."""
     return (
         f"this server does not answer pages of {origin[:100]!r}; its operator can allow them, by aiprod serve --allow-origin or "
@@ -52,5 +52,5 @@ def refuse_origin(origin: str) -> str:
 class _AllowedOrigins(CORSMiddleware):
     def preflight_response(self, request_headers: Headers) -> Response:
         if not self.is_allowed_origin(request_headers["origin"]):
-            return errors.respond(Problem(403, refuse_origin(request_headers["origin"]), code="forbidden"))
+            return errors.respond(Problem(403, origin_refusal_message(request_headers["origin"]), code="forbidden"))
         return super().preflight_response(request_headers)

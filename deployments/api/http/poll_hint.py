@@ -3,8 +3,8 @@
 from deployments.service.documents.videos import Video
 
 MIN_SECONDS, MAX_SECONDS = 0.5, 30.0  # bounds of the suggestion, in seconds
-FRACTION = 0.1  # poll after this fraction of the expected remaining time, which bounds how late a client sees the end
-POSITION_SECONDS = 0.1  # assumed wait for each position in the queue
+REMAINING_TIME_FRACTION = 0.1  # poll after this fraction of the expected remaining time, which bounds how late a client sees the end
+SECONDS_PER_QUEUE_POSITION = 0.1  # assumed wait for each position in the queue
 
 
 def poll_after(video: Video, *, now: float) -> float:
@@ -12,5 +12,5 @@ def poll_after(video: Video, *, now: float) -> float:
     # Extrapolate the remaining time from the video's age and its progress in percent. Progress counts as at least 50, so
     # a video is never expected to need longer than it has taken so far, unless its queue position suggests that.
     age, percent = now - video["created_at"], max(video["progress"], 50)
-    expected = max(age * (100 - percent) / percent, (video["queue_position"] or 0) * POSITION_SECONDS)
-    return min(max(FRACTION * expected, MIN_SECONDS), MAX_SECONDS)
+    expected = max(age * (100 - percent) / percent, (video["queue_position"] or 0) * SECONDS_PER_QUEUE_POSITION)
+    return min(max(REMAINING_TIME_FRACTION * expected, MIN_SECONDS), MAX_SECONDS)

@@ -17,7 +17,7 @@ from deployments.api.http.documents import tag_of
 from deployments.api.http.queries import check_query, collect_field_names
 from deployments.service.auth import OPERATOR, READ, Caller
 from deployments.service.documents.operator import BulkFields
-from deployments.service.idempotency import LONGEST_KEY
+from deployments.service.idempotency import MAX_IDEMPOTENCY_KEY_LENGTH
 
 # Reads under these paths count as polls, which have their own rate limit, `read_rate`.
 POLLED_PATHS = ("/v1/videos", "/v1/images", "/v1/batches", "/v1/files", "/v1/openrouter")
@@ -29,10 +29,10 @@ class Route:
 
     method: str
     path: str
-    act: Callable[..., Awaitable[Response]]  # the handler: its signature and docstring go into the OpenAPI document
+    handler: Callable[..., Awaitable[Response]]  # its signature and docstring go into the OpenAPI document
     scope: str | None  # the scope that an API key needs; None opens the route to everyone
-    responses: dict[int | str, dict[str, Any]]  # OpenAPI responses by status, from `documents.answers`
-    # More fields of the OpenAPI operation: usually the request body, from `documents.takes`.
+    responses: dict[int | str, dict[str, Any]]  # OpenAPI responses by status, from `documents.openapi_responses`
+    # More fields of the OpenAPI operation: usually the request body, from `documents.openapi_body`.
     extra: Mapping[str, Any] = field(default_factory=dict[str, Any])
 
     @property
@@ -46,8 +46,8 @@ class Route:
 
         Such a filter is refused in the query string: if it were ignored there, the action would hit more jobs than intended.
         """
-        is_act = self.scope == OPERATOR and self.method != "GET"
-        return BulkFields.model_fields if is_act else ()
+        is_operator_action = self.scope == OPERATOR and self.method != "GET"
+        return BulkFields.model_fields if is_operator_action else ()
 
 
 async def _authorized(request: Request) -> Caller:
@@ -59,7 +59,9 @@ Authorized = Annotated[Caller, Depends(_authorized)]
 VideoId = Annotated[str, Path(description="The video's id.")]
 IdempotencyKey = Annotated[
     str | None,
-    Header(min_length=1, max_length=LONGEST_KEY, description="Makes a retry safe: the same key and body return the same video."),
+    Header(
+        min_length=1, max_length=MAX_IDEMPOTENCY_KEY_LENGTH, description="Makes a retry safe: the same key and body return the same video."
+    ),
 ]
 
 
@@ -82,7 +84,7 @@ def add_route(app: FastAPI, route: Route, access: Access) -> None:
         caller = await access.authorize(request, route.scope, is_poll=route.is_poll)
         request.state.caller = caller
         if request.query_params and caller.link is None:  # email services add parameters to signed links, so allow any there
-            check_query(request.query_params, known=query_schemas(), of_body=route.body_filters, of_api=field_names)
+            check_query(request.query_params, known=query_schemas(), body_filters=route.body_filters, api_field_names=field_names)
 
     extra = dict(route.extra)
     if route.scope is not None:
@@ -92,11 +94,11 @@ def add_route(app: FastAPI, route: Route, access: Access) -> None:
     shared: dict[str, Any] = {"response_class": Response, "dependencies": [Depends(admit)]}
     app.add_api_route(
         route.path,
-        route.act,
+        route.handler,
         methods=[route.method],
         status_code=next((status for status in (200, 202, 307) if status in route.responses), 404),
         responses=route.responses,
-        operation_id=route.act.__name__,
+        operation_id=route.handler.__name__,
         tags=[tag_of(route.path)],
         openapi_extra=extra,
         **shared,
@@ -104,4 +106,4 @@ def add_route(app: FastAPI, route: Route, access: Access) -> None:
     added = app.routes[-1]
     if route.method == "GET":
         # The server sends no body to HEAD, so the two differ only where a body costs something.
-        app.add_api_route(route.path, route.act, methods=["HEAD"], include_in_schema=False, **shared)
+        app.add_api_route(route.path, route.handler, methods=["HEAD"], include_in_schema=False, **shared)

@@ -9,7 +9,7 @@ from fastapi import Query, Request
 from fastapi.responses import JSONResponse, Response
 
 from aiprod_components.errors import InvalidRequestError
-from deployments.api.http.documents import ANALYTICS, JSON, answers, ref
+from deployments.api.http.documents import ANALYTICS, JSON, openapi_responses, schema_ref
 from deployments.api.http.routing import Authorized, Route, VideoId
 from deployments.api.metrics_page import CONTENT_TYPE_LATEST
 from deployments.config.settings import MAX_DAYS
@@ -44,14 +44,14 @@ class ServerRoutes:
         self._cluster = cluster
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `answers` describes a route's responses and error statuses.
-        graph = answers({JSON: ref("Graph")})
-        timelines = answers({JSON: ref("TimelineList")})
-        timeline = answers({JSON: ref("Timeline")}, 404)
-        analytics = answers({JSON: ref("Analytics")})
-        metrics = answers({PROMETHEUS: {"type": "string"}})
-        alive = answers({JSON: ref("Liveness")})[200]
-        ready = answers({JSON: ref("Readiness")})[200]
+        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses.
+        graph = openapi_responses({JSON: schema_ref("Graph")})
+        timelines = openapi_responses({JSON: schema_ref("TimelineList")})
+        timeline = openapi_responses({JSON: schema_ref("Timeline")}, 404)
+        analytics = openapi_responses({JSON: schema_ref("Analytics")})
+        metrics = openapi_responses({PROMETHEUS: {"type": "string"}})
+        alive = openapi_responses({JSON: schema_ref("Liveness")})[200]
+        ready = openapi_responses({JSON: schema_ref("Readiness")})[200]
         unready = {**ready, "description": "An application starts or has failed."}
         return [
             Route("GET", "/v1/graph", self.get_graph, READ, graph),

@@ -9,7 +9,7 @@ from fastapi import FastAPI, Request
 from fastapi.responses import Response
 from starlette.exceptions import HTTPException
 
-from deployments.api.http.etags import is_known
+from deployments.api.http.etags import matches_etag
 
 PAGE = "index.html"
 # Media types by suffix. The operating system's table is not used, since it may list JavaScript as text/plain.
@@ -65,6 +65,6 @@ def _read_file(path: Path) -> _File:
 
 
 def _answer(request: Request, file: _File, headers: dict[str, str]) -> Response:
-    if is_known(file.etag, if_none_match=request.headers.get("if-none-match")):
+    if matches_etag(file.etag, if_none_match=request.headers.get("if-none-match")):
         return Response(status_code=304, headers={**headers, "etag": file.etag})
     return Response(file.content, headers={**headers, "etag": file.etag}, media_type=file.media_type)

@@ -11,7 +11,7 @@ from starlette.types import Send
 
 from aiprod_components.errors import AiprodError
 from deployments.api.heartbeats import with_heartbeats
-from deployments.service.file_ranges import FILE
+from deployments.service.file_ranges import FILE_RANGE_KEY
 from deployments.service.links import linked_video
 from deployments.service.streams import Piece
 from deployments.service.videos import Event, VideoEvent
@@ -33,7 +33,7 @@ class StreamResponse(StreamingResponse):
             piece: Piece | None = self._first
             while piece is not None:
                 # A large piece names a file instead of holding bytes. The front, our layer in Serve's proxy, sends that file.
-                named = {} if piece.file is None else {FILE: piece.file}
+                named = {} if piece.file is None else {FILE_RANGE_KEY: piece.file}
                 await send({"type": "http.response.body", "body": piece.data, "more_body": True, **named})
                 try:
                     piece = await anext(rest, None)

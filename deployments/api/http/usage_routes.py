@@ -7,7 +7,7 @@ from typing import Annotated
 from fastapi import Query
 from fastapi.responses import JSONResponse, Response
 
-from deployments.api.http.documents import JSON, answers, ref
+from deployments.api.http.documents import JSON, openapi_responses, schema_ref
 from deployments.api.http.routing import Authorized, Route
 from deployments.service.auth import READ
 from deployments.service.names import NameFields, NameService
@@ -24,11 +24,11 @@ class UsageRoutes:
         self._names = names
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `answers` describes a route's responses and error statuses.
-        report = answers({JSON: ref("UsageReport"), CSV: {"type": "string"}})
+        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses.
+        report = openapi_responses({JSON: schema_ref("UsageReport"), CSV: {"type": "string"}})
         return [
             Route("GET", "/v1/usage", self.get_usage, READ, report),
-            Route("GET", "/v1/names", self.resolve_names, READ, answers({JSON: ref("Names")}, 404)),
+            Route("GET", "/v1/names", self.resolve_names, READ, openapi_responses({JSON: schema_ref("Names")}, 404)),
         ]
 
     async def resolve_names(

@@ -18,7 +18,7 @@ FILE_HEADERS = {
     "x-inference-time-s": "Seconds that the whole request took.",
     "x-stage-durations": "Seconds of work by stage, as a JSON object.",
 }
-MAX_WARNINGS = 2000  # max characters of the warnings header: proxies refuse a response whose headers exceed a few kilobytes
+MAX_WARNINGS_LENGTH = 2000  # max characters of the warnings header: proxies refuse a response whose headers exceed a few kilobytes
 
 
 def video_headers(video: Video, *, seconds: float) -> dict[str, str]:
@@ -38,10 +38,10 @@ def video_headers(video: Video, *, seconds: float) -> dict[str, str]:
 
 
 def _as_header(texts: Sequence[str]) -> str:
-    """Return the texts as an ASCII JSON list of at most MAX_WARNINGS characters. Long texts are truncated to fit."""
+    """Return the texts as an ASCII JSON list of at most MAX_WARNINGS_LENGTH characters. Long texts are truncated to fit."""
     header = json.dumps(texts)
-    length = MAX_WARNINGS
-    while len(header) > MAX_WARNINGS and length:
+    length = MAX_WARNINGS_LENGTH
+    while len(header) > MAX_WARNINGS_LENGTH and length:
         length //= 2
         header = json.dumps([text if len(text) <= length else f"{text[:length]}…" for text in texts])
     return header

@@ -10,7 +10,7 @@ from fastapi.responses import JSONResponse, Response
 
 from deployments.api.http import errors
 from deployments.api.http.bodies import read_body, read_ids, receive_body
-from deployments.api.http.documents import BODY_ERRORS, FILES, JSON, REFUSED, answers, ref, takes
+from deployments.api.http.documents import BODY_ERRORS, CREATE_ERRORS, FILE_CONTENT, JSON, openapi_body, openapi_responses, schema_ref
 from deployments.api.http.downloads import ContentResponse
 from deployments.api.http.poll_hint import poll_after
 from deployments.api.http.routing import Authorized, IdempotencyKey, Route, VideoId
@@ -19,13 +19,13 @@ from deployments.jobs.records import COMPLETED, FAILED
 from deployments.service.auth import READ, WRITE, Caller
 from deployments.service.documents.videos import Status, Video, cancelled_as_failed, video_object
 from deployments.service.filters import Name
-from deployments.service.pages import MAX_LISTED, USUAL_LIMIT
+from deployments.service.pages import DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE
 from deployments.service.problems import Problem
-from deployments.service.sync_requests import created_for_waiting
+from deployments.service.sync_requests import create_for_waiting_client
 from deployments.service.videos import Created, VideoService
 from deployments.storage.file_names import describe_name
 
-MAX_WAIT = 300.0  # max seconds that a GET may wait for its video
+MAX_WAIT_SECONDS = 300.0  # max seconds that a GET may wait for its video
 # The response of OpenAI's routes for characters, which this server does not implement.
 NO_CHARACTERS = Problem(404, "characters are not supported; describe them in the prompt, or use a LoRA", code="not_supported")
 
@@ -39,20 +39,20 @@ class VideoRoutes:
 
     def routes(self) -> list[Route]:
         """Return the routes. Order matters: a fixed path such as /v1/videos/sync precedes /v1/videos/{video_id}."""
-        # For the OpenAPI document: `answers` describes a route's responses and error statuses, and `takes` its body.
-        video = {JSON: ref("Video")}
-        created = answers(video, *REFUSED)
-        made = answers(FILES, *REFUSED, headers=FILE_HEADERS)
-        page = answers({JSON: ref("VideoPage")}, 404)
-        ended = answers({JSON: ref("EndedVideos")}, *BODY_ERRORS)
-        deleted = answers({JSON: ref("DeletedVideo")}, 404)
-        planned = answers({JSON: ref("VideoPlan")}, *BODY_ERRORS, 404)
-        absent = {status: answer for status, answer in answers({}, 404).items() if status != 200}
-        request = takes("VideoRequest", "VideoForm")
-        edit = takes("EditRequest", "EditForm")
-        extension = takes("ExtensionRequest", "ExtensionRequest")
-        remix = takes("RemixFields", "RemixFields")
-        finish = takes("FinishFields", required=False)
+        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses, and `openapi_body` its body.
+        video = {JSON: schema_ref("Video")}
+        created = openapi_responses(video, *CREATE_ERRORS)
+        made = openapi_responses(FILE_CONTENT, *CREATE_ERRORS, headers=FILE_HEADERS)
+        page = openapi_responses({JSON: schema_ref("VideoPage")}, 404)
+        ended = openapi_responses({JSON: schema_ref("EndedVideos")}, *BODY_ERRORS)
+        deleted = openapi_responses({JSON: schema_ref("DeletedVideo")}, 404)
+        planned = openapi_responses({JSON: schema_ref("VideoPlan")}, *BODY_ERRORS, 404)
+        absent = {status: answer for status, answer in openapi_responses({}, 404).items() if status != 200}
+        request = openapi_body("VideoRequest", "VideoForm")
+        edit = openapi_body("EditRequest", "EditForm")
+        extension = openapi_body("ExtensionRequest", "ExtensionRequest")
+        remix = openapi_body("RemixFields", "RemixFields")
+        finish = openapi_body("FinishFields", required=False)
         video_path = "/v1/videos/{video_id}"
         return [
             Route("POST", "/v1/videos", self.create_video, WRITE, created, request),
@@ -60,13 +60,13 @@ class VideoRoutes:
             Route("POST", "/v1/videos/sync", self.generate_video, WRITE, made, request),
             Route("POST", "/v1/videos/edits", self.edit_video, WRITE, created, edit),
             Route("POST", "/v1/videos/extensions", self.extend_video, WRITE, created, extension),
-            Route("POST", "/v1/videos/wait", self.wait_for_videos, READ, ended, takes("VideoIds")),
+            Route("POST", "/v1/videos/wait", self.wait_for_videos, READ, ended, openapi_body("VideoIds")),
             Route("POST", "/v1/videos/characters", self.create_character, READ, absent),
             Route("GET", "/v1/videos/characters/{character_id}", self.get_character, READ, absent),
-            Route("GET", video_path, self.get_video, READ, answers(video, 404)),
-            Route("GET", f"{video_path}/request", self.get_request, READ, answers({JSON: ref("StoredRequest")}, 404)),
+            Route("GET", video_path, self.get_video, READ, openapi_responses(video, 404)),
+            Route("GET", f"{video_path}/request", self.get_request, READ, openapi_responses({JSON: schema_ref("StoredRequest")}, 404)),
             Route("DELETE", video_path, self.delete_video, WRITE, deleted),
-            Route("POST", f"{video_path}/cancel", self.cancel_video, WRITE, answers(video, 404, 409)),
+            Route("POST", f"{video_path}/cancel", self.cancel_video, WRITE, openapi_responses(video, 404, 409)),
             Route("POST", f"{video_path}/remix", self.remix_video, WRITE, created, remix),
             Route("POST", f"{video_path}/finish", self.finish_video, WRITE, created, finish),
             Route("POST", "/v1/plans", self.plan_video, READ, planned, request),
@@ -107,7 +107,7 @@ class VideoRoutes:
         """
         started = time.perf_counter()
         body = await receive_body(request, self._service.upload_budget, caller)
-        async with created_for_waiting(self._service, body, caller=caller, idempotency_key=idempotency_key) as created:
+        async with create_for_waiting_client(self._service, body, caller=caller, idempotency_key=idempotency_key) as created:
             del body  # its files are stored
             job = await self._service.ended(created.video["id"], caller=caller)
             if job.status != COMPLETED:
@@ -124,7 +124,7 @@ class VideoRoutes:
         self,
         caller: Authorized,
         after: Annotated[str | None, Query(description="Return the videos after this id: the previous page's `last_id`.")] = None,
-        limit: Annotated[int, Query(ge=1, le=MAX_LISTED, description="Videos per page.")] = USUAL_LIMIT,
+        limit: Annotated[int, Query(ge=1, le=MAX_PAGE_SIZE, description="Videos per page.")] = DEFAULT_PAGE_SIZE,
         order: Annotated[Literal["asc", "desc"], Query(description="Sort order, by creation time.")] = "desc",
         status: Annotated[Status | None, Query(description="Return only videos with this status.")] = None,
         model: Annotated[Name | None, Query(description="Return only videos of this model.")] = None,
@@ -136,7 +136,9 @@ class VideoRoutes:
         self,
         caller: Authorized,
         video_id: VideoId,
-        wait: Annotated[float, Query(ge=0, le=MAX_WAIT, description="Answer when the job has ended, or after so many seconds.")] = 0,
+        wait: Annotated[
+            float, Query(ge=0, le=MAX_WAIT_SECONDS, description="Answer when the job has ended, or after so many seconds.")
+        ] = 0,
     ) -> Response:
         """Get a video job's status. Failed jobs answer 200 with `error` set.
 
@@ -155,7 +157,7 @@ class VideoRoutes:
         self,
         request: Request,
         caller: Authorized,
-        wait: Annotated[float, Query(ge=0, le=MAX_WAIT, description="Answer when a job has ended, or after so many seconds.")] = 0,
+        wait: Annotated[float, Query(ge=0, le=MAX_WAIT_SECONDS, description="Answer when a job has ended, or after so many seconds.")] = 0,
     ) -> Response:
         """Get those of many video jobs that have ended. Ask again with the other ids, and with new ones."""
         ids = read_ids(await read_body(request))

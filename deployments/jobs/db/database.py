@@ -16,7 +16,7 @@ from sqlalchemy.dialects import postgresql, sqlite
 from sqlalchemy.exc import DBAPIError
 
 from aiprod_components.errors import ConfigError, DatabaseAwayError, DatabaseReplacedError, DatabaseUnavailableError, StorageFullError
-from deployments.disks import WAY_OUT
+from deployments.disks import FULL_DISK_ADVICE
 from deployments.jobs.db.database_errors import REPLACED, first_line, is_away, is_dropped, is_full, is_outage, lacks_table, redact_values
 from deployments.jobs.db.database_url import parse_url, show_url
 from deployments.jobs.db.pool import CONNECTIONS
@@ -35,7 +35,7 @@ T = TypeVar("T")
 
 CONNECTION_SECONDS = 30.0  # max wait for a free connection in this process's pool
 LOG_SECONDS = 60.0  # min interval between log messages about database errors
-FULL = f"the disk of the server's job database is full; {WAY_OUT}"
+FULL = f"the disk of the server's job database is full; {FULL_DISK_ADVICE}"
 UNREACHABLE = "the job database cannot be reached or is too busy; try again in a few seconds"
 # The deadline, on the monotonic clock, after which the current call must not commit. Its caller has been told "database
 # unavailable" by then, and relies on nothing having been written.

@@ -20,7 +20,7 @@ from tempfile import TemporaryFile
 from typing import TypeVar
 
 from aiprod_components.errors import DatabaseUnavailableError, StorageFullError
-from deployments.disks import NO_SPACE, Space, measure_space
+from deployments.disks import NO_SPACE_ERRNOS, DiskSpace, measure_space
 from deployments.jobs.db.sqlite_writers import Turnstile
 
 T = TypeVar("T")
@@ -46,7 +46,7 @@ class SqliteSpace:
         # Threads queue on this lock first, since polling the file lock could starve one of them.
         self._threads = threading.Lock()
 
-    def measure(self, reserve_bytes: int | None) -> Space | None:
+    def measure(self, reserve_bytes: int | None) -> DiskSpace | None:
         """Return the total, free and reserved space of the database's disk.
 
         The database file never shrinks. So once free space is below the reserve, the pages of deleted rows count as free.
@@ -63,7 +63,7 @@ class SqliteSpace:
             with TemporaryFile(dir=self._file.parent) as probe:
                 probe.write(os.urandom(PIECE_BYTES))
         except OSError as error:
-            return error.errno in NO_SPACE
+            return error.errno in NO_SPACE_ERRNOS
         return False
 
     def keep_spare(self) -> None:

@@ -158,7 +158,7 @@ class CallRun:
         order = self._order
         sealed = {name: source for name, source in inputs.items() if isinstance(source, Sealed)}
         ready_at = max([order.sent_at, *(source.sealed_at for source in sealed.values())])
-        work = order.call.work(self._stage.family.grid) if self._spans.are_wanted else None
+        work = order.call.work(self._stage.family.grid) if self._spans.are_exported else None
         self._spans.begin(queued=max(time.time() - ready_at, 0.0), work=work)
         if order.job is not None and self._reporter is not None:
             self._reporter.carry(report for name in order.job.carries if name in sealed for report in sealed[name].unsent)

@@ -15,7 +15,7 @@ from deployments.service.documents.videos import whole_seconds
 MAX_HOURS = 168  # the longest completion window of a batch: a week
 NO_HOLDS = Holds()  # the queue is not paused, and no tenant is stopped
 # The error that a failed batch shows.
-LOST = {"code": "batch_failed", "message": "the server has lost the input file; send the lines without a result again"}
+INPUT_LOST_ERROR = {"code": "batch_failed", "message": "the server has lost the input file; send the lines without a result again"}
 
 Purpose = Literal["batch", "batch_output", "vision", "user_data"]
 BatchStatus = Literal["in_progress", "finalizing", "completed", "expired", "failed", "cancelling", "cancelled"]
@@ -161,7 +161,7 @@ def batch_object(batch: batches.Batch, holds: Holds = NO_HOLDS) -> Batch:
         "request_counts": {"total": batch.total, "completed": batch.completed, "failed": batch.failed},
         "output_file_id": batch.output_file,
         "error_file_id": batch.error_file,
-        "errors": {"object": "list", "data": [LOST]} if batch.outcome == FAILED else None,
+        "errors": {"object": "list", "data": [INPUT_LOST_ERROR]} if batch.outcome == FAILED else None,
         "obstacle": _obstacle_of(batch, holds),
         "metadata": batch.labels,
         "created_at": int(batch.created_at),

@@ -11,8 +11,8 @@ from deployments.jobs.oversight import FailedJobs, TenantJobs
 from deployments.jobs.records import Hold, Job
 from deployments.scheduling.job_priority import JobClass
 from deployments.service.documents.videos import Status, Video, video_object, whole_seconds
-from deployments.service.filters import FORMS, KeyId, Name
-from deployments.service.pages import MAX_LISTED, USUAL_LIMIT
+from deployments.service.filters import TIME_FORMATS, KeyId, Name
+from deployments.service.pages import DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE
 
 Id = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,80}$")]  # a job's id, or an error code
 
@@ -32,7 +32,7 @@ class Filters(BaseModel, extra="forbid"):
     error: Id | None = Field(default=None, description="Jobs that failed with this code.")
     since: Name | None = Field(
         default=None,
-        description=f"Jobs that ended, or live jobs created, from then on: {FORMS}.",
+        description=f"Jobs that ended, or live jobs created, from then on: {TIME_FORMATS}.",
     )
     until: Name | None = Field(
         default=None,
@@ -48,7 +48,7 @@ class ListFields(Filters, extra="ignore"):
     """The query parameters for listing jobs: the filters, and the page."""
 
     after: Id | None = Field(default=None, description="The previous page's `last_id`.")
-    limit: int = Field(default=USUAL_LIMIT, ge=1, le=MAX_LISTED, description="Jobs per page.")
+    limit: int = Field(default=DEFAULT_PAGE_SIZE, ge=1, le=MAX_PAGE_SIZE, description="Jobs per page.")
 
 
 class BulkFields(Filters, strict=True):

@@ -20,7 +20,7 @@ from aiprod_components.plan import Plan
 from aiprod_components.values import VideoShape
 from deployments.jobs.records import COMPLETED, IN_PROGRESS, IS_PARTIAL, QUEUED, Hold, Job
 
-RATE_SLACK = 0.0005  # frame rates this close count as equal: a file stores 23.976 as 24000/1001
+FRAME_RATE_TOLERANCE = 0.0005  # frame rates this close count as equal: a file stores 23.976 as 24000/1001
 
 
 class JobError(TypedDict):
@@ -207,7 +207,7 @@ def _as_made(job: Job) -> Requested:
     if (shape := (job.output or {}).get("shape")) is None:
         return requested
     video = VideoShape(**shape)
-    if math.isclose(video.frame_rate, requested["fps"], rel_tol=RATE_SLACK):
+    if math.isclose(video.frame_rate, requested["fps"], rel_tol=FRAME_RATE_TOLERANCE):
         video = replace(video, frame_rate=requested["fps"])
     made: Requested = {
         **requested,

@@ -15,16 +15,16 @@ from aiprod_components.media.readers import video_probe
 from aiprod_components.pipelines.request.tracks import MAX_POINTS, MAX_TRACKS
 
 MAX_BYTES = 35_000_000  # max size of a JSON body, a gRPC message or a form's text fields; these are copied many times
-MAX_WITH_FILES = MAX_BYTES + video_probe.MAX_BYTES  # max size of a multipart body, which may also have a video file
+MAX_MULTIPART_BYTES = MAX_BYTES + video_probe.MAX_BYTES  # max size of a multipart body, which may also have a video file
 MAX_VALUES = 2000  # max values in a body at any depth, apart from motion tracks; real requests have far fewer
 # The field of motion tracks has its own limit. A track counts as 1 value, and each point as 4: a list and its three numbers.
 TRACKS, MAX_TRACK_VALUES = "tracks", MAX_TRACKS * (1 + 4 * MAX_POINTS)
 # JSON with too many values is refused before it is parsed, by counting its "marks": strings, commas and opening brackets.
 # A value has up to 3 marks: its key, itself and a comma.
-MAX_MARKS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1
-MARK = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[,\[{]', re.DOTALL)
-EXACT = 2**53  # above this, a double cannot hold every integer
-BRACKETED = re.compile(r"[^\[\]]+(\[[^\[\]]*\]){1,4}")  # the name of a nested form field, such as loras[0][name]
+MAX_JSON_TOKENS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1
+JSON_TOKEN = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[,\[{]', re.DOTALL)
+MAX_EXACT_INTEGER = 2**53  # above this, a double cannot hold every integer
+NESTED_FIELD_NAME = re.compile(r"[^\[\]]+(\[[^\[\]]*\]){1,4}")  # the name of a nested form field, such as loras[0][name]
 JSON_BEGINS = ("[", "{")  # a form's value that starts with one of these may be JSON
 JSON_NUMBER = re.compile(r"-?(0|[1-9]\d{0,30})(\.\d{1,30})?([eE][+-]?\d{1,4})?", re.ASCII)
 BOOLEANS = {"true": True, "false": False, "True": True, "False": False}  # as JSON and Python spell them
@@ -49,7 +49,7 @@ class Body:
     def with_files(self, files: Mapping[str, bytes]) -> "Body":
         """Return the body with these files in place of the fields of their names. Raises InvalidRequestError."""
         if twice := files.keys() & self.files.keys():
-            raise _twice(min(twice))
+            raise _given_twice_error(min(twice))
         fields = {name: value for name, value in self.fields.items() if name not in files}
         return replace(self, fields=fields, files={**self.files, **files})
 
@@ -139,7 +139,7 @@ def whole_numbers(value: Any) -> Any:
         return {name: whole_numbers(inner) for name, inner in value.items()}
     if isinstance(value, list):
         return [whole_numbers(inner) for inner in value]
-    return int(value) if isinstance(value, float) and value.is_integer() and abs(value) <= EXACT else value
+    return int(value) if isinstance(value, float) and value.is_integer() and abs(value) <= MAX_EXACT_INTEGER else value
 
 
 def check_marks(*texts: bytes) -> None:
@@ -148,10 +148,10 @@ def check_marks(*texts: bytes) -> None:
     Parsing ten million values takes seconds and a gigabyte. Commas and brackets inside of strings do not count.
     """
     # Enough for most bodies, at a millisecond per MB.
-    if sum(text.count(mark) for text in texts for mark in (b",", b"[", b"{")) <= MAX_MARKS:
+    if sum(text.count(mark) for text in texts for mark in (b",", b"[", b"{")) <= MAX_JSON_TOKENS:
         return
-    marks = chain.from_iterable(map(MARK.finditer, texts))
-    if any(islice(marks, MAX_MARKS, None)):
+    marks = chain.from_iterable(map(JSON_TOKEN.finditer, texts))
+    if any(islice(marks, MAX_JSON_TOKENS, None)):
         raise _too_many()
 
 
@@ -200,7 +200,7 @@ def parse_form(items: list[tuple[str, str | bytes]]) -> Body:
     for name, value in items:
         path = _path_of(name)
         if path[0] in files or (isinstance(value, bytes) and (name in fields or name in listed)):
-            raise _twice(name)
+            raise _given_twice_error(name)
         if isinstance(value, bytes):
             files[name] = value
         elif len(path) > 2 and not path[1]:
@@ -209,7 +209,7 @@ def parse_form(items: list[tuple[str, str | bytes]]) -> Body:
             _put(fields, path, value, name=name)
     for name, parts in listed.items():
         if name in fields:
-            raise _twice(name)
+            raise _given_twice_error(name)
         fields[name] = [_make_object(rows, name=name) for rows in _rows(parts, name=name)]
     check_count(fields)
     return Body(fields, files)
@@ -217,7 +217,7 @@ def parse_form(items: list[tuple[str, str | bytes]]) -> Body:
 
 def _path_of(name: str) -> list[str]:
     """Split a field's name: a[b][] is a, b and an empty part, which stands for the next item of a list."""
-    if not BRACKETED.fullmatch(name):
+    if not NESTED_FIELD_NAME.fullmatch(name):
         return [name]
     outer, *inner = name.split("[")
     return [outer, *(part.removesuffix("]") for part in inner)]
@@ -227,7 +227,7 @@ def _put(into: dict[str, Any], path: list[str], value: str, *, name: str) -> Non
     key, *rest = path
     if not rest:
         if key in into:
-            raise _twice(name)
+            raise _given_twice_error(name)
         into[key] = value
         return
     inner = into.setdefault(key, {} if rest[0] else [])
@@ -236,7 +236,7 @@ def _put(into: dict[str, Any], path: list[str], value: str, *, name: str) -> Non
     elif isinstance(inner, dict) and rest[0]:
         _put(inner, rest, value, name=name)
     else:
-        raise _twice(name)
+        raise _given_twice_error(name)
 
 
 Parts = list[tuple[list[str], str]]
@@ -279,6 +279,6 @@ def _make_object(parts: Parts, *, name: str) -> dict[str, Any]:
     return group
 
 
-def _twice(name: str) -> InvalidRequestError:
+def _given_twice_error(name: str) -> InvalidRequestError:
     field = name.partition("[")[0]
     return InvalidRequestError(f"{name} is given twice; give it once", field=field)

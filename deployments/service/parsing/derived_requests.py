@@ -34,7 +34,7 @@ from deployments.service.parsing.request_reader import (
 )
 from deployments.service.parsing.shapes import SHAPE_FIELDS
 from deployments.service.parsing.uploads import unwrap_medium
-from deployments.service.upload_budget import CountBytes
+from deployments.service.upload_budget import ChargeBytes
 from deployments.storage.artifacts import file_key
 from deployments.storage.stores import Storage
 
@@ -43,7 +43,7 @@ REFERENCE = "reference_video"  # the request field for the video that an edit ch
 # related fields that are listed for it.
 INHERITED = {"size": ("width", "height", *SHAPE_FIELDS), "num_frames": ("seconds", "fps", "model"), "fps": ()}
 
-Changed = tuple[VideoRequest, list[str]]  # a new request, and warnings for its client
+RequestWithWarnings = tuple[VideoRequest, list[str]]  # a new request, and warnings for its client
 
 
 class FinishFields(JobFields):
@@ -84,12 +84,12 @@ def split_source(body: Body) -> tuple[str | None, Body]:
 
 
 class DerivedRequests:
-    """Plans requests that derive from a finished job. Every method blocks, and charges the files that it reads to `count`."""
+    """Plans requests that derive from a finished job. Every method blocks, and charges the files that it reads to `charge`."""
 
-    def __init__(self, reader: RequestReader, storage: Storage, count: CountBytes) -> None:
+    def __init__(self, reader: RequestReader, storage: Storage, charge: ChargeBytes) -> None:
         self._reader = reader
         self._storage = storage
-        self._count = count
+        self._charge = charge
 
     def remix(self, source: Job, body: Body) -> PlannedRequest:
         """Plan the source's request with another prompt."""
@@ -107,7 +107,7 @@ class DerivedRequests:
         """Plan a longer video that begins with the source."""
         fields = _validate(ExtensionFields, body)
 
-        def extend(request: VideoRequest, family: Family) -> Changed:
+        def extend(request: VideoRequest, family: Family) -> RequestWithWarnings:
             rate, step, frames_left = request.frame_rate, family.grid.time, family.limits.max_frames - request.num_frames
             possible = range(step, frames_left + 1, step)
             if possible and fields.seconds * rate > frames_left:
@@ -139,7 +139,7 @@ class DerivedRequests:
             defaults = {name: value if isinstance(value, str) else json.dumps(value) for name, value in defaults.items()}
         return replace(body, fields=defaults | body.fields, files={**body.files, REFERENCE: self._video(source)}, is_edit=True)
 
-    def _plan(self, source: Job, fields: JobFields, change: Callable[[VideoRequest, Family], Changed]) -> PlannedRequest:
+    def _plan(self, source: Job, fields: JobFields, change: Callable[[VideoRequest, Family], RequestWithWarnings]) -> PlannedRequest:
         self._reader.check_error(source.family)
         given = fields.model_dump(exclude_unset=True)
         fields = fields.model_copy(update=inherited_options(source) | given)
@@ -148,7 +148,7 @@ class DerivedRequests:
         family = self._reader.families[source.family]
         with client_names():
             try:
-                stored = load_job_request(source, family=family, storage=self._storage, count=self._count)
+                stored = load_job_request(source, family=family, storage=self._storage, charge=self._charge)
                 request, warnings = change(stored, family)
             except MissingArtifactError as error:
                 raise NotFoundError(f"the uploads of video {source.id} do not exist any more", field="video") from error
@@ -161,7 +161,7 @@ class DerivedRequests:
     def _video(self, source: Job) -> bytes:
         assert source.output is not None, "a completed job has an output"
         try:
-            return read_counted(file_key(source.output["prefix"], "video"), self._storage, self._count)
+            return read_counted(file_key(source.output["prefix"], "video"), self._storage, self._charge)
         except MissingArtifactError as error:
             raise NotFoundError(f"the file of video {source.id} does not exist any more", field="video") from error
 

@@ -11,7 +11,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.pipelines.request.field_errors import validated
 from aiprod_components.pipelines.request.video_request import MAX_SEED
 from deployments.service.parsing.body import BOOLEANS, Body, drop_blanks
-from deployments.service.parsing.job_options import LONGEST_USER
+from deployments.service.parsing.job_options import MAX_USER_LENGTH
 from deployments.service.parsing.other_clients import Quality, errors_as_sent, translate
 
 VIDEO_ONLY_FIELDS = ("num_frames", "seconds")
@@ -55,7 +55,7 @@ def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
     # For idempotency keys, hash the fields as they were sent and without `user`, as the hashes already stored were.
     hashed = _job_fields(sent, options)
     if options.user is not None:
-        passed["user"] = options.user[:LONGEST_USER]  # truncated, not refused: this route was released without a limit
+        passed["user"] = options.user[:MAX_USER_LENGTH]  # truncated, not refused: this route was released without a limit
 
     def body_of(number: int) -> Body:
         own = {"num_frames": 1} | ({} if options.seed < 0 else {"seed": (options.seed + number) % (MAX_SEED + 1)})

@@ -10,7 +10,7 @@ from deployments.jobs.records import Job
 from deployments.service.documents.batches import Labels
 from deployments.service.parsing.body import parse_text
 
-LONGEST_USER = 256  # max characters of an end user's name
+MAX_USER_LENGTH = 256  # max characters of an end user's name
 
 
 class JobFields(BaseModel):
@@ -29,7 +29,7 @@ class JobFields(BaseModel):
         default="", max_length=2000, description="URL to notify when the video is completed, failed or cancelled."
     )
     stream: bool = Field(default=False, description="Let a long video be played while it is made, at GET /v1/videos/{id}/stream.")
-    user: str = Field(default="", max_length=LONGEST_USER, description="Your end user, for usage reports.")
+    user: str = Field(default="", max_length=MAX_USER_LENGTH, description="Your end user, for usage reports.")
     metadata: Annotated[Labels, BeforeValidator(partial(parse_text, field="metadata"))] = Field(
         default_factory=dict[str, str],
         description="Up to 16 texts of your own, such as an order's id. The video and its webhook show them.",

@@ -12,17 +12,17 @@ from aiprod_components.media.readers import image_decoder, video_probe
 from aiprod_components.pipelines.keyframe_interpolation import MAX_KEYFRAMES
 from deployments.outgoing import Outgoing
 from deployments.service.parsing.body import Body
-from deployments.service.parsing.uploads import LISTS, URL_KEYS, large_media, media_by_path, with_large_files
-from deployments.service.upload_budget import CountBytes
+from deployments.service.parsing.uploads import LIST_URL_KEYS, URL_KEYS, large_media, media_by_path, with_large_files
+from deployments.service.upload_budget import ChargeBytes
 
 WEB_URL = re.compile("https?://", re.IGNORECASE)
-MAX_DOWNLOADS, AT_ONCE = 3 + MAX_KEYFRAMES, 4  # max URLs per body, and how many are fetched at once
+MAX_DOWNLOADS, MAX_CONCURRENT_DOWNLOADS = 3 + MAX_KEYFRAMES, 4  # max URLs per body, and how many are fetched at once
 
 
-async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> Body:
+async def download_media(body: Body, outgoing: Outgoing, charge: ChargeBytes) -> Body:
     """Download the body's web URLs, and return the body with their contents: videos and audio as files, images as data URLs.
 
-    `count` charges the bytes to the upload budget. Raises InvalidRequestError if the server may not fetch a URL.
+    `charge` adds the bytes to the upload budget. Raises InvalidRequestError if the server may not fetch a URL.
     """
     urls = {url: field for field, url in web_urls(body.fields)}
     if len(urls) > MAX_DOWNLOADS:
@@ -32,12 +32,12 @@ async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> B
     # `large` has the URLs of videos and audio by field. `small` has the URLs of images.
     large = {name: url for name, url in large_media(body.fields).items() if isinstance(url, str) and url in urls}
     small = {url for field, url in web_urls(body.fields) if field.rpartition(".")[0] not in large}
-    slots = asyncio.Semaphore(AT_ONCE)
+    slots = asyncio.Semaphore(MAX_CONCURRENT_DOWNLOADS)
 
     async def download(url: str, field: str) -> bytes:
         maximum = image_decoder.MAX_BYTES if url in small else video_probe.MAX_BYTES
         async with slots:
-            return await outgoing.fetch(url, field=field, max_bytes=maximum, count=count)
+            return await outgoing.fetch(url, field=field, max_bytes=maximum, charge=charge)
 
     downloads = [asyncio.create_task(download(url, field)) for url, field in urls.items()]
     try:
@@ -47,7 +47,7 @@ async def download_media(body: Body, outgoing: Outgoing, count: CountBytes) -> B
             task.cancel()
     body = with_large_files(body, {name: contents[url] for name, url in large.items()})
     data_urls = {url: f"data:application/octet-stream;base64,{base64.b64encode(contents[url]).decode()}" for url in small}
-    media = {name: body.fields[name] for name in (*URL_KEYS, *LISTS) if name in body.fields}
+    media = {name: body.fields[name] for name in (*URL_KEYS, *LIST_URL_KEYS) if name in body.fields}
     return replace(body, fields=body.fields | _replace_urls(media, data_urls))
 
 

@@ -17,12 +17,12 @@ from aiprod_components.values import Footage, InputAudio, InputImage, Loss
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.shapes import Change
 
-SAME_RATE = 0.002  # relative tolerance within which frame rates count as equal, such as 29.97 and 30
-SMALL_MOVE = 0.2  # a retake regenerates a time span of a video; the span may grow by this many seconds without a warning
+FRAME_RATE_REL_TOLERANCE = 0.002  # relative tolerance within which frame rates count as equal, such as 29.97 and 30
+RETAKE_TOLERANCE_SECONDS = 0.2  # a retake regenerates a time span of a video; the span may grow by this many seconds without a warning
 TOO_LONG_HINT = "cut it, or set seconds to use its beginning"  # advice in warnings about a clip that is too long
 
 
-def large_crops(request: VideoRequest, family: Family) -> Iterator[tuple[str, str]]:
+def crop_warnings(request: VideoRequest, family: Family) -> Iterator[tuple[str, str]]:
     """Yield (field, warning) for each image or video that loses a large part when it is cropped to the output's aspect ratio."""
     # `video` is the output's shape. `framed` has the input media that are cropped to that shape, by field.
     video, framed = request.video, request.framed_media()
@@ -40,7 +40,7 @@ def large_crops(request: VideoRequest, family: Family) -> Iterator[tuple[str, st
             yield field, f"{loss}; choose a size of its shape, or crop it yourself"
 
 
-def unread_parts(request: VideoRequest) -> Iterator[tuple[str, str]]:
+def unused_media_warnings(request: VideoRequest) -> Iterator[tuple[str, str]]:
     """Yield a field and a warning for each animated image, and for each audio file with several tracks."""
     for field, medium in {**request.framed_media(), **_reference_images(request), **request.timed_media()}.items():
         if isinstance(medium, InputImage) and medium.is_animated and field != "mask":  # a mask is checked when it is read
@@ -68,7 +68,7 @@ def rate_warnings(request: VideoRequest, clip: Footage) -> list[str]:
     """Return a warning if the request's frame rate differs from its reference video's, or if that video has a variable frame rate."""
     shape = probe_footage(clip)
     own, rate = shape.frame_rate, request.frame_rate
-    if abs(rate / own - 1) < SAME_RATE:
+    if abs(rate / own - 1) < FRAME_RATE_REL_TOLERANCE:
         uneven = f"its frames come at uneven times, and {shape.crowded_frames} of them have no place at {own:.5g} a second"
         return [f"reference_video: {uneven}; set a higher fps to keep them"] if shape.crowded_frames else []
     change = f"its {own:.5g} frames a second become {rate:.5g}, so frames are {'left out' if rate < own else 'repeated'}"
@@ -136,6 +136,6 @@ def changed_span(request: VideoRequest, *, family: Family, strict: bool) -> list
     """Return how the ends of a retake's span move to whole latent frames. Small moves count only for a `strict` request."""
     if not isinstance(request, Retake) or request.span[0] >= request.span[1]:
         return []
-    rate, slack = request.frame_rate, 1 if strict else SMALL_MOVE * request.frame_rate
+    rate, slack = request.frame_rate, 1 if strict else RETAKE_TOLERANCE_SECONDS * request.frame_rate
     ends = zip(("from_seconds", "to_seconds"), request.span, request.made_frames(family.grid), strict=True)
     return [(field, f"{getattr(request, field):g}", f"{made / rate:.4g}") for field, asked, made in ends if abs(made - asked) > slack]

@@ -26,11 +26,11 @@ LORA_KEYS = (*LORA_NAMES, *LORA_PATHS, *LORA_SCALES, "target", "int_id", "lora_i
 # Their `target` for a LoRA of the high-noise or the low-noise transformer.
 LORA_TARGETS = {"high": "transformer", "low": "transformer_2"}
 # Our fields that can provide the image for image-to-video.
-IMAGES = ("input_reference", "first_frame_model", "last_frame", "keyframes", "reference_images")
+IMAGE_FIELDS = ("input_reference", "first_frame_model", "last_frame", "keyframes", "reference_images")
 # For each of their values of `task_type`: our fields of which the body needs at least one, and our fields that it must not have.
 TASKS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "T2V": ((), ("input_reference", "reference_video", "sound")),
-    "I2V": (IMAGES, ()),
+    "I2V": (IMAGE_FIELDS, ()),
     "TI2V": ((), ()),
     "S2V": (("sound", "reference_sounds"), ()),
     "V2V": (("reference_video", "reference_videos"), ()),
@@ -39,7 +39,7 @@ TASKS: Mapping[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
 # Our field for each type in OpenRouter's list of references, other than images.
 REFERENCE_TYPES = {"video_url": "reference_video", "audio_url": "sound"}
 # Our fields that take one video or audio file, each with the field that takes a list of them.
-SEVERAL = {"reference_video": "reference_videos", "sound": "reference_sounds"}
+PLURAL_FIELDS = {"reference_video": "reference_videos", "sound": "reference_sounds"}
 
 Quality = Literal[
     "auto",
@@ -83,8 +83,8 @@ class Synonym:
     def apply(self, name: str, value: Any, rest: Body) -> Body:
         if self.yields and self.ours in rest.fields:
             return rest
-        if self.ours in SEVERAL and len(media := _listed(value, field=name)) > 1:
-            return _rename(rest, SEVERAL[self.ours], media, source=name)
+        if self.ours in PLURAL_FIELDS and len(media := _listed(value, field=name)) > 1:
+            return _rename(rest, PLURAL_FIELDS[self.ours], media, source=name)
         if self.ours in MEDIA_NAMES:
             value = _single(value, field=name)
         return _rename(rest, self.ours, value, source=name)
@@ -139,7 +139,7 @@ class ByModel:
 
 def _read_references(name: str, media: list[Any], rest: Body) -> Body:
     """Give each of OpenRouter's references to the field for its type."""
-    for one, several in SEVERAL.items():
+    for one, several in PLURAL_FIELDS.items():
         found = [medium for medium in media if _reference_field(medium) == one]
         if len(found) == 1:
             rest = _rename(rest, one, found[0], source=name)
@@ -380,7 +380,7 @@ def list_references(family: Family, body: Body) -> Body:
     is_listed = body.sent_as.get("input_reference") == "input_references" and "input_reference" in body.fields
     if is_listed and "reference_images" in family.required_fields:
         body = _rename(_without(body, "input_reference"), "reference_images", [body.fields["input_reference"]], source="input_references")
-    for one, several in SEVERAL.items():
+    for one, several in PLURAL_FIELDS.items():
         if several not in family.max_references or body.is_edit:
             continue
         source = body.sent_as.get(one, one)

@@ -67,12 +67,12 @@ from deployments.service.parsing.media_fit import (
     at_clip_length,
     changed_span,
     clip_rate,
+    crop_warnings,
     cut_media,
     is_edit,
-    large_crops,
     rate_warnings,
     size_warnings,
-    unread_parts,
+    unused_media_warnings,
     with_keyframe_last,
 )
 from deployments.service.parsing.model_names import ModelNames
@@ -162,8 +162,8 @@ def plan_request(
     One of the `families` may make its first frame.
     """
     plan = plan_video(request, family=family, families=families)
-    crops = [Loss(f"{RENAMED.get(field, field)}: {loss}", field="size") for field, loss in large_crops(request, family)]
-    parts = ((RENAMED.get(field, field), loss) for field, loss in unread_parts(request))
+    crops = [Loss(f"{RENAMED.get(field, field)}: {loss}", field="size") for field, loss in crop_warnings(request, family)]
+    parts = ((RENAMED.get(field, field), loss) for field, loss in unused_media_warnings(request))
     unread = [Loss(f"{field}: {loss}", field=field.partition(".")[0]) for field, loss in parts]
     said = [*warnings, *crops, *unread, *request.warnings_for(family)]
     if isinstance(request, FromImage) and request.first_frame_model not in (None, family.name):
@@ -405,7 +405,7 @@ def _parse_with_shape(given: dict[str, Any], shape: Shape | None, *, family: Fam
     if "width" in given:
         shape.check_agrees(size)
         return request, []
-    width, height = shape.size_among(request.sizes(family), usual=size)
+    width, height = shape.nearest_size(request.sizes(family), default=size)
     # Parsed again, since some defaults depend on the size.
     request = parse_request(given | {"width": width, "height": height}, family=family)
     return request, shape.changes((width, height))

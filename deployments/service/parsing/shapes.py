@@ -10,8 +10,8 @@ from deployments.service.parsing.body import Body
 
 SHAPE_FIELDS = ("aspect_ratio", "resolution")
 RATIO = re.compile(r"(\d{1,5}(?:\.\d{1,5})?) ?: ?(\d{1,5}(?:\.\d{1,5})?)", re.ASCII)  # an aspect ratio, such as 16:9
-LINES = re.compile(r"([1-9]\d{1,3})p", re.ASCII)  # a resolution such as 720p; "lines" are the pixels of the shorter side
-NAMED_LINES = {"1k": 1024, "2k": 1440, "4k": 2160}
+RESOLUTION = re.compile(r"([1-9]\d{1,3})p", re.ASCII)  # a resolution such as 720p; "lines" are the pixels of the shorter side
+NAMED_RESOLUTIONS = {"1k": 1024, "2k": 1440, "4k": 2160}
 
 Change = tuple[str, str, str]  # a field, the value that was asked for, and the size that is used instead
 
@@ -24,11 +24,11 @@ class Shape:
     lines: int | None  # pixels of the shorter side
     sent: dict[str, str]  # both fields as the client wrote them, for messages
 
-    def size_among(self, sizes: Sizes, *, usual: Size) -> Size:
-        """Return the nearest of the possible `sizes`. The default size, `usual`, supplies the aspect or area if the body gives none."""
-        aspect = self.aspect or usual[0] / usual[1]
+    def nearest_size(self, sizes: Sizes, *, default: Size) -> Size:
+        """Return the nearest of the possible `sizes`. The `default` size supplies the aspect or area if the body gives none."""
+        aspect = self.aspect or default[0] / default[1]
         if self.lines is None:
-            return sizes.shaped(aspect, area=math.prod(usual))
+            return sizes.shaped(aspect, area=math.prod(default))
         width = round(self.lines * max(aspect, 1))
         height = round(self.lines / min(aspect, 1))
         on_grid = nearest(width, sizes.widths), nearest(height, sizes.heights)
@@ -72,9 +72,9 @@ def _read_aspect(text: str) -> float | None:
 def _read_lines(text: str) -> int | None:
     if text.lower() == "auto":
         return None
-    if lines := LINES.fullmatch(text.lower()):
+    if lines := RESOLUTION.fullmatch(text.lower()):
         return int(lines[1])
-    if text.lower() not in NAMED_LINES:
+    if text.lower() not in NAMED_RESOLUTIONS:
         message = f'resolution must be the shorter side, such as "720p", or 1K, 2K or 4K, got {shown(text)}'
         raise InvalidRequestError(f"{message}; send WIDTHxHEIGHT as size", field="resolution")
-    return NAMED_LINES[text.lower()]
+    return NAMED_RESOLUTIONS[text.lower()]

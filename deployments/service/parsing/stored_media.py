@@ -6,9 +6,9 @@ from dataclasses import replace
 from typing import Any
 
 from aiprod_components.errors import InvalidRequestError, MissingArtifactError, NotFoundError, shown
-from deployments.service.parsing.body import MAX_BYTES, MAX_WITH_FILES, Body
-from deployments.service.parsing.uploads import LISTS, URL_KEYS, large_media, media_by_path, with_large_files
-from deployments.service.upload_budget import CountBytes
+from deployments.service.parsing.body import MAX_BYTES, MAX_MULTIPART_BYTES, Body
+from deployments.service.parsing.uploads import LIST_URL_KEYS, URL_KEYS, large_media, media_by_path, with_large_files
+from deployments.service.upload_budget import ChargeBytes
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
@@ -16,11 +16,11 @@ from deployments.storage.threads import in_store_thread
 FILE_ID = "file_id"
 
 
-async def read_stored_media(body: Body, storage: Storage, *, tenant: str, count: CountBytes) -> Body:
+async def read_stored_media(body: Body, storage: Storage, *, tenant: str, charge: ChargeBytes) -> Body:
     """Return the body with contents in place of the ids of the tenant's files. Raises InvalidRequestError or NotFoundError."""
     if not any(map(_names_file, media_by_path(body.fields).values())):
         return body
-    return await in_store_thread(_StoredMedia(storage, tenant, count).put_into, body)
+    return await in_store_thread(_StoredMedia(storage, tenant, charge).put_into, body)
 
 
 def _names_file(medium: Any) -> bool:
@@ -30,10 +30,10 @@ def _names_file(medium: Any) -> bool:
 class _StoredMedia:
     """Reads the stored files that one body names. Their total size has the same limit as a body."""
 
-    def __init__(self, storage: Storage, tenant: str, count: CountBytes) -> None:
+    def __init__(self, storage: Storage, tenant: str, charge: ChargeBytes) -> None:
         self._storage = storage
         self._tenant = tenant
-        self._count = count
+        self._charge = charge
         self._bytes = 0
 
     def put_into(self, body: Body) -> Body:
@@ -41,11 +41,11 @@ class _StoredMedia:
         large = large_media(body.fields, key=FILE_ID)  # the file ids of videos and audio, by field
         fields = body.fields
         media = {name: self._with_url(fields[name], key, at=name) for name, key in URL_KEYS.items() if name in fields and name not in large}
-        for name, key in LISTS.items():
+        for name, key in LIST_URL_KEYS.items():
             if isinstance(listed := fields.get(name), list):
                 placed = {f"{name}.{index}": each for index, each in enumerate(listed)}
                 media[name] = [each if at in large else self._with_url(each, key, at=at) for at, each in placed.items()]
-        files = {name: self._read(file_id, field=f"{name}.{FILE_ID}", max_bytes=MAX_WITH_FILES) for name, file_id in large.items()}
+        files = {name: self._read(file_id, field=f"{name}.{FILE_ID}", max_bytes=MAX_MULTIPART_BYTES) for name, file_id in large.items()}
         return with_large_files(replace(body, fields={**fields, **media}), files)
 
     def _with_url(self, medium: Any, key: str, *, at: str) -> Any:
@@ -65,7 +65,7 @@ class _StoredMedia:
         self._bytes += file.bytes
         if self._bytes > max_bytes:
             raise InvalidRequestError(f"{field}: the files of a request must have at most {max_bytes} bytes; use smaller ones", field=field)
-        self._count(file.bytes)
+        self._charge(file.bytes)
         try:
             return self._storage.artifacts.get(batch_file_key(file.id))
         except MissingArtifactError as error:

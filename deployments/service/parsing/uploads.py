@@ -27,9 +27,14 @@ URL_KEYS = {
     "sound": "audio_url",
 }
 # For each field that is a list of media: the key that holds its items' URLs.
-LISTS = {"keyframes": "image_url", "reference_images": "image_url", "reference_videos": "video_url", "reference_sounds": "audio_url"}
+LIST_URL_KEYS = {
+    "keyframes": "image_url",
+    "reference_images": "image_url",
+    "reference_videos": "video_url",
+    "reference_sounds": "audio_url",
+}
 # The video and audio fields, whose content may be too large for a data URL.
-LARGE_MEDIA = tuple(name for name, key in (URL_KEYS | LISTS).items() if key != "image_url")
+LARGE_MEDIA = tuple(name for name, key in (URL_KEYS | LIST_URL_KEYS).items() if key != "image_url")
 URL = re.compile(r"(data|https?):", re.IGNORECASE)
 # The magic bytes of the accepted formats: PNG, JPEG, WebP or WAV, MP4, WebM, MP3 (two forms), FLAC and Ogg.
 MAGIC_BYTES = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF|....ftyp|\x1a\x45\xdf\xa3|ID3|\xff[\xe2-\xff]|fLaC|OggS", re.DOTALL)
@@ -57,7 +62,7 @@ def unwrap_media(fields: Mapping[str, Any]) -> dict[str, Any]:
     Clients of other servers may send the URL alone, or a chat message part: {"type": "image_url", "image_url": {"url": URL}}.
     """
     media = {name: unwrap_medium(fields[name], key) for name, key in URL_KEYS.items() if name in fields}
-    for name, key in LISTS.items():
+    for name, key in LIST_URL_KEYS.items():
         if isinstance(listed := fields.get(name), list):
             media[name] = [unwrap_medium(each, key) for each in listed]
     return {**fields, **media}
@@ -77,7 +82,7 @@ def unwrap_medium(medium: Any, key: str) -> Any:
 def media_by_path(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Return a body's media by their paths, such as `sound` or `keyframes.0`."""
     media = {name: fields[name] for name in URL_KEYS if name in fields}
-    for name in LISTS:
+    for name in LIST_URL_KEYS:
         if isinstance(listed := fields.get(name), list):
             media |= {f"{name}.{index}": each for index, each in enumerate(listed)}
     return media
@@ -88,7 +93,7 @@ def large_media(fields: Mapping[str, Any], *, key: str | None = None) -> dict[st
     found: dict[str, Any] = {}
     for at, medium in media_by_path(fields).items():
         name = at.partition(".")[0]
-        own = key or (URL_KEYS | LISTS)[name]
+        own = key or (URL_KEYS | LIST_URL_KEYS)[name]
         if name in LARGE_MEDIA and isinstance(medium, Mapping) and list(medium) == [own]:
             found[at] = medium[own]
     return found
@@ -98,7 +103,7 @@ def with_large_files(body: Body, files: Mapping[str, bytes]) -> Body:
     """Return the body with files at these paths. A list names each by its path. Raises InvalidRequestError."""
     lists = {
         name: [{"file": at} if (at := f"{name}.{index}") in files else each for index, each in enumerate(listed)]
-        for name in LISTS
+        for name in LIST_URL_KEYS
         if isinstance(listed := body.fields.get(name), list)
     }
     return replace(body, fields=body.fields | lists).with_files(files)
@@ -214,7 +219,7 @@ def _way_to_send(name: str) -> str:
         return f'it is a list, which names its files; call the file "first", and send {name}=[{{"file": "first"}}]'
     if near := near_fields(name, list(URL_KEYS)):
         return f"did you mean {near}?"
-    return f"the files are {', '.join(URL_KEYS)} and those that {', '.join(LISTS)} name"
+    return f"the files are {', '.join(URL_KEYS)} and those that {', '.join(LIST_URL_KEYS)} name"
 
 
 class Uploads:
@@ -230,7 +235,7 @@ class Uploads:
         The sandbox decodes all media in one visit, after all checks that need no decoding.
         """
         first = self._find("input_reference", strength="image_strength", what="a picture")
-        lists = {name: self._listed(name) for name in LISTS}
+        lists = {name: self._listed(name) for name in LIST_URL_KEYS}
         videos = self._find("reference_video", strength="reference_strength", what="a video") | self._find("mask_video")
         videos |= lists["reference_videos"]
         images = first | lists["keyframes"] | lists["reference_images"] | self._find("last_frame") | self._find("mask")
@@ -265,7 +270,7 @@ class Uploads:
     def _listed(self, name: str) -> dict[str, bytes]:
         """Return the media of a list by their paths in the body."""
         sent = {f"{name}.{index}": each for index, each in enumerate(self._given.get(name) or ())}
-        return {at: self._listed_bytes(each, LISTS[name], at=at) for at, each in sent.items()}
+        return {at: self._listed_bytes(each, LIST_URL_KEYS[name], at=at) for at, each in sent.items()}
 
     def _listed_bytes(self, sent: SentImage | SentFootage | SentAudio, key: str, *, at: str) -> bytes:
         url = getattr(sent, key)
@@ -277,7 +282,7 @@ class Uploads:
 
     def _file(self, name: str, *, field: str) -> bytes:
         """Return the file that a field names. Several fields may name the same file."""
-        if name in MEDIA_NAMES and name not in LISTS:  # the file would fill that field too
+        if name in MEDIA_NAMES and name not in LIST_URL_KEYS:  # the file would fill that field too
             raise InvalidRequestError(f"{field} names {name}, which is a field itself; give the file another name", field=field)
         if name not in self._files:
             raise InvalidRequestError(f"{field} names {shown(name)}, but the body has no file of that name", field=field)

@@ -19,13 +19,13 @@ from deployments.messages.activity import WINDOW_SECONDS, Activity, StageActivit
 from deployments.messages.weights import StageWeights
 
 ABSENT = "ABSENT"  # the status of an application that Serve does not know
-DIGITS = 12  # digits of a weights fingerprint that are shown
+FINGERPRINT_DIGITS = 12  # digits of a weights fingerprint that are shown
 # The reason that is shown for a model that has jobs, but is not in the config.
-UNSERVED = "this server's config has no such model; its queued jobs will fail"
+UNSERVED_REASON = "this server's config has no such model; its queued jobs will fail"
 # Stages that have no utilization figure, since they take many calls at once. `engine` forwards requests to another server.
 WITHOUT_DEVICE = (MODERATOR, "engine")
-# A pool counts as delaying jobs once its utilization reaches SATURATED, or its mean wait reaches LONG_WAIT_SECONDS.
-SATURATED = 0.85
+# A pool counts as delaying jobs once its utilization reaches SATURATED_UTILIZATION, or its mean wait reaches LONG_WAIT_SECONDS.
+SATURATED_UTILIZATION = 0.85
 LONG_WAIT_SECONDS = 1.0
 
 PoolState = Literal["serving", "asleep", "loading", "down"]
@@ -219,7 +219,7 @@ class Pool:
         wait = self._load["wait_seconds"] or 0.0
         # The long waits of a cold start say nothing once its jobs have moved on.
         has_backlog = wait >= LONG_WAIT_SECONDS and any(stage.steps for stage in self._stages)
-        if busy < SATURATED and not has_backlog:
+        if busy < SATURATED_UTILIZATION and not has_backlog:
             return 0.0
         return _total(self._stages, "waited_seconds") + busy * WINDOW_SECONDS
 
@@ -243,14 +243,14 @@ def _describe_model(
         jobs=observed.flow.jobs.get(family, no_jobs()),
     )
     if family not in observed.stages:
-        model["fault"] = observed.faults.get(family, UNSERVED)
+        model["fault"] = observed.faults.get(family, UNSERVED_REASON)
     return model
 
 
 def _describe_stage(stage: Stage, pool: Pool, weights: StageWeights | None) -> GraphStage:
     described: GraphStage = {"name": stage.name, "pool": stage.pool, "feeds": stage.feeds, **pool.load_of([stage])}
     if weights is not None:
-        described["weights"] = weights.fingerprint[:DIGITS]
+        described["weights"] = weights.fingerprint[:FINGERPRINT_DIGITS]
         if weights.fault is not None:
             described["fault"] = weights.fault
     return described

@@ -14,11 +14,11 @@ from deployments.jobs.analytics import DAY
 from deployments.jobs.db.database import Database
 from deployments.jobs.usage import GROUPS, UsageQuery, UsageRow, columns_of, read_usage
 from deployments.service.auth import Caller
-from deployments.service.filters import FORMS, KeyId, Name, read_period, stored_name, visible_tenant
+from deployments.service.filters import TIME_FORMATS, KeyId, Name, read_period, stored_name, visible_tenant
 from deployments.service.parsing.model_names import ModelNames
 from deployments.service.reports.query_queue import ReportQueue
 
-USUAL_DAYS = 30  # the default length of a report's period
+DEFAULT_PERIOD_DAYS = 30  # the default length of a report's period
 FORMULA_STARTS = ("=", "+", "-", "@")  # spreadsheets run a CSV cell that starts with one of these as a formula
 
 
@@ -27,7 +27,7 @@ class UsageFields(BaseModel):
 
     since: Name | None = Field(
         default=None,
-        description=f"The start: {FORMS}. Default: {USUAL_DAYS} days before the end.",
+        description=f"The start: {TIME_FORMATS}. Default: {DEFAULT_PERIOD_DAYS} days before the end.",
     )
     until: Name | None = Field(
         default=None,
@@ -72,7 +72,7 @@ class UsageService:
         if until is None:
             until = max(tomorrow, since or 0.0)
         if since is None:
-            since = until - USUAL_DAYS * DAY
+            since = until - DEFAULT_PERIOD_DAYS * DAY
         filters = _read_filters(options, caller)
         if model := stored_name(options.model, self._names):
             filters["model"] = model

@@ -128,7 +128,7 @@ def test_a_setting_of_a_type_that_cannot_be_sent_fails_alone(site: Site) -> None
 
 def test_the_limits_of_the_client_are_the_server_s() -> None:
     assert (routes.MAX_JSON_BYTES, many.MAX_IN_FLIGHT) == (body.MAX_BYTES, following.MAX_IN_FLIGHT)
-    assert routes.MAX_FORM_BYTES == body.MAX_WITH_FILES
+    assert routes.MAX_FORM_BYTES == body.MAX_MULTIPART_BYTES
 
 
 def test_a_full_queue_holds_up_the_sender_of_an_endless_iterable(site: Site) -> None:

@@ -36,7 +36,7 @@ DISPATCHER = {"slots": 3, "lease_seconds": 600, "max_attempts": 100, "refused_se
 # The server's pauses, shortened to suit steps of milliseconds.
 SHORT_PAUSES = {
     "batches.feeder": {"POLL_SECONDS": 0.2},
-    "batches.pauses": {"BATCH_PAUSE": 0.1, "LONGEST_BATCH_PAUSE": 0.4},
+    "batches.pauses": {"BATCH_PAUSE": 0.1, "MAX_BATCH_PAUSE": 0.4},
     "dispatcher.dispatcher": {"POLL_SECONDS": 0.1, "FLUSH_SECONDS": 0.1},
     "dispatcher.maintenance": {"REAP_SECONDS": 0.2, "SWEEP_SECONDS": 0.3},
     "dispatcher.retry_rules": {"WAIT_SECONDS": 0.1, "REPLICA_SECONDS": 0.02, "MAX_SECONDS": 0.2},

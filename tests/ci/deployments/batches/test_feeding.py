@@ -58,11 +58,15 @@ def test_a_batch_takes_neither_slots_nor_the_queues_limits_from_other_jobs(make_
     world = make_world(queue={"max_queued": 1, "max_queued_of_all": 1, "max_running": 2})
     world.start_dispatcher(slots=2)
     world.send([line(str(number), f"wait {number}") for number in range(5000)])
-    until(lambda: world.held and len(world.videos()) >= feeder.AHEAD and sum(job.owner is not None for job in world.videos()) == 2)
+    until(
+        lambda: (
+            world.held and len(world.videos()) >= feeder.MAX_QUEUED_PER_BATCH and sum(job.owner is not None for job in world.videos()) == 2
+        )
+    )
     with Client(world.server.url) as client:
         other = client.create("a ball", VideoSettings(**SMALL))
         assert other.queue_position in (1, None) and client.wait(other, timeout=60).status == "completed"
-    assert len(world.videos()) <= feeder.AHEAD + 3, "the other lines stay in their file"
+    assert len(world.videos()) <= feeder.MAX_QUEUED_PER_BATCH + 3, "the other lines stay in their file"
     assert {order.job.claim.id == other.id: order.job.priority.job_class is JobClass.BATCH for order in world.orders} == {
         True: False,
         False: True,
@@ -79,7 +83,7 @@ def test_batch_jobs_take_only_their_share_of_a_stage_and_tenants_take_turns(make
     world.storage.tenants.put(Tenant("ada", max_running=0))
     world.storage.tenants.put(Tenant("eve", max_running=0))
     world.start_dispatcher(slots=4)
-    until(lambda: len(world.videos("ada")) == len(world.videos("eve")) == feeder.AHEAD)
+    until(lambda: len(world.videos("ada")) == len(world.videos("eve")) == feeder.MAX_QUEUED_PER_BATCH)
     with world.storage.database.write():
         for tenant in ("ada", "eve"):
             world.storage.tenants.put(Tenant(tenant))
@@ -116,7 +120,7 @@ def test_slow_media_hold_up_neither_other_tenants_nor_a_cancellation(make_world,
     world, asked = make_world(keys=True), []
     monkeypatch.setattr(intake, "download_media", download)
     ada, eve = (world.client_of(world.api.key(name)) for name in ("ada", "eve"))
-    slow = [world.send([line("a", "slow")], eve) for _ in range(fair_queue.AT_ONCE + 1)]
+    slow = [world.send([line("a", "slow")], eve) for _ in range(fair_queue.MAX_CONCURRENT_BATCHES + 1)]
     world.start_dispatcher()
     until(lambda: asked)
     assert world.ended(world.send([line("a")], ada), ada)[0].request_counts.completed == 1

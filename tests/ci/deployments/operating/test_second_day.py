@@ -94,7 +94,7 @@ def test_the_running_job_ends_and_the_next_one_waits(tmp_path, stop, go_on):
 
 
 def test_without_a_head_a_drain_is_refused_and_a_pause_works(tmp_path, monkeypatch):
-    for name in ("ORDER_SECONDS", "ANSWER_SECONDS"):
+    for name in ("SET_FLAG_TIMEOUT_SECONDS", "PROGRESS_TIMEOUT_SECONDS"):
         monkeypatch.setattr(cluster_drain, name, 0.05)
     with whole_server(tmp_path) as server:
         server.cluster.has_head.clear()

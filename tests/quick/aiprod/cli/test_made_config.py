@@ -9,7 +9,7 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.cli.serving.generated_config import make_config, make_cpu_config
 from aiprod.cli.serving.local_server import ServerError
 from aiprod.cli.serving.planned_start import needs_rehearsal
-from deployments.config.defaults import MAX_TOGETHER, with_defaults
+from deployments.config.defaults import MAX_BATCH_SIZE, with_defaults
 from deployments.config.resources import lacking_resources
 from deployments.config.serve_config import check_config
 from deployments.config.view import Deployment, ServeConfig
@@ -56,12 +56,12 @@ def test_each_stage_names_the_gpus_of_its_kind():
     assert [Deployment.of(found[stage]).variables[GPUS] for stage in ("text_encoder", "denoiser")] == ["1", "0,2"]
 
 
-@pytest.mark.parametrize(("gigabytes", "batch"), [(141, MAX_TOGETHER), (36, 1)])
+@pytest.mark.parametrize(("gigabytes", "batch"), [(141, MAX_BATCH_SIZE), (36, 1)])
 def test_a_batch_leaves_the_other_stages_on_its_gpu_their_memory(gigabytes, batch):
     made = make_config(recorded("fastwan2.2-5b"), [GPUKind("H100", gigabytes)], pools=True)
     denoiser = deployments_of(made)["denoiser"]
-    assert denoiser["user_config"].get("batch", MAX_TOGETHER) == batch
-    assert denoiser["max_ongoing_requests"] >= ServeConfig(made.config).total_slots > MAX_TOGETHER
+    assert denoiser["user_config"].get("batch", MAX_BATCH_SIZE) == batch
+    assert denoiser["max_ongoing_requests"] >= ServeConfig(made.config).total_slots > MAX_BATCH_SIZE
 
 
 @pytest.mark.parametrize(
@@ -81,7 +81,7 @@ def test_the_start_waits_for_a_rehearsal_only_where_the_layout_depends_on_it(nam
 def test_on_a_single_gpu_every_job_in_a_slot_can_overtake() -> None:
     config = made_for([H100]).config
     (process,) = map(with_defaults, config["applications"][0]["deployments"])
-    assert process["max_ongoing_requests"] >= ServeConfig(config).total_slots > MAX_TOGETHER
+    assert process["max_ongoing_requests"] >= ServeConfig(config).total_slots > MAX_BATCH_SIZE
 
 
 def test_the_file_says_how_it_was_made_and_how_it_is_used(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from aiprod.cli.exits import print_json
 from aiprod.cli.serving import log_rotation
 from aiprod.cli.terminal import Terminal, job_facts, job_lines, job_progress, print_facts, print_jobs, progress_lines, startup_progress
 from aiprod_client import AppliedLora, JobProgress, StageReceipt, VideoJob
-from deployments.server_events import EVENTS_PIPE, MAX_TEXT, JobEnded, QueuePaused, StageState, StartWaiting, send_event
+from deployments.server_events import EVENTS_PIPE, MAX_TEXT_LENGTH, JobEnded, QueuePaused, StageState, StartWaiting, send_event
 
 JOB = VideoJob("video_" + "0123456789abcdef" * 2, "completed", created_at=0.0, model="miniature", size="128x128", prompt="a ball " * 40)
 
@@ -107,7 +107,7 @@ def test_ended_jobs_and_a_pause_are_shown_and_a_quoted_text_stays_in_its_line(ev
     assert console.file.getvalue().splitlines() == [
         "video_1 failed in 1.0 s: no file \\udcff video_9 completed in 1 s",
         "video_3 completed in 2.0 s",
-        f"video_4 failed in 2.0 s: {'x' * MAX_TEXT}…",
+        f"video_4 failed in 2.0 s: {'x' * MAX_TEXT_LENGTH}…",
         "the queue is paused, and jobs wait for `aiprod operator resume`",
     ]
 
@@ -116,7 +116,7 @@ def test_a_server_does_not_wait_for_a_terminal_that_is_gone_or_suspended(events)
     send_event(JobEnded("video_unread", "completed", 1))
     with os.fdopen(os.open(events, os.O_RDONLY | os.O_NONBLOCK), "rb") as suspended:
         for _ in range(5000):
-            send_event(JobEnded("video_1", "failed", 1, "x" * MAX_TEXT))
+            send_event(JobEnded("video_1", "failed", 1, "x" * MAX_TEXT_LENGTH))
         received = suspended.read().splitlines()
     assert len(received) < 5000
     assert {json.loads(line)[1]["id"] for line in received} == {"video_1"}

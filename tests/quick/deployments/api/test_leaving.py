@@ -18,14 +18,14 @@ from tests.support.served import Server
 @pytest.fixture
 def in_pod(monkeypatch, tmp_path):
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
-    monkeypatch.setattr(leaving, "ENDING", tmp_path / "ending")
-    monkeypatch.setattr(leaving, "UNLISTED", tmp_path / "unlisted")
+    monkeypatch.setattr(leaving, "POD_ENDING_FILE", tmp_path / "ending")
+    monkeypatch.setattr(leaving, "POD_UNLISTED_FILE", tmp_path / "unlisted")
     monkeypatch.setattr(leaving, "POLL_SECONDS", 0.01)
 
 
 def test_the_script_of_a_pods_end_writes_the_files_that_are_read():
     script = (OVERLAYS.parent / "drain.sh").read_text()
-    assert f"touch {leaving.ENDING}" in script and f"touch {leaving.UNLISTED}" in script
+    assert f"touch {leaving.POD_ENDING_FILE}" in script and f"touch {leaving.POD_UNLISTED_FILE}" in script
 
 
 @pytest.mark.usefixtures("in_pod")
@@ -40,7 +40,7 @@ def test_http_connections_are_kept_until_the_pod_ends(tmp_path):
             return len({answer.extensions["network_stream"] for answer in answers})
 
         before = count_connections()
-        leaving.ENDING.touch()
+        leaving.POD_ENDING_FILE.touch()
         after = count_connections()
     server.stop()
     assert (before, after) == (1, 3)
@@ -69,7 +69,7 @@ def test_a_grpc_channel_is_sent_away_while_its_stream_goes_on():
         async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel, asyncio.timeout(60):
             stream = HealthStub(channel).Watch(HealthCheckRequest())
             first = await stream.read()
-            leaving.UNLISTED.touch()
+            leaving.POD_UNLISTED_FILE.touch()
             await channel.wait_for_state_change(grpc.ChannelConnectivity.READY)
             servicer.let_go.set()
             last = await stream.read()

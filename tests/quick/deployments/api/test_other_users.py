@@ -11,12 +11,12 @@ import pytest
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient
 from deployments.api import peer_users
-from deployments.api.peer_users import KNOWS_USERS, is_owner
+from deployments.api.peer_users import REPORTS_SOCKET_USERS, is_owner
 from tests.support.deployments.api.grpc.serving import serving_grpc
 from tests.support.served import Server
 
 NOBODY = 65534
-pytestmark = pytest.mark.skipif(not KNOWS_USERS or os.geteuid() != 0, reason="giving a socket to another user needs root on Linux")
+pytestmark = pytest.mark.skipif(not REPORTS_SOCKET_USERS or os.geteuid() != 0, reason="giving a socket to another user needs root on Linux")
 
 
 def connect(address, *, user, source=None):
@@ -77,7 +77,7 @@ def test_grpc_answers_only_the_owner(api):
 @pytest.mark.parametrize(("knows_server", "has_netlink"), [(True, True), (False, True), (True, False)])
 def test_a_port_is_the_owners_only_while_the_owner_has_it(knows_server, has_netlink, monkeypatch):
     if has_netlink:
-        monkeypatch.setattr(peer_users, "TABLES", ())
+        monkeypatch.setattr(peer_users, "PROC_TCP_TABLES", ())
     else:
         monkeypatch.setattr(peer_users, "NETLINK_SOCK_DIAG", 31)  # which no kernel has
     with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:

@@ -35,7 +35,7 @@ def test_a_page_without_waiting_videos_counts_no_queue(api: Api, counts: list[in
 
 
 def test_many_clients_share_a_count_of_a_long_queue(api: Api, counts: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue_positions, "SHORT_QUEUE", 5)
+    monkeypatch.setattr(queue_positions, "MAX_SHORT_QUEUE_JOBS", 5)
     monkeypatch.setattr(queue_positions, "REUSE_FACTOR", 1e6)
     for _ in range(6):
         create(api.storage.jobs, "another")
@@ -65,7 +65,7 @@ def test_a_place_behind_the_front_of_a_long_queue_is_estimated_from_samples(api:
 def test_requests_that_come_together_to_a_new_ingress_share_a_count(
     api: Api, counts: list[int], monkeypatch: pytest.MonkeyPatch, short: int, most: int
 ) -> None:
-    monkeypatch.setattr(queue_positions, "SHORT_QUEUE", short)
+    monkeypatch.setattr(queue_positions, "MAX_SHORT_QUEUE_JOBS", short)
     monkeypatch.setattr(queue_positions, "REUSE_FACTOR", 1e6)
     jobs, places = [create(api.storage.jobs) for _ in range(20)], queue_positions.QueuePositions(api.storage.jobs)
 

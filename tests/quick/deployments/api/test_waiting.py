@@ -225,7 +225,7 @@ def test_a_call_over_grpc_that_is_repeated_with_its_key_gets_its_video(api, monk
 
 @pytest.mark.parametrize("path", ["/v1/videos", "/v1/files"])
 def test_a_body_that_stops_arriving_is_given_up(api, path, monkeypatch):
-    monkeypatch.setattr(bodies, "SILENT_SECONDS", 0.01)
+    monkeypatch.setattr(bodies, "IDLE_TIMEOUT_SECONDS", 0.01)
 
     async def stall():
         yield b"--x\r\n"

@@ -20,7 +20,7 @@ def brisk(monkeypatch):
 
 @pytest.mark.parametrize("is_notified", [True, False], ids=["notified", "polled in turns"])
 def test_each_follower_learns_of_an_end_and_of_a_deletion(api, is_notified, monkeypatch):
-    monkeypatch.setattr(watcher, "FOLLOWED_AT_ONCE", 0 if is_notified else 1)
+    monkeypatch.setattr(watcher, "MAX_FOLLOWED_PER_POLL", 0 if is_notified else 1)
     ids = [made(api)["id"] for _ in range(4)]
 
     async def next_result(followed):

@@ -55,7 +55,7 @@ def test_a_damaged_line_is_read_or_refused(at, removed, put):
 
 def test_a_line_or_blank_lines_beyond_their_limits_are_refused(monkeypatch):
     monkeypatch.setattr(batch_input, "MAX_BYTES", 10)
-    monkeypatch.setattr(batch_input, "MAX_BLANK", 3)
+    monkeypatch.setattr(batch_input, "MAX_BLANK_LINES", 3)
     for content, message in {b"{}\n" + b" " * 11: "line 2 has more than 10 bytes", b"\n" * 4: "more than 3 blank lines"}.items():
         with pytest.raises(InvalidRequestError, match=message):
             copy_lines(io.BytesIO(content), io.BytesIO())

@@ -126,7 +126,7 @@ def test_a_line_whose_url_fails_holds_up_no_other_and_survives_a_restart(world, 
 
 
 @on_both_databases
-@pytest.mark.parametrize(("status", "asked"), [("429 Slow Down", 1), ("503 Busy", pauses.DOWN_AFTER)])
+@pytest.mark.parametrize(("status", "asked"), [("429 Slow Down", 1), ("503 Busy", pauses.HOST_DOWN_FAILURES)])
 def test_a_host_that_limits_its_rate_or_is_down_is_not_asked_for_every_line(world, host, monkeypatch, status, asked):
     monkeypatch.setattr(pauses, "MEDIA_PAUSE", 0)
     host.replies = [saying(status=status, headers="retry-after: 7200\r\n")]

@@ -100,8 +100,8 @@ def test_a_drain_is_not_confirmed_before_a_claim_under_way_is_counted(args, monk
     ],
 )
 def test_a_clusters_jobs_are_counted_once_all_dispatchers_follow_the_drain(answer, jobs, monkeypatch):
-    monkeypatch.setattr("deployments.api.cluster_drain.ANSWER_SECONDS", 60)
+    monkeypatch.setattr("deployments.api.cluster_drain.PROGRESS_TIMEOUT_SECONDS", 60)
     asked = SimpleNamespace(results_async=AsyncMock(side_effect=[answer]))
     drain = ClusterDrain(ServeStandIn(), SimpleNamespace(broadcast=lambda method: asked))
-    asyncio.run(drain.order(True))
+    asyncio.run(drain.set_draining(True))
     assert asyncio.run(drain.progress()) == (True, jobs)

@@ -139,7 +139,7 @@ def test_a_hung_classifier_is_unhealthy_even_after_its_job_was_cancelled(tmp_pat
         await replica.check_health()
         task.cancel()
         await asyncio.sleep(0)
-        monkeypatch.setattr(scorers, "HUNG_TIMEOUTS", 0)
+        monkeypatch.setattr(scorers, "HUNG_TIMEOUT_FACTOR", 0)
         with pytest.raises(ModeratorError):
             await replica.check_health()
         held.let_go.set()

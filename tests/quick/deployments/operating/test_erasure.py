@@ -149,7 +149,7 @@ def test_a_released_servers_texts_are_gone_from_its_files(tmp_path, release):
     assert files_with(folder, videos[0]["prompt"])
     storage = make_api(folder).storage
     erasure = Erasure(storage, "local")
-    erasure.carry_out(erasure.survey())
+    erasure.erase(erasure.survey())
     storage.database.space.rewrite()
     assert [video["prompt"] for video in videos if files_with(folder, video["prompt"])] == []
     assert [key for kind in ("videos", "files", "steps") for key in storage.artifacts.keys_under(kind)] == []

@@ -11,7 +11,7 @@ from pydantic import ValidationError
 
 from deployments.config.settings import StageConfig
 from deployments.config.view import ServeConfig
-from deployments.config.waiting_threads import spinning
+from deployments.config.waiting_threads import spin_wait_environment
 from deployments.replica.execution.cpu_threads import CpuThreads, yield_to_later_stages
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.replica.execution.task import Task
@@ -118,7 +118,7 @@ def test_other_values_are_refused_with_both_ways_out(given):
 @pytest.mark.parametrize(("threads", "spins"), [(("auto", 1), True), (("auto", 2), False), ((1, 1), False)])
 def test_threads_spin_only_where_no_stage_keeps_several_beside_others(threads, spins):
     deployments = [{"name": "denoiser", "user_config": {"threads": each}} for each in threads]
-    assert bool(spinning(ServeConfig({"applications": [{"deployments": [*deployments, {"name": "ingress"}]}, {}]}))) is spins
+    assert bool(spin_wait_environment(ServeConfig({"applications": [{"deployments": [*deployments, {"name": "ingress"}]}, {}]}))) is spins
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a niceness for each thread")

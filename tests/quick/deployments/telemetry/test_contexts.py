@@ -5,7 +5,7 @@ from opentelemetry.semconv._incubating.attributes import gen_ai_attributes
 
 from deployments.telemetry import span_names
 from deployments.telemetry.spans import TraceContext
-from deployments.telemetry.traces import answering, attempt_context, current, job_context
+from deployments.telemetry.traces import attempt_context, current, job_context, request_span
 
 TRACE, SPAN = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 
@@ -46,9 +46,9 @@ def test_span_ids_follow_from_the_jobs_row():
 
 @pytest.mark.usefixtures("nowhere")
 def test_without_a_collector_a_clients_trace_is_carried_on_and_nothing_more():
-    with answering(f"00-{TRACE}-{SPAN}-01", "POST", {}):
+    with request_span(f"00-{TRACE}-{SPAN}-01", "POST", {}):
         assert current() == TraceContext(TRACE, SPAN, True)
-    with answering(None, "POST", {}):
+    with request_span(None, "POST", {}):
         assert current().sampled is False and current().trace_id != TRACE
 
 

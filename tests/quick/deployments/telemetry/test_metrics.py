@@ -9,7 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from aiprod_components.errors import NumericalError, WeightsChangedError
 from aiprod_components.media.output.technical_check import LOOKS
-from deployments.api.metrics_page import VERSION, page
+from deployments.api.metrics_page import VERSION, render_metrics
 from deployments.config.settings import ApiArgs
 from deployments.dispatcher.dispatcher import Dispatcher
 from deployments.dispatcher.job_run import JobRun
@@ -54,7 +54,9 @@ class Page:
 async def page_of(args, *dispatchers):
     counters = [await dispatcher.figures() for dispatcher in dispatchers]
     gauges = await asyncio.to_thread(dispatchers[0].storage.gauges.read)
-    return Page(page(gauges, args=args, applications={"miniature": "RUNNING", "api": "DEPLOYING"}, graph=GRAPH, counters=counters))
+    return Page(
+        render_metrics(gauges, args=args, applications={"miniature": "RUNNING", "api": "DEPLOYING"}, graph=GRAPH, counters=counters)
+    )
 
 
 def measured(args, stages, monkeypatch, jobs=1):

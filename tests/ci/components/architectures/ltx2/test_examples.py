@@ -16,7 +16,7 @@ from aiprod_components.devices.vae_memory import budget_in_pool
 from aiprod_components.pipelines import default_pipeline, parse_request
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
-from deployments.config.defaults import MAX_TOGETHER, with_defaults
+from deployments.config.defaults import MAX_BATCH_SIZE, with_defaults
 from deployments.config.serve_config import check_config
 from deployments.config.view import ServeConfig
 from tests.support.components.architectures.ltx2.examples import EXAMPLES, packed, with_weights
@@ -86,7 +86,7 @@ def test_an_examples_stages_fit_the_gpus_that_it_is_for_in_whatever_order_they_c
 def test_a_single_replica_with_room_on_its_gpu_can_fill_a_batch(example: str, stage: str) -> None:
     config = yaml.safe_load(EXAMPLES[example].read_text())
     (single,) = [with_defaults(each) for each in stages_in(config) if each["name"] == stage]
-    assert single["max_ongoing_requests"] == ServeConfig(config).total_slots >= MAX_TOGETHER
+    assert single["max_ongoing_requests"] == ServeConfig(config).total_slots >= MAX_BATCH_SIZE
 
 
 @pytest.mark.slow
@@ -100,7 +100,7 @@ def test_one_gpu_holds_the_default_video_at_true_size_in_the_batches_of_its_exam
     weights = float(sum(each.weights for each in rehearsal.stages.values()))
     room = budget_in_pool(gpu.memory_gb * 1e9, weights=weights, fraction=shares["vae_decoder"], processes=len(shares))
     needs = {stage: rehearsal.needs_in(room, stage) for stage in rehearsal.stages}
-    batches = {each["name"]: each["user_config"].get("batch", MAX_TOGETHER) for each in stages_in(config)}
+    batches = {each["name"]: each["user_config"].get("batch", MAX_BATCH_SIZE) for each in stages_in(config)}
     others = sum((batches[stage] - 1) * (needs[stage].peak - needs[stage].weights) for stage in ("denoiser", "refiner"))
     assert gpu.fits(sum(each.peak for each in needs.values()) + others, processes=len(batches))
 

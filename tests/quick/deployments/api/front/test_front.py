@@ -106,7 +106,7 @@ class Server:
 @pytest.fixture
 def server(tmp_path, monkeypatch):
     monkeypatch.setattr(admission, "SLOT_SECONDS", 3600)
-    monkeypatch.setattr(downloads, "HOLD_SECONDS", 3600)
+    monkeypatch.setattr(downloads, "MAX_BUFFER_SECONDS", 3600)
     return Server(tmp_path)
 
 
@@ -188,7 +188,7 @@ def test_a_file_that_is_deleted_during_its_download_leaves_the_answer_without_it
 
 
 def test_downloads_keep_to_the_budget_and_leave_other_tenants_large_parts(monkeypatch):
-    monkeypatch.setattr(downloads, "HOLD_SECONDS", 3600)
+    monkeypatch.setattr(downloads, "MAX_BUFFER_SECONDS", 3600)
     sizes = {"a": [], "b": []}
 
     async def read(part):
@@ -221,7 +221,7 @@ def test_one_download_does_not_wait_behind_another_tenants_hundred():
         await asyncio.gather(*(sender.send(file, lambda *_: asyncio.sleep(0), tenant=file.key) for file in files))
 
     asyncio.run(run())
-    assert read_for.index("b") <= 2 * downloads.READS_AT_ONCE
+    assert read_for.index("b") <= 2 * downloads.MAX_CONCURRENT_READS
 
 
 def test_a_flood_of_health_checks_gets_only_its_own_refused(server, monkeypatch):
@@ -259,7 +259,7 @@ def test_a_tenants_waiting_messages_have_a_budget_of_bytes(server, monkeypatch):
 
 
 def test_a_client_that_pauses_loses_its_part_and_still_gets_every_byte(monkeypatch):
-    monkeypatch.setattr(downloads, "HOLD_SECONDS", 0.01)
+    monkeypatch.setattr(downloads, "MAX_BUFFER_SECONDS", 0.01)
     parts, chunks = [], []
 
     async def read(part):

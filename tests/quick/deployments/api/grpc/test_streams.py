@@ -78,7 +78,7 @@ def test_an_unforeseen_error_fails_one_request_and_tells_nothing(channel: grpc.C
 
 
 def test_an_answer_has_a_limited_number_of_videos_and_a_wait_has_an_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(follower, "MAX_ANSWERED", 2)
+    monkeypatch.setattr(follower, "MAX_VIDEOS_PER_RESPONSE", 2)
     add_empty_database(tmp_path)
     api = make_api(tmp_path)
     ids = [made(api)["id"] for _ in range(3)]

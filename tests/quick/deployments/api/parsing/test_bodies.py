@@ -11,11 +11,11 @@ from starlette.exceptions import HTTPException
 
 from aiprod_components.errors import InvalidRequestError
 from deployments.api.http import bodies
-from deployments.api.http.bodies import PARSED_AT_ONCE
+from deployments.api.http.bodies import MAX_INLINE_PARSE_BYTES
 from deployments.api.proto.aiprod.v1.video_pb2 import CreateVideoRequest
 from deployments.api.proto.messages import read_body
 from deployments.service.parsing import body
-from deployments.service.parsing.body import MAX_MARKS, MAX_VALUES, Body, check_marks, parse_form, parse_json
+from deployments.service.parsing.body import MAX_JSON_TOKENS, MAX_VALUES, Body, check_marks, parse_form, parse_json
 from testbed.servers.api import READER
 from tests.support.bodies import picture
 from tests.support.deployments.api.asking import data_url, received
@@ -48,7 +48,7 @@ def test_a_content_type_is_refused(content_type: str) -> None:
 
 
 TOO_MANY = "more than 2000 values"
-LONG = PARSED_AT_ONCE * 2
+LONG = MAX_INLINE_PARSE_BYTES * 2
 CROWDS = {
     "lists": b'{"a":[' + b"[]," * 1_000_000 + b"[]]}",
     "texts": b'{"a":["' + b'","' * 1_000_000 + b'"]}',
@@ -72,10 +72,10 @@ def test_too_many_values_are_refused_before_they_are_parsed(name: str, monkeypat
 
 def test_too_many_values_in_the_texts_of_a_form_are_refused_before_they_are_parsed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("deployments.service.parsing.body.from_json", refuse)
-    few = "[" + "[]," * (MAX_MARKS // 8) + "[]]"
+    few = "[" + "[]," * (MAX_JSON_TOKENS // 8) + "[]]"
     crowds: list[list[tuple[str, str | bytes]]] = [
         [("loras", CROWDS["lists"].decode()[5:-1])],
-        [("keyframes[a][b]", "[" + "[]," * MAX_MARKS)],
+        [("keyframes[a][b]", "[" + "[]," * MAX_JSON_TOKENS)],
         [("sigmas", few), ("loras", few), ("keyframes", few), ("guidance_interval", few), ("skip_guidance", few)],
     ]
     for items in crowds:
@@ -92,7 +92,7 @@ def test_as_many_values_as_may_be_are_parsed_whatever_stands_in_their_texts() ->
 
 
 def test_a_prompt_of_a_form_may_have_as_many_commas_as_it_likes() -> None:
-    prompt = "[" + "a ball, " * MAX_MARKS
+    prompt = "[" + "a ball, " * MAX_JSON_TOKENS
     items: list[tuple[str, str | bytes]] = [("prompt", prompt), ("num_frames", "5"), ("loras", json.dumps([{"name": "canny,[{" * 9000}]))]
     with pytest.raises(InvalidRequestError, match=r"loras\.0\.name: String should have at most 100"):
         READER.read(parse_form(items))
@@ -102,7 +102,7 @@ def test_a_prompt_of_a_form_may_have_as_many_commas_as_it_likes() -> None:
 def test_no_text_takes_long_to_count(text: bytes) -> None:
     started = time.process_time()
     with suppress(InvalidRequestError):
-        check_marks(text + b"," * MAX_MARKS)
+        check_marks(text + b"," * MAX_JSON_TOKENS)
     assert time.process_time() - started < 2
 
 
