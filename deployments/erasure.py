@@ -11,10 +11,10 @@ from dataclasses import dataclass, field
 from aiprod_components.errors import ConflictError, InvalidRequestError, shown
 from aiprod_components.names import find_look_alikes, suggest_name
 from deployments.batches.erasure import FoundLines, LineEraser
-from deployments.jobs.audit_log import NewAct
+from deployments.jobs.audit_log import NewAuditEntry
 from deployments.jobs.files import INPUT, OUTPUT, File
 from deployments.jobs.known_names import KnownNames
-from deployments.jobs.traces import ERASED, StoredJob, Traces, with_derived
+from deployments.jobs.traces import ERASED, StoredJob, TenantRecords, with_derived
 from deployments.results.erasure import JOBS_AT_ONCE, Eraser
 from deployments.results.index import STEPS, tenant_scope
 from deployments.service.auth import LOCAL_TENANT
@@ -49,7 +49,7 @@ class Erasure:
         self._storage = storage
         self._tenant = tenant
         self._users = frozenset(users)
-        self._traces = Traces(storage.database, tenant)  # database queries for the tenant's data; unrelated to tracing
+        self._traces = TenantRecords(storage.database, tenant)  # database queries for the tenant's data; unrelated to tracing
         self._known = KnownNames(storage.database, tenant)
         self._lines = LineEraser(storage, tenant)
         self._eraser = Eraser(storage)
@@ -80,12 +80,12 @@ class Erasure:
         """Erase what `survey` has found, and any data added since. Raises ConflictError if new data keeps arriving."""
         storage = self._storage
         selection: dict[str, str | list[str]] = {"tenant": self._tenant, **({"user": ERASED} if self._users else {})}
-        act = storage.database.run_deletion(storage.acts.add, NewAct(LOCAL_TENANT, None, "erase", selection))
+        act = storage.database.run_deletion(storage.acts.add, NewAuditEntry(LOCAL_TENANT, None, "erase", selection))
         if not self._users:
             storage.database.run_deletion(self._traces.revoke_keys)
         for _ in range(MAX_PASSES):
             self._erase(found)
-            storage.acts.note_changed(act, [*found.batches, *found.jobs])
+            storage.acts.record_changed_ids(act, [*found.batches, *found.jobs])
             if (found := self._find()).is_empty:
                 break
         else:

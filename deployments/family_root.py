@@ -12,12 +12,12 @@ from ray.serve.handle import DeploymentHandle
 from aiprod_components.plan import Plan, Step
 from deployments.dispatcher.plan_runner import run_plan
 from deployments.head.cluster import RAY, Cluster
-from deployments.head.stoppable import Stoppable
+from deployments.head.stoppable import UnhealthyAfterShutdown
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import Order
 
 
-class FamilyRoot(Stoppable):
+class FamilyRoot(UnhealthyAfterShutdown):
     """Runs a plan on the family's stages, for callers that have a Serve handle: `serve.get_app_handle("miniature").run.remote(plan)`.
 
     `stages` has the handles of the stages in this application. `shared` names the family's other stages, which run in

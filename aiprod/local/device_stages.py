@@ -23,8 +23,8 @@ from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.stages.base import FinishingStage, Progress, Stage, Unfinished, finish_here
 from aiprod_components.stages.gpu_check import check_gpu
 from aiprod_components.stages.vae_memory import budget_of_replica, total_memory
-from deployments.replica.execution.output_queue import Finishers
-from deployments.replica.gpu.out_of_memory import call_error, load_error
+from deployments.replica.execution.output_queue import OutputFinishers
+from deployments.replica.gpu.out_of_memory import call_out_of_memory_error, load_out_of_memory_error
 from deployments.replica.gpu.residency import GPU
 
 
@@ -55,7 +55,7 @@ class DeviceStages:
         self._family = family
         self._loaded: dict[str, Stage[Any, Any]] = {}
         self._gpu = GPU(device)  # moves the stages' weights between the GPU and RAM
-        self._finishers = Finishers()  # threads for a call's work on the host, such as encoding the mp4
+        self._finishers = OutputFinishers()  # threads for a call's work on the host, such as encoding the mp4
 
     def __getitem__(self, name: str) -> Stage[Any, Any]:
         return _NamedStage(self, name)
@@ -65,13 +65,13 @@ class DeviceStages:
         for name in names:
             if name not in self._loaded:
                 self._gpu.add(name, partial(self._loaded.get, name))
-                self._loaded[name] = self._compute(name, partial(self._gpu.load, name, partial(self._make, name)), load_error)
+                self._loaded[name] = self._compute(name, partial(self._gpu.load, name, partial(self._make, name)), load_out_of_memory_error)
 
     def run(self, name: str, call: Any, progress: Progress) -> Any:
         """Run a call on the named stage, and return its result. Raises DeviceMemoryError."""
         self.load([name])
         work = partial(self._call_stage, name, call, progress)
-        made = self._compute(name, partial(self._gpu.run, name, work, call=call), call_error)
+        made = self._compute(name, partial(self._gpu.run, name, work, call=call), call_out_of_memory_error)
         return made.result() if isinstance(made, Future) else made
 
     def unload(self) -> None:

@@ -64,7 +64,7 @@ def fill(storage: Storage, number: int) -> list[str]:
     new = islice(new_jobs(), number)
     while page := list(islice(new, 1000)):
         times = [dict.fromkeys(("created_at", "not_before", "rank"), time.time()) for _ in page]
-        with storage.database.write(lasts=False) as connection:
+        with storage.database.write(durable=False) as connection:
             connection.execute(insert(jobs), [vars(job) | INITIAL | at for job, at in zip(page, times, strict=True)])
         ids += [job.id for job in page]
     return ids
@@ -88,7 +88,7 @@ async def _measure(storage: Storage, watched: list[str], *, repeats: int) -> dic
         with timed("place"):
             await places.find([job])
         with timed("claim"):
-            (turn,) = store.look({job_class: {FAMILY.name: 1} for job_class in JobClass}, frozenset()).turns
+            (turn,) = store.poll_queue({job_class: {FAMILY.name: 1} for job_class in JobClass}, frozenset()).turns
             (claimed,) = store.claim_turn(turn, "benchmark", 60, frozenset())
         with timed("finish"):
             store.finish(Claim.of(claimed), {}, [], None)

@@ -28,7 +28,7 @@ from benchmarks.control_plane.server import AT_ONCE, FAMILY, api_args
 from benchmarks.measuring import read_options, save
 from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.claim_loop import ClaimLoop
-from deployments.dispatcher.known_stages import Stages
+from deployments.dispatcher.known_stages import StageAvailability
 from deployments.jobs.records import Job
 from deployments.jobs.tenants import Tenant
 from deployments.scheduling.job_priority import JobPriority
@@ -132,8 +132,8 @@ def _claim(run: Run, owner: str) -> Counter[str]:
             await loop.fill_slots()
             await loop.wait(WAKE_SECONDS)
 
-    stages = Stages(families=(FAMILY.name,))
-    loop = ClaimLoop(owner, run.open(), run.args.queue, stages=lambda: stages, begin=begin, notice_batches=lambda: None)
+    stages = StageAvailability(families=(FAMILY.name,))
+    loop = ClaimLoop(owner, run.open(), run.args.queue, stages=lambda: stages, begin=begin, on_unfinished_batch=lambda: None)
     loop.config = DispatcherConfig(slots=AT_ONCE)
     asyncio.run(work())
     return claimed

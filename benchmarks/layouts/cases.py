@@ -20,7 +20,7 @@ from deployments.config.settings import FamilyArgs
 
 # Assumed: to start a process, and to load its weights.
 PROCESS_SECONDS = 12.0
-BYTES_A_SECOND = 1e9
+BYTES_PER_SECOND = 1e9
 
 
 @dataclass(frozen=True)
@@ -71,7 +71,7 @@ class Case:
             cards=[
                 f"{pool.name}-{number}" for pool, number in places if not deployment.positions or number % pool.gpus in deployment.positions
             ],
-            start=(PROCESS_SECONDS + sum(networks.values()) / BYTES_A_SECOND) / workload.faster,
+            start=(PROCESS_SECONDS + sum(networks.values()) / BYTES_PER_SECOND) / workload.faster,
             timings=timings,
             ranks=deployment.ranks,
         )

@@ -19,8 +19,8 @@ from deployments.config.defaults import MODERATOR
 from deployments.config.families import LoadedFamilies
 from deployments.config.settings import ApiArgs
 from deployments.head.cluster import Cluster
-from deployments.head.last_answer import LastAnswer
-from deployments.head.peer import Peer
+from deployments.head.last_answer import CachedHeadQuery
+from deployments.head.peer import PeerDeployment
 from deployments.head.survey import Survey
 from deployments.jobs.db.threads import in_database_thread
 from deployments.messages.activity import SentStep
@@ -51,11 +51,11 @@ class ClusterReport:
         *,
         cluster: Cluster,
         dispatchers: DeploymentHandle,
-        ingresses: Peer | None = None,
+        ingresses: PeerDeployment | None = None,
     ) -> None:
-        # A LastAnswer caches a query's result, and returns the cached result if the next query is not answered in time.
-        self.head = LastAnswer(self._ask_head, unknown=HeadReport())
-        self._database_error = LastAnswer[str | None](self._ask_database, unknown=None)
+        # A CachedHeadQuery caches a query's result, and returns the cached result if the next query is not answered in time.
+        self.head = CachedHeadQuery(self._ask_head, unknown=HeadReport())
+        self._database_error = CachedHeadQuery[str | None](self._ask_database, unknown=None)
         self._args = args
         self._loaded = loaded
         self._storage = storage
@@ -86,7 +86,7 @@ class ClusterReport:
         known, activities, flow = await asyncio.gather(
             self.head.get(),
             self._ask("activity"),
-            in_database_thread(self._storage.gauges.read_flow),
+            in_database_thread(self._storage.gauges.read_queue_snapshot),
         )
         checks = () if self._args.moderation is None else (MODERATOR,)
         observed = Observed(

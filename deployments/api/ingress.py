@@ -24,9 +24,9 @@ from deployments.config.defaults import INGRESS
 from deployments.config.families import load_families
 from deployments.config.settings import ApiArgs
 from deployments.head.cluster import RAY, Cluster
-from deployments.head.notices import Notices
+from deployments.head.notices import JobNotifier
 from deployments.head.own_replica import deployment_options
-from deployments.head.stoppable import Stoppable
+from deployments.head.stoppable import UnhealthyAfterShutdown
 from deployments.service.dispatchers import Dispatchers
 from deployments.service.file_ranges import FileRange
 from deployments.service.parsing.request_reader import RequestReader
@@ -45,7 +45,7 @@ RAY_MAX_CONCURRENCY, NON_STREAM_CALLS = 1000, 100
 
 @serve.ingress()
 @add_grpc_methods
-class Ingress(Stoppable):
+class Ingress(UnhealthyAfterShutdown):
     """Validates requests and stores jobs. Computes nothing: this process does not load torch."""
 
     def __init__(self, args: ApiArgs, dispatcher: DeploymentHandle, cluster: Cluster = RAY) -> None:
@@ -60,7 +60,7 @@ class Ingress(Stoppable):
         ).prepare()
         self._dispatcher = cluster.connected(dispatcher)
         # Tells a dispatcher, in the background, that there are new jobs to claim.
-        self._waking = Notices(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
+        self._waking = JobNotifier(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = call_with_retries(open_storage, args)
         self._args = args
         self._report = ClusterReport(

@@ -7,7 +7,7 @@ from dataclasses import replace
 from deployments.autoscaling.demand import Rates, group, seconds_left
 from deployments.autoscaling.live_work import LiveWork
 from deployments.config.defaults import SHARED
-from deployments.jobs.live import LiveJobs, NewJobs, StartedJob, Unread
+from deployments.jobs.live import LiveJobs, NewJobs, StartedJob, UnreadLines
 from deployments.jobs.work import Task, from_text
 from deployments.scheduling.policy import family_of
 
@@ -93,7 +93,7 @@ def _by_deployment(
     return dict(found)
 
 
-def _estimate_unread(new: Iterable[NewJobs], started: Iterable[StartedJob], unread: Mapping[float, Unread]) -> Iterator[NewJobs]:
+def _estimate_unread(new: Iterable[NewJobs], started: Iterable[StartedJob], unread: Mapping[float, UnreadLines]) -> Iterator[NewJobs]:
     """Yield the jobs that the unread lines of each batch will be, if they are like its live ones."""
     live = [*new, *(NewJobs(job.family, job.work, 1, job.deadline) for job in started)]
     counts = Counter[float | None]()

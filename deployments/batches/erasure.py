@@ -17,7 +17,7 @@ from deployments.batches.lines import CHUNK_BYTES, ERASED_LINE, ERASED_MESSAGE, 
 from deployments.batches.results import request_id_of
 from deployments.jobs.batches import Result
 from deployments.jobs.files import INPUT, OUTPUT
-from deployments.jobs.traces import BatchFiles, Traces
+from deployments.jobs.traces import BatchFiles, TenantRecords
 from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 
@@ -47,7 +47,7 @@ class LineEraser:
 
     def __init__(self, storage: Storage, tenant: str) -> None:
         self._storage = storage
-        self._traces = Traces(storage.database, tenant)  # database queries for the tenant's data; unrelated to tracing
+        self._traces = TenantRecords(storage.database, tenant)  # database queries for the tenant's data; unrelated to tracing
 
     def find(self, users: Collection[str], job_ids: Collection[str]) -> FoundLines:
         """Find the requests of these end users, the results of those requests, and the results of the jobs `job_ids`."""

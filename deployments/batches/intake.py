@@ -206,7 +206,7 @@ class LineSubmitter:
         return after
 
     def _create_job(self, batch: Batch, line: Line, row: OpenLine, prepared: PreparedJob) -> Batch | None:
-        with self._storage.database.write(lasts=False):  # what a power cut undoes is taken again
+        with self._storage.database.write(durable=False):  # what a power cut undoes is taken again
             row = replace(row, job=prepared.job.id)
             if after := self._batches.take_line(batch, row, start=line.start, end=line.end):
                 self._batches.check_unused(batch.id, row)
@@ -214,13 +214,13 @@ class LineSubmitter:
             return after
 
     def _refuse(self, batch: Batch, line: Line, row: OpenLine, error: Exception) -> Batch | None:
-        with self._storage.database.write(lasts=False):
+        with self._storage.database.write(durable=False):
             if after := self._batches.take_line(batch, row, start=line.start, end=line.end):
                 self._batches.end_lines(batch.id, [results.refused_result(batch, row, error)])
             return after
 
     def _defer(self, batch: Batch, line: Line, row: OpenLine, deferral: Deferral) -> Batch | None:
-        with self._storage.database.write(lasts=False):
+        with self._storage.database.write(durable=False):
             if after := self._batches.take_line(batch, row, start=line.start, end=line.end):
                 self._batches.defer_line(batch.id, line.number, deferral)
             return after
@@ -233,7 +233,7 @@ class LineSubmitter:
         hosts = pauses.add_failure(batch.failing_hosts, error, obstacle, now=now)
         paused_until = hosts[error.host]["paused_until"]
         deferral = Deferral(error.host, now + pauses.media_pause(tries, error), tries, obstacle)
-        with self._storage.database.write(lasts=False):
+        with self._storage.database.write(durable=False):
             after = self._defer(replace(batch, hosts=hosts), line, row, deferral)
             if after is not None and paused_until > now:
                 self._batches.postpone_lines(batch.id, error.host, paused_until)

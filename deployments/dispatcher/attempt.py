@@ -37,10 +37,12 @@ class Attempt:
         self.state = State.WORKING
         self.began_at = time.monotonic()
         self.has_reported = False  # whether a stage has sent a progress report
-        self.settled: Job | None = None  # the job's row after this attempt wrote its outcome
-        self.asked: str | None = None  # during planning: the stage (FAMILY.STAGE) that is being asked for its fingerprint
-        self._calling: asyncio.Timeout | None = None  # the timeout by which `give_back` interrupts the block in `calling`
-        self._reason = ""  # the reason that `give_back` was called with
+        self.settled_job: Job | None = None  # the job's row after this attempt wrote its outcome
+        self.queried_stage: str | None = None  # during planning: the stage (FAMILY.STAGE) that is being asked for its fingerprint
+        self._interrupter: asyncio.Timeout | None = (
+            None  # the timeout by which `interrupt_calls` interrupts the block in `interruptible_calls`
+        )
+        self._interrupt_reason = ""  # the reason that `interrupt_calls` was called with
         self.task = asyncio.create_task(work(self))
 
     @property
@@ -48,39 +50,39 @@ class Attempt:
         return self.job.receipts if self.run is None else self.run.receipts
 
     @property
-    def awaited(self) -> set[str]:
+    def awaited_stages(self) -> set[str]:
         """The stages that the attempt waits for, as FAMILY.STAGE."""
         # During planning, that is the stage that is being asked. Afterwards, the stages that were called and have not begun.
-        places = [self.asked] if self.asked else [] if self.run is None else self.run.awaited_stages()
+        places = [self.queried_stage] if self.queried_stage else [] if self.run is None else self.run.awaited_stages()
         return {".".join(split_place(place, family=self.job.family)) for place in places}
 
     @asynccontextmanager
-    async def calling(self) -> AsyncIterator[None]:
-        """Surround a block that calls stages. `give_back` cancels the block, which then raises NotReadyError."""
+    async def interruptible_calls(self) -> AsyncIterator[None]:
+        """Surround a block that calls stages. `interrupt_calls` cancels the block, which then raises NotReadyError."""
         try:
-            async with asyncio.timeout(None) as self._calling:
+            async with asyncio.timeout(None) as self._interrupter:
                 yield
         except TimeoutError as error:
-            if self._calling is not None and self._calling.expired():
-                raise NotReadyError(self._reason) from error
+            if self._interrupter is not None and self._interrupter.expired():
+                raise NotReadyError(self._interrupt_reason) from error
             raise
         finally:
-            self._calling = None
+            self._interrupter = None
 
-    def give_back(self, reason: str) -> None:
+    def interrupt_calls(self, reason: str) -> None:
         """Stop waiting for the stages, so that the job returns to the queue."""
-        if self._calling is not None and not self.task.cancelling():
-            self._reason = reason
-            self._calling.reschedule(0)
+        if self._interrupter is not None and not self.task.cancelling():
+            self._interrupt_reason = reason
+            self._interrupter.reschedule(0)
 
     def limit_wait(self, hours: float) -> None:
         """Interrupt an interactive job if no step has advanced for `hours`. The job is overdue then, so it fails."""
         advanced_at = self.began_at if self.run is None else self.run.advanced_at
         if self.job.job_class is JobClass.INTERACTIVE and time.monotonic() - advanced_at > hours * 3600:
-            silent = ", ".join(sorted(self.awaited)) or self.job.family
-            self.give_back(f"no answer has come from {silent}")
+            silent = ", ".join(sorted(self.awaited_stages)) or self.job.family
+            self.interrupt_calls(f"no answer has come from {silent}")
 
-    def begin_end(self) -> None:
+    def mark_ending(self) -> None:
         if self.state is State.WORKING:
             self.state = State.ENDING
 

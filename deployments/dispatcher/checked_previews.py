@@ -30,13 +30,13 @@ class CheckedPreviews:
         self, job: Job, priority: JobPriority, artifacts: ArtifactStore, moderator: DeploymentHandle, on_shown: Callable[[], None]
     ) -> None:
         self._job = job
-        self._standing = priority  # the job's tenant, class and priority
+        self._priority = priority  # the job's tenant, class and priority
         self._artifacts = artifacts
         self._moderator = moderator
         self._on_shown = on_shown
         self._checking: asyncio.Task[None] | None = None
 
-    def look(self) -> None:
+    def check_latest(self) -> None:
         """Start to check the latest preview, unless a check is running."""
         if self._checking is None or self._checking.done():
             self._checking = asyncio.create_task(self._check(), context=Context())  # it outlives the report that starts it
@@ -53,7 +53,7 @@ class CheckedPreviews:
         job = self._job
         with suppress(AiprodError, RayError, RayServeException):
             data = await in_store_thread(self._artifacts.get, preview_key(job.id, job.attempt))
-            verdict: Verdict = await self._moderator.check_preview.remote(InputImage(data), self._standing)  # type: ignore[misc]
+            verdict: Verdict = await self._moderator.check_preview.remote(InputImage(data), self._priority)  # type: ignore[misc]
             if not verdict["flagged"]:
                 # Write the checked bytes instead of copying the file: the replica may have written the next preview.
                 await in_store_thread(self._artifacts.put, preview_key(job.id, job.attempt, is_checked=True), data)

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from deployments.config.settings import DispatcherConfig, QueueArgs
-from deployments.dispatcher.known_stages import Stages
+from deployments.dispatcher.known_stages import StageAvailability
 from deployments.failures import is_transient
-from deployments.jobs.db.notifications import QUEUED, SURE_SECONDS, Listener
+from deployments.jobs.db.notifications import FALLBACK_POLL_SECONDS, QUEUED, Listener
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import Job
 from deployments.scheduling.job_priority import JobClass, JobPriority
@@ -36,7 +36,7 @@ class ClaimLoop:
     """Claims the jobs of one dispatcher, whose name is `owner`.
 
     `stages` returns which stages are available now. `begin` is called with each claimed job.
-    `notice_batches` is called when a poll finds an unfinished batch.
+    `on_unfinished_batch` is called when a poll finds an unfinished batch.
     """
 
     def __init__(
@@ -45,23 +45,23 @@ class ClaimLoop:
         storage: Storage,
         limits: QueueArgs,
         *,
-        stages: Callable[[], Stages],
+        stages: Callable[[], StageAvailability],
         begin: Callable[[Job, JobPriority], None],
-        notice_batches: Callable[[], None],
+        on_unfinished_batch: Callable[[], None],
     ) -> None:
         self.config = DispatcherConfig()
         self.listener = Listener(storage.database, QUEUED, lambda payload: self.expect_jobs())
-        self.under_way: dict[asyncio.Task[bool], TenantTurn] = {}  # the running claim transactions, each for one tenant's jobs
+        self.running_claims: dict[asyncio.Task[bool], TenantTurn] = {}  # the running claim transactions, each for one tenant's jobs
         self._owner = owner
         self._jobs = storage.jobs
         self._limits = limits
         self._stages = stages
         self._begin = begin
-        self._notice_batches = notice_batches
+        self._on_unfinished_batch = on_unfinished_batch
         self._taken = {job_class: Counter[str]() for job_class in JobClass}  # slots in use, by job class and family
         self._woken = asyncio.Event()
         self._may_find_jobs = True  # False while the queue is known to have no job to claim
-        self._looked_at = 0.0  # time of the last poll
+        self._polled_at = 0.0  # time of the last poll
         self._remind_at = 0.0  # time of the next reminder that the queue is paused
 
     def expect_jobs(self) -> None:
@@ -95,12 +95,12 @@ class ClaimLoop:
     async def fill_slots(self) -> None:
         """Claim jobs until no slot is free, or no job can run. Raises UnavailableError."""
         self._woken.clear()
-        if not self.listener.is_listening or time.monotonic() - self._looked_at > SURE_SECONDS:
+        if not self.listener.is_listening or time.monotonic() - self._polled_at > FALLBACK_POLL_SECONDS:
             self._may_find_jobs = True
         fruitless: set[str] = set()  # tenants whose claims got no job: their jobs may be locked
         while self._may_find_jobs and (slots := self.free_slots()):
-            busy = {turn.tenant for turn in self.under_way.values()}
-            turns = await self._look(slots, without=fruitless | busy)
+            busy = {turn.tenant for turn in self.running_claims.values()}
+            turns = await self._poll_queue(slots, without=fruitless | busy)
             if not turns:
                 return
             done, _ = await asyncio.wait([self._start(turn) for turn in turns], timeout=TIMEOUT_SECONDS)
@@ -112,24 +112,24 @@ class ClaimLoop:
     async def stop(self, seconds: float) -> None:
         """Stop listening, and wait for the claims that are under way, at most for `seconds`."""
         self.listener.stop()
-        if self.under_way:
-            await asyncio.wait(self.under_way, timeout=seconds)
-        for task in self.under_way:
+        if self.running_claims:
+            await asyncio.wait(self.running_claims, timeout=seconds)
+        for task in self.running_claims:
             task.cancel()
 
-    async def _look(self, slots: Slots, *, without: set[str]) -> list[TenantTurn]:
+    async def _poll_queue(self, slots: Slots, *, without: set[str]) -> list[TenantTurn]:
         self._may_find_jobs = False  # before the look, during which a job may come
-        self._looked_at = time.monotonic()
+        self._polled_at = time.monotonic()
         try:
-            look = await in_database_thread(self._jobs.look, slots, self._stages().missing, without)
+            look = await in_database_thread(self._jobs.poll_queue, slots, self._stages().missing, without)
         except Exception:
             self._may_find_jobs = True  # no notification comes twice
             raise
         self._may_find_jobs |= look.leaves_jobs
         if look.has_batches:
-            self._notice_batches()
-        if look.is_paused and look.leaves_jobs and self._looked_at >= self._remind_at:
-            self._remind_at = self._looked_at + REMINDER_SECONDS
+            self._on_unfinished_batch()
+        if look.is_paused and look.leaves_jobs and self._polled_at >= self._remind_at:
+            self._remind_at = self._polled_at + REMINDER_SECONDS
             log.warning("the queue is paused, and jobs wait for `aiprod operator resume`")
             send_event(QueuePaused())
         return look.turns
@@ -138,8 +138,8 @@ class ClaimLoop:
         """Reserve the slots for one tenant's claims, and start to claim its jobs."""
         self._taken[turn.job_class].update(turn.families)
         task = asyncio.create_task(self._claim(turn))
-        self.under_way[task] = turn
-        task.add_done_callback(self.under_way.pop)
+        self.running_claims[task] = turn
+        task.add_done_callback(self.running_claims.pop)
         return task
 
     async def _claim(self, turn: TenantTurn) -> bool:

@@ -33,14 +33,14 @@ from deployments.dispatcher.stage_load import StageLoad
 from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.head.cluster import RAY, Cluster
 from deployments.head.drain import DrainState
-from deployments.head.notices import Notices
-from deployments.head.stoppable import Stoppable
+from deployments.head.notices import JobNotifier
+from deployments.head.stoppable import UnhealthyAfterShutdown
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import Claim, Job
 from deployments.messages.activity import Activity, SentStep
 from deployments.messages.orders import Report, Wanted
 from deployments.replica.signature import check_provenance
-from deployments.results.reports import take_reports
+from deployments.results.reports import index_or_discard_results
 from deployments.scheduling.job_priority import JobClass, JobPriority
 from deployments.start_retries import call_with_retries
 from deployments.storage.stores import Storage, check_shared_storage, open_storage
@@ -54,11 +54,13 @@ log = logger(__name__)
 POLL_SECONDS = 0.5  # interval between polls of the queue, unless `wake` is called
 FLUSH_SECONDS = 0.5  # interval between writes of the jobs' progress; a job that ends sooner writes none
 # Interval between queries to Serve for which stages are available: normally, and while some stage is missing.
-SURVEY_SECONDS, MISSING_SECONDS = 5.0, 1.0
-LAST_SECONDS = 2.0  # at shutdown, max wait for job outcomes that are being written; they take milliseconds unless the database is down
+SURVEY_SECONDS, MISSING_STAGE_SURVEY_SECONDS = 5.0, 1.0
+SHUTDOWN_WAIT_SECONDS = (
+    2.0  # at shutdown, max wait for job outcomes that are being written; they take milliseconds unless the database is down
+)
 
 
-class Dispatcher(Stoppable):
+class Dispatcher(UnhealthyAfterShutdown):
     """Claims and runs jobs. Any number of dispatchers share the queue. Its loops start in the first `reconfigure`."""
 
     def __init__(self, args: ApiArgs, moderator: DeploymentHandle | None = None, cluster: Cluster = RAY) -> None:
@@ -73,12 +75,12 @@ class Dispatcher(Stoppable):
         self.owner = f"{os.uname().nodename}-{os.getpid()}-{os.urandom(4).hex()}"  # names this dispatcher in its claims
         self._attempts: dict[Claim, Attempt] = {}
         self._loops: list[asyncio.Task[None]] = []  # the periodic tasks, except for the heartbeat
-        self._heart: asyncio.Task[None] | None = None  # the heartbeat task, which renews the claims
-        self._heart_thread = ThreadPoolExecutor(1, "heart")  # a dedicated thread, so that claims are renewed whatever else hangs
+        self._heartbeat_task: asyncio.Task[None] | None = None  # the heartbeat task, which renews the claims
+        self._heartbeat_thread = ThreadPoolExecutor(1, "heart")  # a dedicated thread, so that claims are renewed whatever else hangs
         self._telemetry = DispatcherTelemetry(self.owner, loaded.families.values())
         self._load = StageLoad()
         self._ingress = cluster.peer(INGRESS)  # a handle to the ingress, to tell it about ended jobs
-        self._notices = Notices(self._tell_ingresses, about="ended jobs")
+        self._notices = JobNotifier(self._tell_ingresses, about="ended jobs")
         self._maintenance = Maintenance(args, self.storage, self._telemetry, cluster=cluster, stages=self._stages)
         self._feeder = Feeder(args, loaded, self.storage, self._wake_claims)  # turns the lines of batches into jobs
         self._claims = ClaimLoop(
@@ -87,7 +89,7 @@ class Dispatcher(Stoppable):
             args.queue,
             stages=lambda: self._stages.now,
             begin=self._begin,
-            notice_batches=self._feeder.note_live_batch,
+            on_unfinished_batch=self._feeder.note_live_batch,
         )
         self._worker = JobWorker(
             args,
@@ -108,7 +110,7 @@ class Dispatcher(Stoppable):
             # Each entry is a function to call repeatedly, with the pause in seconds between two calls.
             rounds = (self._claim_due, 0), (self._flush, FLUSH_SECONDS), (self._watch, 0), (self._feeder.feed, 0), *self._maintenance.rounds
             self._loops = [asyncio.create_task(self._repeat(act, pause)) for act, pause in rounds]
-            self._heart = asyncio.create_task(self._repeat(self._beat, 0))
+            self._heartbeat_task = asyncio.create_task(self._repeat(self._beat, 0))
             self._claims.listener.start()
             self._feeder.wake()
 
@@ -128,7 +130,7 @@ class Dispatcher(Stoppable):
         if attempt is None or attempt.run is None or attempt.task.cancelling():
             # Nobody works on the job any more, or its dispatcher did not answer: only that one writes about it.
             is_held = await in_database_thread(self.storage.jobs.is_held, claim)
-            await in_store_thread(take_reports, reports, self.storage)
+            await in_store_thread(index_or_discard_results, reports, self.storage)
             return Wanted.RESULT if is_held else Wanted.NOTHING
         for report in reports:
             attempt.run.note(report)
@@ -136,7 +138,7 @@ class Dispatcher(Stoppable):
             attempt.has_reported = True
             await self._write({claim: attempt.run})
         if any(report.kept_bytes or report.published for report in reports):
-            await in_store_thread(take_reports, reports, self.storage)
+            await in_store_thread(index_or_discard_results, reports, self.storage)
         return Wanted.PREVIEWS if attempt.run.is_watched else Wanted.RESULT
 
     async def cancel(self, job_id: str) -> bool:
@@ -178,7 +180,7 @@ class Dispatcher(Stoppable):
 
     async def check_health(self) -> None:
         await super().check_health()
-        if ended := [task for task in (*self._loops, self._heart) if task is not None and task.done()]:
+        if ended := [task for task in (*self._loops, self._heartbeat_task) if task is not None and task.done()]:
             raise RuntimeError(f"the dispatcher's loop has ended: {ended[0]}")
 
     def __del__(self) -> Coroutine[Any, Any, None] | None:
@@ -196,14 +198,14 @@ class Dispatcher(Stoppable):
         self._feeder.stop()
         for task in loops:
             task.cancel()
-        await self._claims.stop(LAST_SECONDS)
+        await self._claims.stop(SHUTDOWN_WAIT_SECONDS)
         attempts = dict(self._attempts)
         ending = [attempt.task for attempt in attempts.values() if attempt.state is State.ENDING]
         for attempt in attempts.values():
             if attempt.state is not State.ENDING:
                 attempt.stop()
         if ending:
-            await asyncio.wait(ending, timeout=LAST_SECONDS)
+            await asyncio.wait(ending, timeout=SHUTDOWN_WAIT_SECONDS)
         for attempt in attempts.values():
             attempt.stop()
         if attempts:
@@ -211,8 +213,8 @@ class Dispatcher(Stoppable):
         with suppress(UnavailableError):  # then their leases expire
             for claim in attempts:
                 await in_database_thread(self.storage.jobs.release, claim)
-        if self._heart is not None:
-            self._heart.cancel()
+        if self._heartbeat_task is not None:
+            self._heartbeat_task.cancel()
         await asyncio.to_thread(flush)
         await asyncio.to_thread(self._maintenance.empty_database_log)
 
@@ -231,7 +233,7 @@ class Dispatcher(Stoppable):
         """Claim as many jobs as there are slots for, then wait for a `wake` or POLL_SECONDS."""
         # Noted only while no claim is under way: who is told that this dispatcher drains can rely on its count of jobs.
         is_draining = self._stages.now.is_draining
-        if is_draining != self._maintenance.is_draining and not self._claims.under_way:
+        if is_draining != self._maintenance.is_draining and not self._claims.running_claims:
             log.warning("the dispatcher %s", "claims no jobs until `aiprod drain --undo`" if is_draining else "claims jobs again")
             self._maintenance.is_draining = self._feeder.is_paused = is_draining
         await self._claims.fill_slots()
@@ -253,7 +255,7 @@ class Dispatcher(Stoppable):
             self._feeder.wake()
 
     def _note_end(self, attempt: Attempt) -> None:
-        if attempt.settled is not None and attempt.settled.completed_at is None:
+        if attempt.settled_job is not None and attempt.settled_job.completed_at is None:
             self._claims.expect_jobs()
         if not self.storage.database.notifies:
             self._notices.send(attempt.claim.id)
@@ -269,7 +271,7 @@ class Dispatcher(Stoppable):
         await asyncio.sleep(min(self._config.lease_seconds / 4, 1.0))
         if claims := list(self._attempts):
             beat = partial(self.storage.jobs.heartbeat, claims, self._config.lease_seconds)
-            held = await asyncio.get_running_loop().run_in_executor(self._heart_thread, beat)
+            held = await asyncio.get_running_loop().run_in_executor(self._heartbeat_thread, beat)
             for claim in (set(claims) & self._attempts.keys()) - held:
                 if (attempt := self._attempts[claim]).state is State.WORKING:
                     attempt.state = State.LOST
@@ -281,12 +283,12 @@ class Dispatcher(Stoppable):
         stages = self._stages.now
         for attempt in self._attempts.values():
             attempt.limit_wait(self._config.max_wait_hours)
-            for place in attempt.awaited & stages.absent.keys():
-                attempt.give_back(f"stage {place} has no replica: {stages.absent[place]}")
+            for place in attempt.awaited_stages & stages.absent.keys():
+                attempt.interrupt_calls(f"stage {place} has no replica: {stages.absent[place]}")
         if not self._claims.free_slots():  # then no look at the queue tells of batches, which must still be cancelled and expire
             self._feeder.note_live_batch()
         self._claims.wake()
-        await asyncio.sleep(MISSING_SECONDS if stages.missing or not stages.families else SURVEY_SECONDS)
+        await asyncio.sleep(MISSING_STAGE_SURVEY_SECONDS if stages.missing or not stages.families else SURVEY_SECONDS)
 
     async def _flush(self) -> None:
         before = time.monotonic() - FLUSH_SECONDS

@@ -14,7 +14,7 @@ from deployments.jobs.spans import LOST
 from deployments.telemetry import metric_table
 from deployments.telemetry.metric_table import DISPATCHER_METRICS, FINDING_KINDS, Metric
 
-PUT_BACK = "put_back"  # outcome label of an attempt whose job is requeued
+REQUEUED_OUTCOME = "put_back"  # outcome label of an attempt whose job is requeued
 
 Series = tuple[Metric, dict[str, str]]  # a metric, and a value for each of its labels
 
@@ -39,7 +39,7 @@ VALUES: Mapping[Metric, Sequence[Mapping[str, Collection[str]]]] = {
         {"status": (COMPLETED, CANCELLED), "reason": ("",)},
         {"status": (FAILED,), "reason": sorted(_failure_codes())},
     ],
-    metric_table.ATTEMPTS: [{"outcome": (*FINAL, LOST, PUT_BACK)}],
+    metric_table.ATTEMPTS: [{"outcome": (*FINAL, LOST, REQUEUED_OUTCOME)}],
     metric_table.STORED_BYTES: [{"kind": ("step", "video")}],
     metric_table.FINDINGS: [{"kind": FINDING_KINDS}],
     metric_table.LEASE_LOSSES: [{"reason": ("expired", "taken")}],

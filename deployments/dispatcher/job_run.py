@@ -17,13 +17,13 @@ from deployments.dispatcher.checked_previews import CheckedPreviews
 from deployments.dispatcher.plan_runner import admit_at_once, run_plan, steps_to_run
 from deployments.dispatcher.stage_load import StepTimer
 from deployments.jobs.records import Claim, Job, StepReceipt
-from deployments.jobs.spans import attempt_of
+from deployments.jobs.spans import attempt_trace_context
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import CachedStep, ForJob, Order, Publish, Published, Report
 from deployments.messages.receipts import applied_loras
 from deployments.results.index import CachedResult
 from deployments.results.job_results import JobResults
-from deployments.results.reports import record_reports, shape_in
+from deployments.results.reports import record_reports, remote_shape_fields
 from deployments.scheduling.batch_gates import BatchGates
 from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.routing import Demand
@@ -33,10 +33,10 @@ from deployments.storage.threads import in_store_thread
 
 
 class JobRun:
-    """Runs the plan of one attempt at a job; `walk` is the entry point. It holds no tensors.
+    """Runs the plan of one attempt at a job; `execute` is the entry point. It holds no tensors.
 
     `results` has the job, its plan and its steps' cache keys. `handles` are the stages' Serve handles.
-    After a transient error, `walk` may be called again; each call is one "try".
+    After a transient error, `execute` may be called again; each call is one "try".
     The dispatcher writes `progress` and `receipts` (step timings) into the job's row.
     """
 
@@ -46,14 +46,14 @@ class JobRun:
         self.job = job = results.job
         self.plan = plan = results.plan
         self._results = results
-        self._standing = priority  # the job's tenant, class and priority
+        self._priority = priority  # the job's tenant, class and priority
         self._args, self._storage, self._handles = args, storage, handles
         self.prefix = video_prefix(job.id, job.attempt)  # of the output files' keys in the artifact store
         self.receipts: list[StepReceipt] = list(job.receipts)
         self.hits: list[StepReceipt] = []  # receipts of cache hits, including an earlier attempt's results
         self.progress: dict[str, Any] = dict(job.progress)
         self.is_dirty = False  # whether some progress is not written to the row yet
-        context = attempt_of(job)  # the attempt's trace context, if it has one
+        context = attempt_trace_context(job)  # the attempt's trace context, if it has one
         self._traceparent = None if context is None else str(context)
         works = {step.name: plan.work_of(step) for step in plan.steps}
         # Two measures of each step's size: `_work` weights the progress percentage, and `_costs` is for scheduling and routing.
@@ -92,7 +92,7 @@ class JobRun:
             publish=to,
             family=job.family if step.other is None else step.other.name,
             traceparent=self._traceparent,
-            priority=self._standing,
+            priority=self._priority,
             is_repeated=self._tries > 1 or job.attempt > 1 or job.workers_lost > 0,
             is_watched=self.is_watched,
             dispatcher=self.dispatcher,
@@ -128,7 +128,7 @@ class JobRun:
             self._left.add(report.step)
             return
         if self._checked_previews is not None and report.previews > self._previews.get(report.step, 0):
-            self._checked_previews.look()
+            self._checked_previews.check_latest()
         self._previews[report.step] = max(report.previews, self._previews.get(report.step, 0))
         self.times.note_progress(report.step, report.worked)
         if report.receipt is not None:
@@ -196,7 +196,7 @@ class JobRun:
         """Complete the job, and index the results that were not reported, in one transaction. None: the claim is lost."""
         hours = self._args.hours_to_keep(is_draft=self.job.is_draft)
         seconds = None if hours is None else hours * 3600
-        output = output | shape_in(self.receipts)
+        output = output | remote_shape_fields(self.receipts)
         if self.job.is_streamed:  # by which a reader tells the stream's end from its deletion
             output["parts"] = self._results.part_count
         with self._storage.database.write():
@@ -204,7 +204,7 @@ class JobRun:
                 record_reports(self.unrecorded, self._storage)
         return job
 
-    async def walk(self, cached: dict[str, CachedResult]) -> dict[str, Any]:
+    async def execute(self, cached: dict[str, CachedResult]) -> dict[str, Any]:
         """Run all steps but those that are cached, and return the job's output. Raises ModerationError, and what `run_plan` raises."""
         self._tries += 1
         self._is_to_blame = False
@@ -250,10 +250,10 @@ class JobRun:
             self._carriers.pop(name, None)  # `_take` gets their reports
         if self._args.checks_frames:
             self._checked_previews = CheckedPreviews(
-                self.job, self._standing, self._storage.artifacts, self._handles[MODERATOR], self._count_checked_preview
+                self.job, self._priority, self._storage.artifacts, self._handles[MODERATOR], self._count_checked_preview
             )
         try:
-            admit = admit_at_once if self.gates is None else partial(self.gates.enter, self._standing)
+            admit = admit_at_once if self.gates is None else partial(self.gates.enter, self._priority)
             await run_plan(self.plan, handles=self._handles, order=send, cached=cached, ended=self._end, take=self._take, admit=admit)
         finally:
             self._sent.clear()

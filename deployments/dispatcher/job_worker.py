@@ -34,10 +34,10 @@ from deployments.head.cluster import Cluster
 from deployments.head.own_replica import replica_id
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import Claim, Job
-from deployments.jobs.spans import claim_fields, record_assigning
+from deployments.jobs.spans import claim_fields, record_planning
 from deployments.messages.weights import Weights
 from deployments.results.index import CachedResult
-from deployments.results.reports import take_reports
+from deployments.results.reports import index_or_discard_results
 from deployments.scheduling.batch_gates import BatchGates
 from deployments.scheduling.job_priority import JobClass
 from deployments.server_events import JobEnded, send_event
@@ -101,13 +101,13 @@ class JobWorker:
                 while not await self._try(attempt, uploads):
                     pass
             finally:
-                attempt.begin_end()
+                attempt.mark_ending()
                 await self._count(attempt, began)
 
     async def _count(self, attempt: Attempt, began: float) -> None:
         """Record the attempt's outcome, as the job's row shows it now, in the metrics and the log."""
         with suppress(UnavailableError):  # while the database is down, skip this rather than prolong the attempt
-            now = attempt.settled or await in_database_thread(self._storage.jobs.get, attempt.job.id)
+            now = attempt.settled_job or await in_database_thread(self._storage.jobs.get, attempt.job.id)
             hits = [] if attempt.run is None else attempt.run.hits
             self._telemetry.attempt_ended(attempt.job, now, began, hits=hits, is_lost=attempt.state is State.LOST)
             if now is not None and now.completed_at is not None and attempt.state is not State.LOST:
@@ -119,11 +119,11 @@ class JobWorker:
     async def _try(self, attempt: Attempt, uploads: ExitStack) -> bool:
         """Try to make the video. True: the attempt is over, and the job's row says how it ended, unless the claim is lost."""
         try:
-            async with attempt.calling():
+            async with attempt.interruptible_calls():
                 if (prepared := await self._prepare(attempt, uploads)) is None:
                     return True
                 run, cached = prepared
-                output = await run.walk(cached)
+                output = await run.execute(cached)
             for report in run.unrecorded:
                 self._telemetry.reported(report)
             await self._settle(attempt, partial(run.finish, output))
@@ -152,7 +152,7 @@ class JobWorker:
             attempt.run = JobRun(await in_store_thread(plan), attempt.priority, args=self._args, storage=self._storage, handles=handles)
             attempt.run.dispatcher = self._replica
             attempt.run.gates = self._gates if job.job_class is JobClass.BATCH else None
-            record_assigning(job, began)
+            record_planning(job, began)
         return None if (cached := await in_store_thread(attempt.run.pin)) is None else (attempt.run, cached)
 
     async def _fail(self, attempt: Attempt, *, code: str, message: str) -> None:
@@ -177,7 +177,7 @@ class JobWorker:
             with suppress(UnavailableError):  # the database may be the obstacle
                 await in_database_thread(self._storage.batches.note_job_obstacle, job, code, str(error))
         is_last = retry.counts and attempt.workers_lost + 1 >= self.config.max_attempts
-        if retry.is_here and not is_last:
+        if retry.in_same_attempt and not is_last:
             log.warning("job %s tries again in %.1f s: %s", job.id, retry.seconds, error)
             attempt.failed_tries += 1
             if retry.counts:
@@ -206,20 +206,20 @@ class JobWorker:
 
     async def _settle(self, attempt: Attempt, write: Callable[[], Job | None]) -> None:
         """Write how the attempt ended. If the database will never take that, fail the job."""
-        attempt.begin_end()
+        attempt.mark_ending()
         claim = attempt.claim
         try:
-            attempt.settled = await _outlast_outage(claim, write)
+            attempt.settled_job = await _outlast_outage(claim, write)
         except Exception as error:
             log.exception("job %s: its end cannot be written", claim.id)
             failure = {"code": "internal", "message": f"the result of this job cannot be stored: {_reason(error)}"}
-            attempt.settled = await _outlast_outage(claim, partial(self._storage.jobs.fail, claim, failure, attempt.job.receipts))
-        if attempt.settled is None:
+            attempt.settled_job = await _outlast_outage(claim, partial(self._storage.jobs.fail, claim, failure, attempt.job.receipts))
+        if attempt.settled_job is None:
             attempt.state = State.LOST
             log.warning("job %s: attempt %d has lost its claim, and its result is discarded", claim.id, claim.attempt)
             if attempt.run is not None and attempt.run.unrecorded:
                 with suppress(UnavailableError):  # then its files go with the job
-                    await in_store_thread(take_reports, attempt.run.unrecorded, self._storage)
+                    await in_store_thread(index_or_discard_results, attempt.run.unrecorded, self._storage)
         self._on_settled(attempt)
 
     async def _find_family(self, attempt: Attempt) -> tuple[dict[str, DeploymentHandle], Weights]:
@@ -229,16 +229,16 @@ class JobWorker:
         weights = await self._fetch_weights(attempt, job.family, handles)
         for other in self._families_of(job)[1:]:
             theirs = self._stages.handles(other)
-            weights = weights.beside(other, await self._fetch_weights(attempt, other, theirs), stages=theirs)
+            weights = weights.with_other_family(other, await self._fetch_weights(attempt, other, theirs), stages=theirs)
             handles = {**handles, **{f"{other}.{stage}": handle for stage, handle in theirs.items()}}
         return {**handles, **self._moderator}, weights
 
     async def _fetch_weights(self, attempt: Attempt, family: str, handles: Mapping[str, DeploymentHandle]) -> Weights:
-        attempt.asked = f"{family}.{stage_to_ask(handles)}"
+        attempt.queried_stage = f"{family}.{stage_to_ask(handles)}"
         try:
             return await self._weights[family].fetch(handles)
         finally:
-            attempt.asked = None
+            attempt.queried_stage = None
 
     def _families_of(self, job: Job) -> list[str]:
         """Return the job's family, and the one that makes its first frame, if that is another. Planning refuses one that is not served."""

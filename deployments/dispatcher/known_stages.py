@@ -15,15 +15,15 @@ from aiprod_components.families.base import Family
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import API, DISPATCHER, MODERATOR
 from deployments.head.cluster import Cluster
-from deployments.head.last_answer import LastAnswer
-from deployments.head.stages import not_running
+from deployments.head.last_answer import CachedHeadQuery
+from deployments.head.stages import not_running_error
 from deployments.head.survey import Survey
 
 SILENT_SECONDS = 10.0  # Ray's head counts as lost after this long without a response
 
 
 @dataclass(frozen=True)
-class Stages:
+class StageAvailability:
     """Describes which stages are available. A stage is named FAMILY.STAGE, which the code calls its `place`.
 
     absent    the stages that cannot respond, each with the reason; a job that waits for such a stage is requeued
@@ -48,19 +48,19 @@ class KnownStages:
 
     def __init__(self, families: Mapping[str, Family], cluster: Cluster) -> None:
         self._cluster = cluster
-        self._answer = LastAnswer(self._look, unknown=Stages())
+        self._answer = CachedHeadQuery(self._query_availability, unknown=StageAvailability())
         self._stages = {name: stages_of(family) for name, family in families.items()}
         self._handles: dict[str, dict[str, DeploymentHandle]] = {}
         self._hosts: dict[str, dict[str, str]] = {}  # by family: the `hosts` for which its handles were looked up
         self._started: set[str] = set()  # the stages that have been seen serving
 
-    async def get(self) -> Stages:
+    async def get(self) -> StageAvailability:
         """Query Ray's head, and return the updated `now`."""
         await self._answer.get()
         return self.now
 
     @property
-    def now(self) -> Stages:
+    def now(self) -> StageAvailability:
         """The last known availability. If the head has been lost since, stages without a replica count as absent."""
         last = self._answer.value
         if self._answer.silent_seconds < SILENT_SECONDS:
@@ -71,10 +71,10 @@ class KnownStages:
     def handles(self, family: str) -> dict[str, DeploymentHandle]:
         """Return handles to a family's stages. Raises UnavailableError when it has never been deployed."""
         if family not in self._handles:
-            raise not_running(family)
+            raise not_running_error(family)
         return self._handles[family]
 
-    def _look(self) -> Stages:
+    def _query_availability(self) -> StageAvailability:
         survey = self._cluster.survey()
         for family in self._stages.keys() & survey.applications.keys():
             hosts = survey.hosts_of(family, self._stages[family])
@@ -89,7 +89,7 @@ class KnownStages:
         self._started |= there & survey.serving
         # A stage that has served and loads again is waited for: without calls, autoscaling could stop it before it is ready.
         usable = there & self._started
-        return Stages(
+        return StageAvailability(
             absent={place: survey.why_unplaced(place) or "it is not deployed, or fails to start" for place in places.keys() - there},
             missing=frozenset(places.keys() - usable),
             empty=frozenset(there - survey.replicas.keys()),

@@ -19,7 +19,7 @@ from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import WeightsChangedError
 from deployments.head.cluster import RAY, Cluster
-from deployments.head.last_answer import LastAnswer
+from deployments.head.last_answer import CachedHeadQuery
 from deployments.messages.weights import StageWeights, Weights
 
 FAMILY_SECONDS, PUBLISHED_SECONDS = 10.0, 1.0  # how long the values of sources 1 and 2 are cached
@@ -40,7 +40,7 @@ class KnownWeights:
 
     def __init__(self, family: str, stages: Iterable[str], cluster: Cluster = RAY) -> None:
         self._family, self._fingerprint, self._asked_at = family, "", LONG_AGO
-        self._head = LastAnswer(partial(cluster.fetch_weights, family, tuple(stages)), unknown=dict[str, StageWeights]())
+        self._head = CachedHeadQuery(partial(cluster.fetch_weights, family, tuple(stages)), unknown=dict[str, StageWeights]())
         self._published: dict[str, StageWeights] = {}  # source 2, by stage
         self._refused: dict[str, tuple[float, str]] = {}  # source 3, by stage: the time of the refusal, and the fingerprint
 

@@ -11,7 +11,7 @@ from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher.known_stages import KnownStages
 from deployments.dispatcher.stranded import StrandedJobs
 from deployments.dispatcher.telemetry import DispatcherTelemetry
-from deployments.dispatcher.webhooks import Deliverer
+from deployments.dispatcher.webhooks import WebhookDeliverer
 from deployments.head.cluster import Cluster
 from deployments.jobs.db.threads import in_database_thread
 from deployments.outgoing import Outgoing
@@ -22,14 +22,14 @@ from deployments.telemetry.logs import logger
 
 # Intervals between runs of `reap`, `sweep`, webhook delivery, `clear` and `publish`.
 REAP_SECONDS, SWEEP_SECONDS, DELIVERY_SECONDS, CLEARING_SECONDS, PUBLISHING_SECONDS = 2.0, 30.0, 1.0, 3600.0, 1.0
-# Publishing reads the whole queue. So it pauses for PUBLISHING_PAUSES times as long as it took, but for
+# Publishing reads the whole queue. So it pauses for PUBLISHING_PAUSE_FACTOR times as long as it took, but for
 # LONGEST_PAUSE seconds at most. That limit is well below `stale_seconds`, after which autoscaling ignores a record.
-PUBLISHING_PAUSES, LONGEST_PAUSE = 30, 6.0
+PUBLISHING_PAUSE_FACTOR, LONGEST_PAUSE = 30, 6.0
 DELIVERY_RETENTION_SECONDS = 7 * 86_400.0  # how long the records of webhook deliveries are stored
 
 log = logger(__name__)
 
-Round = tuple[Callable[[], Awaitable[object]], float]  # a periodic task, and its interval in seconds
+PeriodicTask = tuple[Callable[[], Awaitable[object]], float]  # a periodic task, and its interval in seconds
 
 
 class Maintenance:
@@ -43,14 +43,14 @@ class Maintenance:
         self._eraser = Eraser(storage)
         families = [family.name for family in args.families]
         self._stranded = StrandedJobs(storage, configured=families)
-        self._deliverer = Deliverer(storage.outbox, Outgoing(args.outgoing), storage.webhook_secret, telemetry.delivered)
+        self._deliverer = WebhookDeliverer(storage.outbox, Outgoing(args.outgoing), storage.webhook_secret, telemetry.delivered)
         self._publisher = LiveWorkPublisher(storage.live, families, cluster.publish_work)
         self._publishing = ThreadPoolExecutor(1, "live-work")  # a dedicated thread: it blocks while Ray's head is down
         self._was_cut_off = False  # whether the last `reap` failed to reach the database
         self.config, self.is_draining = DispatcherConfig(), False
 
     @property
-    def rounds(self) -> tuple[Round, ...]:
+    def rounds(self) -> tuple[PeriodicTask, ...]:
         """Return the methods to call periodically, each with its interval in seconds."""
         rounds = (self.reap, REAP_SECONDS), (self.sweep, SWEEP_SECONDS), (self._deliverer.deliver_due, DELIVERY_SECONDS)
         return (*rounds, (self.fail_stranded, SWEEP_SECONDS), (self.clear, CLEARING_SECONDS), (self.publish, PUBLISHING_SECONDS))
@@ -70,7 +70,7 @@ class Maintenance:
         """Fail the queued jobs that no dispatcher has been able to take for too long."""
         if not self.is_draining:
             self._telemetry.stranded(await in_store_thread(self._stranded.fail_overdue, self._stages.now, self.config, seconds=None))
-            self._telemetry.expect_stranded(self._stranded.unserved)
+            self._telemetry.create_stranded_series(self._stranded.unserved)
 
     async def sweep(self) -> None:
         """Remove expired videos, the step results beyond the cache's size, and old records."""
@@ -83,7 +83,7 @@ class Maintenance:
             hosts = self._stages.now.hosts
             await asyncio.get_running_loop().run_in_executor(self._publishing, self._publisher.publish, hosts)
             # It reads the whole queue, so a long one is read less often.
-            await asyncio.sleep(min(PUBLISHING_PAUSES * (time.monotonic() - began), LONGEST_PAUSE) - PUBLISHING_SECONDS)
+            await asyncio.sleep(min(PUBLISHING_PAUSE_FACTOR * (time.monotonic() - began), LONGEST_PAUSE) - PUBLISHING_SECONDS)
 
     async def clear(self) -> None:
         """Remove what batches have left, and files that no row names: a process died between the two, or a step's report was lost."""

@@ -28,7 +28,7 @@ MAX_SENT_BYTES = 1_000_000_000  # max total size of the uploads in one plan's un
 STOP_SECONDS = 30.0  # time that cancelled stages get to end their current step
 
 
-def plain_order(step: Step) -> Order:
+def order_without_job(step: Step) -> Order:
     """Return the message (`Order`) that asks a stage to run a step, for a plan that belongs to no job."""
     return Order(step.name, step.call)
 
@@ -42,7 +42,7 @@ async def run_plan(
     plan: Plan,
     *,
     handles: Mapping[str, DeploymentHandle],
-    order: Callable[[Step], Order] = plain_order,
+    order: Callable[[Step], Order] = order_without_job,
     cached: Mapping[str, CachedStep | Sealed] | None = None,
     ended: Callable[[Step], None] = lambda step: None,
     take: Callable[[Step, Sealed], Awaitable[None]] | None = None,

@@ -16,9 +16,9 @@ from deployments.jobs.records import StepReceipt
 from deployments.messages.activity import WINDOW_SECONDS, Activity, SentStep, StepState
 
 # A running step sends its first report only after a delay. So a shorter silence than this is not counted as waiting.
-SURE_WAIT_SECONDS = 1.0
+MIN_COUNTED_WAIT_SECONDS = 1.0
 
-Location = tuple[str, str]  # a family and its stage
+FamilyAndStage = tuple[str, str]  # a family and its stage
 
 
 class Mark(NamedTuple):
@@ -75,7 +75,7 @@ class TimedStep:
         if self.marks:
             return max(self.marks[-1].at - self.sent_at - self.marks[-1].worked, 0.0)
         waited = (self.heard_at or self.ended_at or now) - self.sent_at
-        return waited if waited >= SURE_WAIT_SECONDS else None
+        return waited if waited >= MIN_COUNTED_WAIT_SECONDS else None
 
 
 class StepTimer:
@@ -83,7 +83,7 @@ class StepTimer:
 
     def __init__(self, family: str, clock: Callable[[], float] = time.monotonic) -> None:
         self.steps: list[TimedStep] = []
-        self.paths: set[tuple[Location, Location]] = set()
+        self.paths: set[tuple[FamilyAndStage, FamilyAndStage]] = set()
         self._family = family
         self._clock = clock
         self._latest: dict[str, TimedStep] = {}  # a further try sends a step again
@@ -142,7 +142,9 @@ class StageLoad:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._ended: deque[tuple[float, StepTimer]] = deque()
-        self._paths: set[tuple[Location, Location]] = set()  # the pairs of stages that results passed between, in all ended attempts
+        self._paths: set[tuple[FamilyAndStage, FamilyAndStage]] = (
+            set()
+        )  # the pairs of stages that results passed between, in all ended attempts
 
     def keep(self, times: StepTimer) -> None:
         """Remember an attempt that has ended."""
@@ -156,7 +158,7 @@ class StageLoad:
         """Return the busy seconds and the waits of each stage, and the stages that it has fed."""
         now = self._clock()
         since = now - WINDOW_SECONDS
-        by_stage: dict[Location, list[TimedStep]] = defaultdict(list)
+        by_stage: dict[FamilyAndStage, list[TimedStep]] = defaultdict(list)
         paths = set(self._paths)
         for times in (*live, *(times for _, times in self._ended)):
             paths |= times.paths

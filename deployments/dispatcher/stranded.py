@@ -13,7 +13,7 @@ from sqlalchemy import ColumnElement, Connection, and_, exists, or_, select
 
 from aiprod_components.errors import NotReadyError, UnknownModelError
 from deployments.config.settings import DispatcherConfig
-from deployments.dispatcher.known_stages import Stages
+from deployments.dispatcher.known_stages import StageAvailability
 from deployments.jobs.claims import needs_stage
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.records import COMPLETED, Job
@@ -27,7 +27,7 @@ AT_ONCE = 200  # max jobs that are failed in one database call
 
 
 @dataclass(frozen=True)
-class Lack:
+class MissingModelOrStage:
     """Describes a model or stage that this cluster lacks."""
 
     code: str  # the error code that its jobs fail with
@@ -42,10 +42,10 @@ class StrandedJobs:
     def __init__(self, storage: Storage, *, configured: Collection[str]) -> None:
         self._storage = storage
         self._configured = configured
-        self._since: dict[str, float] = {}  # by `Lack.reason`: when it was first seen
+        self._since: dict[str, float] = {}  # by `MissingModelOrStage.reason`: when it was first seen
         self.unserved: list[str] = []  # missing models that had queued jobs at the last check
 
-    def fail_overdue(self, stages: Stages, config: DispatcherConfig) -> list[Job]:
+    def fail_overdue(self, stages: StageAvailability, config: DispatcherConfig) -> list[Job]:
         """Fail the jobs that have waited too long, and return them. Blocks."""
         now = time.monotonic()
         with self._storage.database.read() as connection:
@@ -64,17 +64,19 @@ class StrandedJobs:
             overdue = [lack for lack in lasting if not _is_served_elsewhere(connection, lack)]
         return [job for lack in overdue for job in self._fail(lack)]
 
-    def _find_lacks(self, families: Collection[str], stages: Stages, config: DispatcherConfig) -> Iterator[Lack]:
+    def _find_lacks(self, families: Collection[str], stages: StageAvailability, config: DispatcherConfig) -> Iterator[MissingModelOrStage]:
         for family in families:
             of_family = jobs.c.family == family
             if family not in self._configured:
-                yield Lack(UnknownModelError.code, f"model {family} is not served any more", of_family, config.unserved_hours)
+                yield MissingModelOrStage(
+                    UnknownModelError.code, f"model {family} is not served any more", of_family, config.unserved_hours
+                )
             elif family not in stages.families:
-                yield Lack(NotReadyError.code, f"model {family} does not start", of_family, config.max_wait_hours)
+                yield MissingModelOrStage(NotReadyError.code, f"model {family} does not start", of_family, config.max_wait_hours)
         for place in stages.missing:
-            yield Lack(NotReadyError.code, f"stage {place} has no replica", needs_stage(place), config.max_wait_hours)
+            yield MissingModelOrStage(NotReadyError.code, f"stage {place} has no replica", needs_stage(place), config.max_wait_hours)
 
-    def _fail(self, lack: Lack) -> Iterator[Job]:
+    def _fail(self, lack: MissingModelOrStage) -> Iterator[Job]:
         error = {"code": lack.code, "message": f"{lack.reason}, and this job has waited {lack.hours:g} h for it; ask the server's operator"}
         overdue = and_(lack.needed_by, queued_at <= Clock() - lack.hours * 3600)
         if lack.code == NotReadyError.code:  # that may pass within a batch's window
@@ -84,6 +86,6 @@ class StrandedJobs:
             yield from failed
 
 
-def _is_served_elsewhere(connection: Connection, lack: Lack) -> bool:
+def _is_served_elsewhere(connection: Connection, lack: MissingModelOrStage) -> bool:
     is_recent = and_(jobs.c.completed_at > Clock() - lack.hours * 3600, jobs.c.status == COMPLETED)
     return bool(connection.scalar(select(or_(exists().where(lack.needed_by, is_claimed), exists().where(lack.needed_by, is_recent)))))

@@ -8,7 +8,7 @@ from prometheus_client.metrics_core import Metric as Collected
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import PIPELINES
 from aiprod_components.stages import stages_of
-from deployments.dispatcher.first_series import PUT_BACK, list_series
+from deployments.dispatcher.first_series import REQUEUED_OUTCOME, list_series
 from deployments.jobs import spans as job_spans
 from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, FINAL, Job, StepReceipt
 from deployments.jobs.spans import LOST
@@ -29,7 +29,7 @@ class DispatcherTelemetry:
             pipelines = family.architecture.pipelines
             self._registry.start(list_series(family.name, pipelines, stages_of(family)))
 
-    def expect_stranded(self, families: Iterable[str]) -> None:
+    def create_stranded_series(self, families: Iterable[str]) -> None:
         """Create the JOBS_ENDED series of families that are not served, so that Prometheus sees it when their queued jobs fail."""
         for family in families:
             series = list_series(family, PIPELINES, stages=())
@@ -118,4 +118,4 @@ def _outcome(job: Job, now: Job | None, *, is_lost: bool) -> str:
         return COMPLETED  # only this dispatcher can have written it, even if the database's answer was lost
     if is_lost or now.attempt != job.attempt:
         return LOST
-    return now.status if now.status in FINAL else PUT_BACK
+    return now.status if now.status in FINAL else REQUEUED_OUTCOME

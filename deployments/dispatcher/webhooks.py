@@ -35,17 +35,17 @@ def sign(payload: bytes, *, id: str, timestamp: int, secret: str) -> dict[str, s
     return {"webhook-id": id, "webhook-timestamp": str(timestamp), "webhook-signature": f"v1,{base64.b64encode(signature).decode()}"}
 
 
-class Deliverer:
+class WebhookDeliverer:
     """Delivers many events at once, so that a slow receiver does not delay the others.
 
-    `outbox` is the database's table of pending events, and `outgoing` the HTTP client. `secret_of(tenant)` returns
+    `outbox` is the database's table of pending events, and `outgoing` the HTTP client. `get_secret(tenant)` returns
     the signing secret. `note` is called with the result of each delivery: "delivered", "put_off" or "given_up".
     """
 
     def __init__(
-        self, outbox: Outbox, outgoing: Outgoing, secret_of: Callable[[str], str], note: Callable[[str], None] = lambda result: None
+        self, outbox: Outbox, outgoing: Outgoing, get_secret: Callable[[str], str], note: Callable[[str], None] = lambda result: None
     ) -> None:
-        self._outbox, self._outgoing, self._secret_of, self._note = outbox, outgoing, secret_of, note
+        self._outbox, self._outgoing, self._get_secret, self._note = outbox, outgoing, get_secret, note
         self._deliveries: set[asyncio.Task[None]] = set()
 
     async def deliver_due(self) -> int:
@@ -97,7 +97,7 @@ class Deliverer:
         """Return the receiver's reply, if any; and why the event was not delivered, None if it was."""
         try:
             body = json.dumps(delivery.payload, ensure_ascii=False, separators=(",", ":")).encode()
-            headers = sign(body, id=delivery.id, timestamp=int(time.time()), secret=self._secret_of(delivery.tenant))
+            headers = sign(body, id=delivery.id, timestamp=int(time.time()), secret=self._get_secret(delivery.tenant))
             headers |= {"traceparent": str(context)} if context is not None and is_recorded(context) else {}
             async with asyncio.timeout(TIMEOUT_SECONDS):
                 reply = await self._outgoing.post(delivery.url, body=body, headers={**headers, "content-type": "application/json"})

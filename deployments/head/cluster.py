@@ -8,7 +8,7 @@ from ray.serve.handle import DeploymentHandle
 from deployments.autoscaling.live_work import LiveWork, write_live_work
 from deployments.head.drain import is_draining, set_draining
 from deployments.head.own_replica import replica_context
-from deployments.head.peer import Peer, connected
+from deployments.head.peer import PeerDeployment, connected
 from deployments.head.stages import find_stages
 from deployments.head.survey import Survey, take_survey
 from deployments.messages.weights import StageWeights, fetch_weights, publish_weights
@@ -36,9 +36,9 @@ class Cluster:
         """Return handles to a family's stages. `hosts` names the Serve application of each stage in a shared process."""
         return find_stages(family, stages=stages, hosts=hosts)
 
-    def peer(self, name: str) -> Peer:
+    def peer(self, name: str) -> PeerDeployment:
         """Start to look up a deployment of the API, such as the dispatcher, in the background."""
-        return Peer(name)
+        return PeerDeployment(name)
 
     def connected(self, handle: DeploymentHandle) -> DeploymentHandle:
         """Return the handle with its router already created, so that its calls do not need the head."""

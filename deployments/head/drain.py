@@ -23,4 +23,4 @@ def set_draining(is_draining: bool) -> None:
 
 
 def is_draining() -> bool:
-    return head_store.is_there() and head_store.get(KEY) == b"1"
+    return head_store.is_connected() and head_store.get(KEY) == b"1"

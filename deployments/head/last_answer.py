@@ -19,7 +19,7 @@ ANSWER_SECONDS = 1.0  # callers wait this long after a query was sent, then use 
 T = TypeVar("T")
 
 
-class LastAnswer(Generic[T]):
+class CachedHeadQuery(Generic[T]):
     """Calls `ask` in a thread, one call at a time, and caches its last result in `value`.
 
     Until the first result arrives, `value` is the argument `unknown`. Use an instance in one event loop only.

@@ -14,7 +14,7 @@ from deployments.addresses import is_wildcard
 HOST = "AIPROD_LISTEN_HOST"
 
 
-def own_host() -> str | None:
+def single_listen_host() -> str | None:
     """Return the one address at which the API may listen, or None in a cluster that AIPROD did not start."""
     return os.environ.get(HOST) or None
 
@@ -22,11 +22,11 @@ def own_host() -> str | None:
 @cache
 def close_replica_port() -> None:
     """Close this replica's gRPC port, which is unused in a cluster that AIPROD started."""
-    if own_host() is not None:
-        close_wide_listeners()
+    if single_listen_host() is not None:
+        close_wildcard_listeners()
 
 
-def close_wide_listeners() -> set[int]:
+def close_wildcard_listeners() -> set[int]:
     """Close the sockets of this process that listen on all addresses, and return their ports."""
     import psutil  # installed with Ray
 

@@ -15,7 +15,7 @@ ANSWER_SECONDS = 2.0  # timeout for one call to the receiver
 PAUSE_SECONDS = 0.05  # pause after a call, so that a busy server batches many jobs into the next one
 
 
-class Notices:
+class JobNotifier:
     """Sends job ids without waiting. A receiver that misses them finds the change in its next poll of the database.
 
     `call` delivers a list of ids to the receiver. `about` names the kind of change in the log, such as "ended jobs".

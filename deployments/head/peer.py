@@ -29,7 +29,7 @@ def connected(handle: DeploymentHandle) -> DeploymentHandle:
     return handle.options()
 
 
-class Peer:
+class PeerDeployment:
     """Looks up a deployment of the API in its own thread, until the deployment exists.
 
     Create it at startup, while the head is up.

@@ -25,9 +25,9 @@ def find_stages(family: str, *, stages: Iterable[str], hosts: Mapping[str, str] 
         handles = {(name, app): connected(serve.get_deployment_handle(name, app_name=app)) for name, app in set(places.values())}
         return {stage: handles[place] for stage, place in places.items()}
     except (RayServeException, KeyError) as error:  # no Serve, or no such application
-        raise not_running(family) from error
+        raise not_running_error(family) from error
 
 
-def not_running(family: str) -> NotReadyError:
+def not_running_error(family: str) -> NotReadyError:
     """Return the error for a family that is not deployed."""
     return NotReadyError(f"model {family} is not running yet; wait until /readyz answers 200")

@@ -10,7 +10,7 @@ from collections.abc import Awaitable
 from deployments.head.listeners import close_replica_port
 
 
-class Stoppable:
+class UnhealthyAfterShutdown:
     """Makes a deployment fail its health check once Serve has shut it down. Use it as a base class."""
 
     _is_stopped = False

@@ -58,12 +58,12 @@ class Survey:
 
 
 def take_survey() -> Survey:
-    """Ask the controller and the head. Waits for them without a limit: call it through a LastAnswer."""
+    """Ask the controller and the head. Waits for them without a limit: call it through a CachedHeadQuery."""
     client = ray_internals.serve_client.load()(raise_if_no_controller_running=False)
-    return Survey() if client is None else survey_of(client.get_serve_details()["applications"], ray.nodes(), now=time.time())
+    return Survey() if client is None else build_survey(client.get_serve_details()["applications"], ray.nodes(), now=time.time())
 
 
-def survey_of(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, now: float) -> Survey:
+def build_survey(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, now: float) -> Survey:
     """Read applications as Serve describes them, and nodes as Ray does."""
     deployments = {f"{name}.{each}": details for name, app in applications.items() for each, details in app["deployments"].items()}
     reasons = dict(unplaced(applications, nodes, now=now))

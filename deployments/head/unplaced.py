@@ -47,10 +47,10 @@ def _reason(options: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, s
 
 def matches(value: str | None, selector: str) -> bool:
     """Whether a node's label matches a selector: `a`, `!a`, `in(a,b)` or `!in(a,b)`."""
-    return (value in values_in(selector)) != selector.startswith("!")
+    return (value in selector_values(selector)) != selector.startswith("!")
 
 
-def values_in(selector: str) -> list[str]:
+def selector_values(selector: str) -> list[str]:
     """Return the values that a selector asks for or excludes."""
     bare = selector.removeprefix("!")
     values = bare[3:-1].split(",") if bare.startswith("in(") else [bare]

@@ -26,7 +26,7 @@ from deployments.jobs.db.database import Upsert
 from deployments.jobs.records import QUEUED, Job, NewJob
 from deployments.jobs.tables import is_claimed, is_interactive, is_queued, jobs, spending, tenants
 from deployments.jobs.tenants import NEXT_TIME
-from deployments.jobs.transitions import JOB
+from deployments.jobs.transitions import JOB_COLUMNS
 from deployments.scheduling.job_priority import JobClass
 
 QUOTA_HOURS = 24  # the period that a quota covers
@@ -51,7 +51,7 @@ COUNT_ALL = _count.where(is_queued)
 COUNT_OWN = select(_count_own.where(is_queued).scalar_subquery(), _count_own.where(is_claimed).scalar_subquery())
 SET_BOUND = update(tenants).where(tenants.c.tenant == bindparam("of_tenant"))
 # The job with an idempotency key.
-BY_KEY = select(*JOB).where(jobs.c.tenant == bindparam("tenant"), jobs.c.idempotency_key == bindparam("key"))
+BY_KEY = select(*JOB_COLUMNS).where(jobs.c.tenant == bindparam("tenant"), jobs.c.idempotency_key == bindparam("key"))
 # The table `spending` has each tenant's cost per hour. Add to an hour's cost, delete the old hours, and sum the recent ones.
 SPEND = Upsert(spending, lambda new: {"cost": spending.c.cost + new.cost}, returning=(spending.c.cost,))
 _own = spending.c.tenant == bindparam("tenant")
@@ -59,7 +59,7 @@ FORGET_SPENT = delete(spending).where(_own, spending.c.hour <= bindparam("until"
 SPENT = select(func.sum(spending.c.cost)).where(_own, spending.c.hour > bindparam("until"))
 # The current time, and the tenant's own quota if it has one.
 QUOTA = select(Clock(), select(tenants.c.max_cost_per_day).where(tenants.c.tenant == bindparam("tenant")).scalar_subquery())
-ADD_JOB = insert(jobs).returning(*JOB)
+ADD_JOB = insert(jobs).returning(*JOB_COLUMNS)
 
 
 class QueueCapacity:

@@ -17,7 +17,7 @@ READS = ("list", "show")  # the actions that change nothing
 
 
 @dataclass(frozen=True)
-class NewAct:
+class NewAuditEntry:
     """Describes an operator's action that is about to be logged."""
 
     tenant: str  # the tenant of the operator's API key
@@ -27,7 +27,7 @@ class NewAct:
 
 
 @dataclass(frozen=True)
-class Act(NewAct):
+class AuditEntry(NewAuditEntry):
     """An entry of the audit log, as it is read back."""
 
     id: str
@@ -36,21 +36,21 @@ class Act(NewAct):
     key_name: str | None
 
 
-# Select the fields of Act, in order. The last field, `key_name`, comes from the table of API keys.
+# Select the fields of AuditEntry, in order. The last field, `key_name`, comes from the table of API keys.
 _key_name = select(api_keys.c.name).where(api_keys.c.id == operator_acts.c.key_id)
 ACTS = select(
-    *(operator_acts.c[field.name] for field in fields(Act)[:-1]),
+    *(operator_acts.c[field.name] for field in fields(AuditEntry)[:-1]),
     _key_name.scalar_subquery(),
 )
 
 
-class ActLog:
+class AuditLog:
     """Stores the audit log. Log an action before its change is made, or in the same transaction, so that no change goes unlogged."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    def add(self, act: NewAct) -> str:
+    def add(self, act: NewAuditEntry) -> str:
         """Log an act, and return its id."""
         act_id = f"act_{secrets.token_hex(16)}"
         added = insert(operator_acts).values(id=act_id, created_at=Clock(), changed=[], **vars(act))
@@ -58,14 +58,14 @@ class ActLog:
             connection.execute(added)
         return act_id
 
-    def note_changed(self, act_id: str, ids: Sequence[str]) -> None:
+    def record_changed_ids(self, act_id: str, ids: Sequence[str]) -> None:
         """Append `ids` to an act's `changed`. Only the request that logged the act calls this, so no lock is needed."""
         this = operator_acts.c.id == act_id
         with self._database.write() as connection:
             before = connection.scalars(select(operator_acts.c.changed).where(this)).one()
             connection.execute(update(operator_acts).where(this).values(changed=[*before, *ids]))
 
-    def page(self, after: str | None, limit: int, action: Action | None, reads: bool = True) -> tuple[list[Act], bool]:
+    def page(self, after: str | None, limit: int, action: Action | None, reads: bool = True) -> tuple[list[AuditEntry], bool]:
         """Return a page of acts, the newest first, and whether there are more."""
         wanted = ACTS if action is None else ACTS.where(operator_acts.c.action == action)
         if not reads:
@@ -80,10 +80,10 @@ class ActLog:
                 limit=limit,
                 order="desc",
             )
-        return [Act(*row) for row in rows], has_more
+        return [AuditEntry(*row) for row in rows], has_more
 
     def purge(self, kept_days: int) -> None:
         """Delete the acts that are older than the given number of days."""
         oldest = select(Clock() - kept_days * 86_400).scalar_subquery()  # once, for the index
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             connection.execute(delete(operator_acts).where(operator_acts.c.created_at < oldest))

@@ -24,7 +24,7 @@ from deployments.jobs.db.database import Database
 from deployments.jobs.files import INPUT, MONTH, FileStore, find_file
 from deployments.jobs.pages import read_page
 from deployments.jobs.records import CANCELLED, COMPLETED, FINAL, IN_PROGRESS, QUEUED, Job
-from deployments.jobs.tables import batch_lines, batches, is_unended, jobs
+from deployments.jobs.tables import batch_lines, batches, is_unfinished_batch, jobs
 from deployments.jobs.tenants import lock_tenant
 
 EXPIRED = "expired"  # the outcome of a batch that has passed its deadline
@@ -204,7 +204,7 @@ _any_obstacle = func.coalesce(batches.c.obstacle, _obstacle_of_any(_is_open), _o
 SHOWN = [_any_obstacle.label("obstacle") if column is batches.c.obstacle else column for column in BATCH]
 _counts = (_count_open(condition).scalar_subquery() for condition in (jobs.c.status == QUEUED, _is_over))
 _next_retry = select(func.min(batch_lines.c.retry_at)).where(batch_lines.c.batch == batches.c.id, batch_lines.c.retry_at.is_not(None))
-LIVE = select(*BATCH, Clock(), *_counts, _next_retry.scalar_subquery()).where(is_unended)
+LIVE = select(*BATCH, Clock(), *_counts, _next_retry.scalar_subquery()).where(is_unfinished_batch)
 OPEN = select(*OPEN_LINE, _is_over).select_from(_with_jobs).where(_of_batch, _is_open)
 DUE = (
     select(*DEFERRED_LINE)
@@ -220,7 +220,7 @@ USED_BY = (
 )
 ADVANCE = (
     update(batches)
-    .where(batches.c.id == bindparam("of_batch"), batches.c.outcome.is_(None), is_unended)
+    .where(batches.c.id == bindparam("of_batch"), batches.c.outcome.is_(None), is_unfinished_batch)
     # An older release reads on without raising the version.
     .where(batches.c.version == bindparam("of_version"), batches.c.read_bytes == bindparam("of_bytes"))
     .returning(*BATCH)
@@ -253,7 +253,7 @@ class BatchStore:
                 message = f"file {file.id} has the purpose {file.purpose}; upload a file of requests with the purpose {INPUT}"
                 raise InvalidRequestError(message, field="input_file_id")
             self._files.check_room(new.tenant)  # since its results will be stored in any case
-            if connection.scalars(select(func.count()).where(own, is_unended)).one() >= self._max_live:
+            if connection.scalars(select(func.count()).where(own, is_unfinished_batch)).one() >= self._max_live:
                 raise QueueFullError(f"batch limit reached: {self._max_live} of your batches have not ended; wait for one, or cancel one")
             zeros = dict.fromkeys(("read_bytes", "read_lines", "taken", "completed", "failed", "version"), 0)
             times = {"created_at": created_at, "deadline": created_at + 3600 * new.hours}
@@ -362,14 +362,14 @@ class BatchStore:
     def note_obstacle(self, batch: Batch, obstacle: Obstacle) -> None:
         """Store why a batch takes no lines, unless it has taken one meanwhile."""
         unchanged = update(batches).where(_in_progress(batch.id), batches.c.version == batch.version)
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             connection.execute(unchanged.values(obstacle=obstacle))
 
     def note_job_obstacle(self, job: Job, code: str, message: str) -> None:
         """Store why the job of a line waits. Clients see that until the line has ended."""
-        live = select(batches.c.id).where(batches.c.tenant == job.tenant, is_unended)
+        live = select(batches.c.id).where(batches.c.tenant == job.tenant, is_unfinished_batch)
         its_line = (batch_lines.c.batch.in_(live), _is_open, batch_lines.c.job == job.id)
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             for batch_id, number in connection.execute(select(batch_lines.c.batch, batch_lines.c.number).where(*its_line)).all():
                 self._change_line(batch_id, number, obstacle=Obstacle(code=code, message=message, param=None, line=number))
 
@@ -381,7 +381,7 @@ class BatchStore:
     def end_lines(self, id: str, results: Sequence[Result]) -> None:
         """Give lines their results, and count them. A line that has one keeps it."""
         counted = select(batches.c.completed, batches.c.failed).where(batches.c.id == id).with_for_update()
-        with self._database.write(lasts=False) as connection:  # what a power cut undoes is read from the jobs again
+        with self._database.write(durable=False) as connection:  # what a power cut undoes is read from the jobs again
             counts: dict[str, int] = dict(connection.execute(counted).mappings().one())
             for result in results:
                 ended = {"of_batch": id, "line": result["line"], "place": sum(counts.values()) + 1, "result": result}
@@ -425,7 +425,7 @@ class BatchStore:
 
     def close(self, batch: Batch, files: Mapping[str, str]) -> bool:
         """End a settled batch with its `output_file` and `error_file`. False: another process has."""
-        ended = update(batches).where(batches.c.id == batch.id, is_unended)
+        ended = update(batches).where(batches.c.id == batch.id, is_unfinished_batch)
         with self._database.write() as connection:
             return connection.execute(ended.values(**files, ended_at=Clock(), failed=batch.total - batch.completed)).rowcount == 1
 
@@ -434,7 +434,7 @@ class BatchStore:
         has_lines = select(batch_lines.c.number).where(batch_lines.c.batch == batches.c.id).exists()
         with self._database.write() as connection:
             connection.execute(delete(batches).where(batches.c.ended_at < Clock() - MONTH, batches.c.kept_seconds <= MONTH, ~has_lines))
-            ids = connection.scalars(select(batches.c.id).where(~is_unended, has_lines)).all()
+            ids = connection.scalars(select(batches.c.id).where(~is_unfinished_batch, has_lines)).all()
         for ended in ids:
             self.delete_lines(ended)
 
@@ -442,7 +442,7 @@ class BatchStore:
         """Delete the lines of a batch that has ended."""
         some = delete(batch_lines).where(_of_batch, batch_lines.c.number.in_(select(batch_lines.c.number).where(_of_batch).limit(AT_ONCE)))
         while True:
-            with self._database.write(lasts=False) as connection:
+            with self._database.write(durable=False) as connection:
                 if not connection.execute(some, {"of_batch": id}).rowcount:
                     return
 
@@ -453,4 +453,4 @@ def _find(connection: Connection, where: ColumnElement[bool]) -> Batch | None:
 
 
 def _in_progress(id: str) -> ColumnElement[bool]:
-    return and_(batches.c.id == id, batches.c.outcome.is_(None), is_unended)
+    return and_(batches.c.id == id, batches.c.outcome.is_(None), is_unfinished_batch)

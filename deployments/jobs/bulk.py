@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from sqlalchemy import ColumnElement, Select, and_, select
 
 from aiprod_components.errors import ModerationError
-from deployments.jobs.audit_log import ActLog
+from deployments.jobs.audit_log import AuditLog
 from deployments.jobs.batches import BatchStore
 from deployments.jobs.db.database import Database
 from deployments.jobs.pages import find_cursor, read_page
@@ -22,7 +22,7 @@ from deployments.jobs.records import CANCELLED, Job
 from deployments.jobs.retries import can_be_retried
 from deployments.jobs.selection import Selection, error_code, is_live
 from deployments.jobs.store import JobStore
-from deployments.jobs.tables import batches, is_failed, is_unended, jobs
+from deployments.jobs.tables import batches, is_failed, is_unfinished_batch, jobs
 
 AT_ONCE = 500  # jobs per call
 
@@ -44,7 +44,7 @@ class BulkChanges:
         self._database = database
         self._jobs = store
         self._batches = batch_store
-        self._log = ActLog(database)
+        self._log = AuditLog(database)
 
     def find_cancellable(self, selection: Selection) -> tuple[list[str], list[str]]:
         """Return the ids of the jobs and of the batches that would be cancelled."""
@@ -64,7 +64,7 @@ class BulkChanges:
         def stop(batch_id: str) -> None:
             with self._database.write():
                 self._batches.stop(batch_id, CANCELLED)
-                self._log.note_changed(act, [batch_id])
+                self._log.record_changed_ids(act, [batch_id])
 
         found = self._find_batches(selection)
         for batch_id in found:
@@ -75,7 +75,7 @@ class BulkChanges:
         return self._change_page(self._jobs.cancel_all, _cancellable(selection), after, act)
 
     def retry(self, selection: Selection, after: str | None, act: str) -> Outcome:
-        return self._change_page(self._jobs.revive, _retryable(selection), after, act)
+        return self._change_page(self._jobs.requeue_ended, _retryable(selection), after, act)
 
     def _change_page(
         self,
@@ -118,7 +118,7 @@ class BulkChanges:
         def commit(locking: Select[str]) -> list[Job]:
             with self._database.write() as connection:
                 if done := change(connection.scalars(locking).all()):
-                    self._log.note_changed(act, [job.id for job in done])
+                    self._log.record_changed_ids(act, [job.id for job in done])
                 return done
 
         matching = select(jobs.c.id).where(which)
@@ -137,7 +137,7 @@ class BulkChanges:
     def _find_batches(self, selection: Selection) -> list[str]:
         if not selection.names_only_owners:  # a batch's other lines may not match
             return []
-        found = select(batches.c.id).where(is_unended, batches.c.outcome.is_(None))
+        found = select(batches.c.id).where(is_unfinished_batch, batches.c.outcome.is_(None))
         if selection.tenant is not None:
             found = found.where(batches.c.tenant == selection.tenant)
         if selection.key is not None:

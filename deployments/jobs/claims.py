@@ -41,7 +41,7 @@ from sqlalchemy import (
 from sqlalchemy.sql.dml import ReturningUpdate
 
 from deployments.config.settings import QueueArgs
-from deployments.jobs.db.clock import Clock, later
+from deployments.jobs.db.clock import Clock, later_of
 from deployments.jobs.db.database import Upsert
 from deployments.jobs.records import IN_PROGRESS, Job
 from deployments.jobs.tables import (
@@ -52,12 +52,12 @@ from deployments.jobs.tables import (
     is_interactive,
     is_paused,
     is_queued,
-    is_unended,
+    is_unfinished_batch,
     jobs,
     tenants,
 )
-from deployments.jobs.transitions import apply, change
-from deployments.jobs.work import mark_of
+from deployments.jobs.transitions import build_update, run_update
+from deployments.jobs.work import stage_search_text
 from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Account, Candidate, ClassQueue, Slots, TenantTurn
 
@@ -85,8 +85,8 @@ _charge = bindparam("charge", type_=Double)
 CHARGE = Upsert(
     accounts,
     lambda new: {
-        "finish_tag": later(accounts.c.finish_tag, _start) + _charge,
-        "virtual_time": later(accounts.c.virtual_time, new.virtual_time),
+        "finish_tag": later_of(accounts.c.finish_tag, _start) + _charge,
+        "virtual_time": later_of(accounts.c.virtual_time, new.virtual_time),
     },
     finish_tag=_start + _charge,
 )
@@ -95,7 +95,7 @@ _last = select(accounts.c.tenant).where(_of_class, accounts.c.finish_tag == bind
 END_BUSY_PERIOD = (
     update(accounts)
     .where(_of_class, accounts.c.tenant == _last.with_for_update(skip_locked=True).scalar_subquery())
-    .values(virtual_time=later(accounts.c.virtual_time, accounts.c.finish_tag))
+    .values(virtual_time=later_of(accounts.c.virtual_time, accounts.c.finish_tag))
 )
 
 
@@ -160,7 +160,7 @@ def claim_turn(
     claim = _claim_first(turn.job_class, missing, limits.max_running)
     claimed: list[Job] = []
     for family in turn.families:
-        claimed += apply(connection, claim, of_tenant=turn.tenant, of_family=family, owner=owner, seconds=lease_seconds)
+        claimed += run_update(connection, claim, of_tenant=turn.tenant, of_family=family, owner=owner, seconds=lease_seconds)
     cost = sum(job.cost for job in claimed if job.attempt == 1)
     if not math.isclose(cost, turn.cost):
         _charge_account(connection, turn, cost - turn.cost)
@@ -187,8 +187,8 @@ def needs_stage(place: str) -> ColumnElement[bool]:
     """Return the condition that a job has a step at FAMILY.STAGE. No index serves it: a claim reads past the jobs that it excludes."""
     family, _, stage = place.rpartition(".")
     work = func.coalesce(jobs.c.work, "")  # rows of format 1 may have none
-    is_own = and_(jobs.c.family == family, work.contains(mark_of(stage), autoescape=True))
-    return or_(is_own, work.contains(mark_of(place), autoescape=True))
+    is_own = and_(jobs.c.family == family, work.contains(stage_search_text(stage), autoescape=True))
+    return or_(is_own, work.contains(stage_search_text(place), autoescape=True))
 
 
 def queue_order(connection: Connection) -> list[Waiting]:
@@ -201,7 +201,7 @@ def _queue_order() -> Select[str, str, float, int]:
     job_class = JobClass.INTERACTIVE
     own: dict[str, Any] = {"partition_by": jobs.c.tenant, "order_by": ORDER[job_class]}
     before = func.coalesce(func.sum(UNPAID).over(**own, rows=(None, -1)), 0.0)
-    start = later(_latest(accounts.c.virtual_time, job_class), FINISH_TAG) + before / WEIGHT
+    start = later_of(_latest(accounts.c.virtual_time, job_class), FINISH_TAG) + before / WEIGHT
     is_sample = or_(func.row_number().over(**own) % SAMPLED == 1, func.lead(jobs.c.id).over(**own).is_(None))
     tagged = select(jobs.c.id, jobs.c.tenant, jobs.c.rank, jobs.c.created_at, start.label("start"), is_sample.label("is_sample"))
     job = tagged.select_from(_with_accounts(jobs, job_class)).where(is_queued, is_interactive).subquery().c
@@ -227,7 +227,7 @@ def _overview() -> CompoundSelect[*tuple[Any, ...]]:
             select(func.count()).select_from(front).label("length"),
             _latest(accounts.c.virtual_time, job_class).label("virtual_time"),
             _latest(accounts.c.finish_tag, job_class).label("last_finish_tag"),
-            select(batches.c.id).where(is_unended).exists().label("has_batches"),
+            select(batches.c.id).where(is_unfinished_batch).exists().label("has_batches"),
             is_paused.label("is_paused"),
         )
 
@@ -278,7 +278,7 @@ def _claim_first(job_class: JobClass, missing: frozenset[str], max_running: int)
         "started_at": func.coalesce(jobs.c.started_at, Clock()),
         "lease_until": Clock() + bindparam("seconds", type_=Double),
     }
-    return change(and_(jobs.c.id == first.scalar_subquery(), may_start, ~is_paused), claimed)
+    return build_update(and_(jobs.c.id == first.scalar_subquery(), may_start, ~is_paused), claimed)
 
 
 def _backlogged_tenants(job_class: JobClass) -> CTE:

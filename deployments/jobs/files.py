@@ -12,7 +12,7 @@ from deployments.jobs.admission import QUOTA_RETRY_SECONDS
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.pages import read_page
-from deployments.jobs.tables import batches, files, is_unended
+from deployments.jobs.tables import batches, files, is_unfinished_batch
 from deployments.jobs.tenants import lock_tenant
 
 INPUT, OUTPUT = "batch", "batch_output"  # values of a file's `purpose`; any other value means media
@@ -24,7 +24,7 @@ MONTH = 30 * 86_400
 FOREVER = 50 * 365 * 86_400
 
 # True for a file that is the input of an unfinished batch.
-_is_read = select(batches.c.id).where(is_unended, batches.c.input_file == files.c.id).exists()
+_is_read = select(batches.c.id).where(is_unfinished_batch, batches.c.input_file == files.c.id).exists()
 
 
 @dataclass(frozen=True)
@@ -115,7 +115,7 @@ class FileStore:
         with self._database.write() as connection:
             return list(connection.scalars(delete(files).where(files.c.expires_at <= Clock(), ~_is_read).returning(files.c.id)))
 
-    def unnamed(self, ids: Collection[str]) -> set[str]:
+    def missing_among(self, ids: Collection[str]) -> set[str]:
         """Return those of the ids that have no row."""
         with self._database.read() as connection:
             return set(ids) - set(connection.scalars(select(files.c.id).where(files.c.id.in_(ids))))

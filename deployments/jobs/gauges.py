@@ -18,7 +18,7 @@ from deployments.jobs.tables import (
     is_interactive,
     is_paused,
     is_queued,
-    is_unended,
+    is_unfinished_batch,
     jobs,
     outbox,
     queued_at,
@@ -37,12 +37,12 @@ class ModelJobs(TypedDict):
     failed: int
 
 
-def no_jobs() -> ModelJobs:
+def zero_job_counts() -> ModelJobs:
     return ModelJobs(queued=0, in_progress=0, completed=0, failed=0)
 
 
 @dataclass(frozen=True)
-class Flow:
+class QueueSnapshot:
     """Holds the job counts of each model family, including batch jobs, and whether the queue is paused."""
 
     jobs: dict[str, ModelJobs]
@@ -68,7 +68,7 @@ class GaugeReader:
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    def read_flow(self) -> Flow:
+    def read_queue_snapshot(self) -> QueueSnapshot:
         """Count jobs by the status that clients see."""
         family = jobs.c.family
         waiting = select(family, literal(QUEUED), func.count()).where(is_queued).group_by(family)
@@ -76,21 +76,21 @@ class GaugeReader:
         claimed = select(family, shown, func.count()).where(is_claimed).group_by(family, jobs.c.begun)
         ends = (ended_jobs.c.family, ended_jobs.c.status)
         ended = select(*ends, func.count()).where(ends[1].in_((COMPLETED, FAILED))).group_by(*ends)
-        counts: dict[str, ModelJobs] = defaultdict(no_jobs)
+        counts: dict[str, ModelJobs] = defaultdict(zero_job_counts)
         with self._database.read() as connection:
             now, paused = connection.execute(select(Clock(), is_paused)).one()
             recent = ended.where(ended_jobs.c.ended_at > now - RECENT_SECONDS)
             for query in (waiting, claimed, recent):
                 for name, status, number in connection.execute(query):
                     counts[name][status] += number
-        return Flow(dict(counts), bool(paused))
+        return QueueSnapshot(dict(counts), bool(paused))
 
     def read(self) -> Gauges:
         waiting = select(jobs.c.family, func.count(), Clock() - func.min(queued_at)).where(is_queued, is_interactive)
         age = Clock() - func.min(jobs.c.started_at)
         claimed = select(jobs.c.family, jobs.c.begun, func.count(), age).where(is_claimed, is_interactive)
         events = select(func.count(outbox.c.due_at), func.count())
-        lines = select(func.sum(batches.c.total - batches.c.completed - batches.c.failed)).where(is_unended)
+        lines = select(func.sum(batches.c.total - batches.c.completed - batches.c.failed)).where(is_unfinished_batch)
         sums = (cached_bytes, lines, select(func.sum(files.c.bytes)))
         counts: dict[tuple[str, str], int] = {}
         oldest: dict[str, float] = {}

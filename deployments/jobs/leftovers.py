@@ -28,7 +28,7 @@ class Leftovers:
     def note(self, locations: Collection[str]) -> None:
         """Note keys or prefixes, in the caller's transaction if it has one."""
         if locations:
-            with self._database.write(lasts=False) as connection:
+            with self._database.write(durable=False) as connection:
                 # Sorted, so that two transactions lock the rows in the same order and cannot deadlock.
                 NOTE(connection, [{"location": location} for location in sorted(set(locations))])
 
@@ -51,5 +51,5 @@ class Leftovers:
         """Delete the notes of these locations, except those that were renewed after the time `until`."""
         due = select(leftovers.c.location).where(leftovers.c.location.in_(locations), leftovers.c.noted_at <= until)
         in_order = due.order_by(leftovers.c.location).with_for_update()
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             connection.execute(delete(leftovers).where(leftovers.c.location.in_(connection.scalars(in_order).all())))

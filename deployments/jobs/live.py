@@ -14,8 +14,8 @@ from sqlalchemy import bindparam, func, literal_column, select
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
 from deployments.jobs.records import COMPLETED, Job, StepReceipt
-from deployments.jobs.tables import batch_lines, batches, is_claimed, is_paused, is_queued, is_unended, jobs
-from deployments.jobs.transitions import JOB
+from deployments.jobs.tables import batch_lines, batches, is_claimed, is_paused, is_queued, is_unfinished_batch, jobs
+from deployments.jobs.transitions import JOB_COLUMNS
 
 # Conditions: the job has never been claimed; its work is recorded, which older releases did not do.
 _is_new, _known = jobs.c.attempt == literal_column("0"), jobs.c.work.is_not(None)
@@ -28,7 +28,7 @@ NEW = _new.group_by(jobs.c.family, jobs.c.work, jobs.c.deadline)
 _deferred = select(func.count()).where(batch_lines.c.batch == batches.c.id, batch_lines.c.place == 0).scalar_subquery()
 UNREAD = (
     select(batches.c.deadline, func.sum(batches.c.total - batches.c.taken + _deferred), batches.c.deadline - Clock())
-    .where(is_unended, batches.c.outcome.is_(None), ~is_paused)
+    .where(is_unfinished_batch, batches.c.outcome.is_(None), ~is_paused)
     .group_by(batches.c.deadline)
 )
 REQUEUED = _started.where(is_queued, ~_is_new, ~is_paused)  # jobs that are queued again after an attempt
@@ -64,7 +64,7 @@ class StartedJob:
 
 
 @dataclass(frozen=True)
-class Unread:
+class UnreadLines:
     """The lines of a batch that have no job yet, and the seconds until its deadline."""
 
     lines: int
@@ -96,10 +96,10 @@ class LiveJobs:
             counted = [NewJobs(*row) for row in connection.execute(NEW)]
             return counted, [StartedJob(*row) for started in (REQUEUED, CLAIMED) for row in connection.execute(started)]
 
-    def unread(self) -> dict[float, Unread]:
+    def unread(self) -> dict[float, UnreadLines]:
         """Return what the batches in progress have not read, by their deadlines."""
         with self._database.read() as connection:
-            return {deadline: Unread(int(lines), float(seconds)) for deadline, lines, seconds in connection.execute(UNREAD)}
+            return {deadline: UnreadLines(int(lines), float(seconds)) for deadline, lines, seconds in connection.execute(UNREAD)}
 
     def completed_since(self, at: float, *, limit: int) -> Sequence[CompletedJob]:
         """Return the latest jobs that were completed after this time, oldest first."""
@@ -109,7 +109,7 @@ class LiveJobs:
 
     def latest(self, tenant: str | None, limit: int) -> list[Job]:
         """Return up to the given number of the oldest claimed jobs, and of the latest ended ones. None means all."""
-        some = select(*JOB).limit(limit)
+        some = select(*JOB_COLUMNS).limit(limit)
         recency = jobs.c.completed_at
         if tenant is not None:
             some = some.where(jobs.c.tenant == tenant)

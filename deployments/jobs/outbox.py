@@ -44,7 +44,7 @@ TAKE = (
 )
 
 
-def announce(connection: Connection, ended: Iterable[Job]) -> None:
+def add_webhook_events(connection: Connection, ended: Iterable[Job]) -> None:
     """Add the events of jobs that have ended, in the transaction that ends them."""
     if rows := [_event(job, url=job.webhook_url) for job in ended if job.webhook_url is not None]:
         connection.execute(insert(outbox), rows)

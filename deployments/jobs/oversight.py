@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from sqlalchemy import delete, func, select
 from typing_extensions import TypedDict
 
-from deployments.jobs.audit_log import ActLog, NewAct
+from deployments.jobs.audit_log import AuditLog, NewAuditEntry
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.pages import read_page
@@ -15,7 +15,7 @@ from deployments.jobs.selection import Selection, error_code, is_live
 from deployments.jobs.store import shown_status
 from deployments.jobs.tables import is_claimed, is_failed, jobs, pause
 from deployments.jobs.tenants import HELD_TENANTS
-from deployments.jobs.transitions import JOB
+from deployments.jobs.transitions import JOB_COLUMNS
 
 # Pause the queue. If it is paused already, the original time is kept.
 PAUSE = Upsert(pause, lambda new: {"since": pause.c.since}, since=Clock())
@@ -76,7 +76,7 @@ class Oversight:
             rows, has_more = read_page(
                 connection,
                 jobs,
-                select(*JOB).where(selection.condition()),
+                select(*JOB_COLUMNS).where(selection.condition()),
                 tenant=None,
                 after=after,
                 limit=limit,
@@ -92,11 +92,11 @@ class Oversight:
             held = sorted(connection.scalars(HELD_TENANTS))
         return Overview(paused_at, claimed, tenants, failures, held)
 
-    def set_paused(self, is_paused: bool, act: NewAct) -> None:
+    def set_paused(self, is_paused: bool, act: NewAuditEntry) -> None:
         """Keep all dispatchers from claiming jobs, or let them again, and log the act."""
         with self._database.write() as connection:
             if is_paused:
                 PAUSE(connection, {"id": 1})
             else:
                 connection.execute(delete(pause))
-            ActLog(self._database).add(act)
+            AuditLog(self._database).add(act)

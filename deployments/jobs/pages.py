@@ -49,7 +49,7 @@ def purge_cursors(database: Database) -> None:
     """Forget the rows that were deleted more than CURSOR_DAYS ago."""
     # A subquery is computed only once, so the index can be used.
     oldest = select(Clock() - CURSOR_DAYS * 86_400).scalar_subquery()
-    with database.write(lasts=False) as connection:
+    with database.write(durable=False) as connection:
         connection.execute(delete(deleted_rows).where(deleted_rows.c.deleted_at < oldest))
 
 

@@ -44,19 +44,19 @@ def record_queue(job: Job) -> None:
         record(Span(span_names.QUEUE, parent.child("queue"), parent, job.created_at, job.started_at, {span_names.JOB_ID: job.id}))
 
 
-def attempt_of(job: Job) -> TraceContext | None:
+def attempt_trace_context(job: Job) -> TraceContext | None:
     return attempt_context(job.traceparent, job.id, job.attempt)
 
 
-def record_assigning(job: Job, started: float) -> None:
+def record_planning(job: Job, started: float) -> None:
     """Record the time from the claim until the job is planned and its uploads are read."""
-    if (parent := attempt_of(job)) is not None:
+    if (parent := attempt_trace_context(job)) is not None:
         record(Span(span_names.ASSIGN, parent.child(), parent, started, time.time(), {span_names.JOB_ID: job.id}))
 
 
 def record_attempt(job: Job, started: float, outcome: str, *, cached: Sequence[str] = (), by: str | None = None) -> None:
     """Record an attempt that has ended. `cached` are the steps whose results were in the result cache."""
-    context, parent = attempt_of(job), job_context(job.traceparent, job.id)
+    context, parent = attempt_trace_context(job), job_context(job.traceparent, job.id)
     if context is None or not is_recorded(context):
         return
     attributes = {

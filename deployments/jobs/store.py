@@ -1,6 +1,6 @@
 """Query and change jobs through `JobStore`, the interface for the rest of the server. Each method is one transaction.
 
-A dispatcher holds a running job by a claim: the job's id, attempt and owner. HELD is the SQL condition that a claim is
+A dispatcher holds a running job by a claim: the job's id, attempt and owner. CLAIM_HOLDS is the SQL condition that a claim is
 still valid. The statements are built once, at import, because building one takes longer than running it.
 """
 
@@ -39,7 +39,16 @@ from deployments.jobs.records import (
 )
 from deployments.jobs.tables import is_claimed, is_paused, is_queued, jobs
 from deployments.jobs.tenants import HELD_TENANTS
-from deployments.jobs.transitions import HELD, JOB, WAITING, apply, change, end, ending, named
+from deployments.jobs.transitions import (
+    CLAIM_HOLDS,
+    JOB_COLUMNS,
+    REQUEUED_VALUES,
+    build_ending_update,
+    build_update,
+    claim_parameters,
+    end_jobs,
+    run_update,
+)
 from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Slots, TenantTurn, choose_turns
 
@@ -55,21 +64,21 @@ _in_seconds, _among = Clock() + bindparam("seconds", type_=Double), jobs.c.id.in
 _claim = jobs.c.id, jobs.c.attempt, jobs.c.owner
 # `ids` lets the database use its index.
 _all_held = and_(_among, tuple_(*_claim).in_(bindparam("claims", expanding=True)), jobs.c.status == IN_PROGRESS)
-GET, GET_ALL = select(*JOB).where(jobs.c.id == bindparam("job")), select(*JOB).where(_among)
+GET, GET_ALL = select(*JOB_COLUMNS).where(jobs.c.id == bindparam("job")), select(*JOB_COLUMNS).where(_among)
 VERSIONS = select(jobs.c.id, jobs.c.version).where(_among)
 STATUSES = select(jobs.c.id, jobs.c.status).where(_among)
 IS_PAUSED = select(is_paused)
-IS_HELD = select(jobs.c.id).where(HELD)
+IS_HELD = select(jobs.c.id).where(CLAIM_HOLDS)
 RENEW = update(jobs).where(_all_held).values(lease_until=_in_seconds).returning(*_claim)  # extend the leases of held jobs
 # Lock the held jobs, skipping any that another transaction has locked.
 LOCK_HELD = select(*_claim, jobs.c.watched).where(_all_held).with_for_update(skip_locked=True)
-WRITE_PROGRESS = update(jobs).where(HELD).values(version=jobs.c.version + 1, begun=True)
+WRITE_PROGRESS = update(jobs).where(CLAIM_HOLDS).values(version=jobs.c.version + 1, begun=True)
 WATCH = update(jobs).where(jobs.c.id == bindparam("job")).values(watched=True)  # note that a client wants previews
 # CHANGE sets any columns of a held job. RELEASE requeues it, to be claimed again after `seconds`.
-CHANGE, RELEASE = change(HELD, {}), change(HELD, {**WAITING, "not_before": _in_seconds})
+CHANGE, RELEASE = build_update(CLAIM_HOLDS, {}), build_update(CLAIM_HOLDS, {**REQUEUED_VALUES, "not_before": _in_seconds})
 # When a completed video expires: `seconds` after now, or after its batch's deadline, so that it outlasts the batch.
 _retained = func.coalesce(jobs.c.deadline, Clock()) + bindparam("seconds", type_=Double)
-FINISH, FAIL = ending(HELD, {"status": COMPLETED, "expires_at": _retained}), ending(HELD, FAILURE)
+FINISH, FAIL = build_ending_update(CLAIM_HOLDS, {"status": COMPLETED, "expires_at": _retained}), build_ending_update(CLAIM_HOLDS, FAILURE)
 # Claimed jobs whose dispatcher has not renewed its lease in time.
 LEASE_EXPIRED = select(jobs.c.id).where(is_claimed, jobs.c.lease_until < Clock()).with_for_update(skip_locked=True)
 
@@ -131,7 +140,7 @@ class JobStore:
 
     def watch(self, id: str) -> None:
         """Note that a client wants the job's previews."""
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             connection.execute(WATCH, {"job": id})
 
     def live_among(self, ids: Collection[str]) -> set[str]:
@@ -152,7 +161,7 @@ class JobStore:
         with self._database.read() as connection:
             own = [row for row in connection.execute(states) if row.tenant == tenant]
             first = [row.id for row in sorted((row for row in own if row.status in FINAL), key=lambda row: row.completed_at)[:limit]]
-            whole = select(*JOB).where(jobs.c.id.in_(first)).order_by(jobs.c.completed_at)
+            whole = select(*JOB_COLUMNS).where(jobs.c.id.in_(first)).order_by(jobs.c.completed_at)
             return [_job(row) for row in connection.execute(whole).mappings()] if first else [], {row.id for row in own}
 
     def counts(self) -> dict[str, int]:
@@ -179,13 +188,15 @@ class JobStore:
         with self._database.read() as connection:
             return Holds(bool(connection.scalar(IS_PAUSED)), frozenset(connection.scalars(HELD_TENANTS)))
 
-    def look(self, slots: Slots, missing: frozenset[str], without: Collection[str] = (), max_jobs: int = claiming.AT_ONCE) -> QueuePoll:
+    def poll_queue(
+        self, slots: Slots, missing: frozenset[str], without: Collection[str] = (), max_jobs: int = claiming.AT_ONCE
+    ) -> QueuePoll:
         """Choose whose jobs get the free slots: none that needs a `missing` FAMILY.STAGE, and no tenant in `without`."""
         with self._database.read() as connection:
             queues = claiming.read_queues(connection, slots, missing=missing, without=without, limits=self._limits)
         for job_class, queue in queues.by_class.items():
             if not queue.length and queue.virtual_time < queue.last_finish_tag:
-                with self._database.write(lasts=False) as connection:
+                with self._database.write(durable=False) as connection:
                     claiming.end_busy_period(connection, job_class, queue.last_finish_tag)
         turns = choose_turns(queues.by_class, slots, max_jobs=max_jobs)
         waiting = sum(queue.length for queue in queues.by_class.values())
@@ -194,14 +205,14 @@ class JobStore:
 
     def claim_turn(self, turn: TenantTurn, owner: str, lease_seconds: float, missing: frozenset[str]) -> list[Job]:
         """Claim one tenant's chosen jobs, as far as they are still queued. `owner` must end them, or renew their leases in time."""
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             return claiming.claim_turn(connection, turn, owner=owner, lease_seconds=lease_seconds, missing=missing, limits=self._limits)
 
     def claim(self, owner: str, lease_seconds: float, families: Collection[str], missing: frozenset[str] = frozenset()) -> Job | None:
         """Claim the next interactive job of these families, or return None."""
         slots = {JobClass.INTERACTIVE: dict.fromkeys(families, 1)}
         fruitless: set[str] = set()
-        while turns := self.look(slots, missing, fruitless, max_jobs=1).turns:
+        while turns := self.poll_queue(slots, missing, fruitless, max_jobs=1).turns:
             if claimed := self.claim_turn(turns[0], owner, lease_seconds, missing):
                 return claimed[0]
             fruitless.add(turns[0].tenant)
@@ -215,13 +226,13 @@ class JobStore:
         """Renew leases. Return the claims that still hold. An expired lease can be renewed until another dispatcher takes the job."""
         if not claims:
             return set()
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             return {Claim(*row) for row in connection.execute(RENEW, {**_all_named(claims), "seconds": lease_seconds})}
 
     def is_held(self, claim: Claim) -> bool:
         """Return whether a claim still holds, without writing."""
         with self._database.read() as connection:
-            return connection.scalar(IS_HELD, named(claim)) is not None
+            return connection.scalar(IS_HELD, claim_parameters(claim)) is not None
 
     def report(self, claim: Claim, progress: dict[str, Any] | None = None, receipts: list[StepReceipt] | None = None) -> bool:
         """Store progress and receipts, and that a stage has started. What is None stays as it is."""
@@ -233,9 +244,9 @@ class JobStore:
 
         Rows that are locked are left out: a heartbeat locks the same ones in another order.
         """
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             watched = {Claim(*claim): is_watched for *claim, is_watched in connection.execute(LOCK_HELD, _all_named(news))}
-            if rows := [{**named(claim), "progress": news[claim][0], "stages": news[claim][1]} for claim in watched]:
+            if rows := [{**claim_parameters(claim), "progress": news[claim][0], "stages": news[claim][1]} for claim in watched]:
                 connection.execute(WRITE_PROGRESS, rows)
         self._to_watchers.announce([claim.id for claim in watched])
         return watched
@@ -256,7 +267,7 @@ class JobStore:
         first = select(jobs.c.id).where(is_queued, which).limit(limit).with_for_update(skip_locked=True)
         with self._database.write() as connection:
             ids = connection.scalars(first).all()
-            failed = end(connection, ending(jobs.c.id.in_(ids), FAILURE), error=error, kept_seconds=self._kept_seconds)
+            failed = end_jobs(connection, build_ending_update(jobs.c.id.in_(ids), FAILURE), error=error, kept_seconds=self._kept_seconds)
             refund(connection, failed)
         self._announce(failed)
         return failed
@@ -269,7 +280,13 @@ class JobStore:
         """Requeue a job after an attempt that counts; after `max_attempts` of them fail it with `error`."""
         with self._database.write() as connection:
             changed = _retry(
-                connection, HELD, error, max_attempts=max_attempts, delay=delay, kept_seconds=self._kept_seconds, **named(claim)
+                connection,
+                CLAIM_HOLDS,
+                error,
+                max_attempts=max_attempts,
+                delay=delay,
+                kept_seconds=self._kept_seconds,
+                **claim_parameters(claim),
             )
         self._announce(changed)
         return next(iter(changed), None)
@@ -277,7 +294,7 @@ class JobStore:
     def count_lost_worker(self, claim: Claim) -> None:
         """Count a lost worker, while the dispatcher keeps its claim. Clients see no change."""
         with self._database.write() as connection:
-            connection.execute(update(jobs).where(HELD).values(lost=jobs.c.lost + 1), named(claim))
+            connection.execute(update(jobs).where(CLAIM_HOLDS).values(lost=jobs.c.lost + 1), claim_parameters(claim))
 
     def reap(self, max_attempts: int) -> list[Job]:
         """Requeue jobs whose lease has expired, or fail them as `worker_lost` after `max_attempts`. Return them.
@@ -310,23 +327,23 @@ class JobStore:
 
     def _cancel(self, which: ColumnElement[bool]) -> list[Job]:
         live = and_(which, jobs.c.status.in_(LIVE))
-        statement = ending(live, {"status": CANCELLED, "expires_at": _after_keeping})
+        statement = build_ending_update(live, {"status": CANCELLED, "expires_at": _after_keeping})
         with self._database.write() as connection:
-            cancelled = end(connection, statement, kept_seconds=self._kept_seconds)
+            cancelled = end_jobs(connection, statement, kept_seconds=self._kept_seconds)
             refund(connection, cancelled)
         self._announce(cancelled)
         return cancelled
 
-    def revive(self, ids: Collection[str]) -> list[Job]:
+    def requeue_ended(self, ids: Collection[str]) -> list[Job]:
         """Requeue those of the ended jobs that can be retried, and return them."""
         with self._database.write() as connection:
-            revived = retries.revive(connection, ids)
+            revived = retries.requeue_ended(connection, ids)
         self._announce(revived)
         return revived
 
     def expire(self, ids: Collection[str]) -> None:
         """Let ended jobs expire now, so that a sweep completes their deletion if it is interrupted."""
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             connection.execute(update(jobs).where(jobs.c.id.in_(ids), jobs.c.status.in_(FINAL)).values(expires_at=Clock()))
 
     def older_than(self, seconds: float) -> list[str]:
@@ -338,7 +355,12 @@ class JobStore:
 
     def expired(self, limit: int) -> list[Job]:
         """Return expired jobs, oldest first. Delete their files, then call `purge`."""
-        due = select(*JOB).where(jobs.c.expires_at <= Clock(), jobs.c.status.in_(FINAL)).order_by(jobs.c.expires_at, jobs.c.id).limit(limit)
+        due = (
+            select(*JOB_COLUMNS)
+            .where(jobs.c.expires_at <= Clock(), jobs.c.status.in_(FINAL))
+            .order_by(jobs.c.expires_at, jobs.c.id)
+            .limit(limit)
+        )
         with self._database.read() as connection:
             return [_job(row) for row in connection.execute(due).mappings()]
 
@@ -352,7 +374,7 @@ class JobStore:
         seen = jobs.alias("seen")
         unmoved = due.join(seen, (seen.c.id == jobs.c.id) & (seen.c.expires_at == jobs.c.expires_at))
         oldest = unmoved.order_by(jobs.c.expires_at).limit(limit).with_for_update(skip_locked=True, of=jobs)
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             if ids := set(connection.scalars(oldest)):
                 self.expire(ids)
         return ids
@@ -364,14 +386,14 @@ class JobStore:
             return connection.execute(past).rowcount
 
     def _change(self, statement: ReturningUpdate[Any], claim: Claim, **values: Any) -> Job | None:
-        with self._database.write(lasts=False) as connection:
-            changed = apply(connection, statement, **named(claim), **values)
+        with self._database.write(durable=False) as connection:
+            changed = run_update(connection, statement, **claim_parameters(claim), **values)
         self._announce(changed)
         return next(iter(changed), None)
 
     def _end(self, statement: ReturningUpdate[Any], claim: Claim, **values: Any) -> Job | None:
         with self._database.write() as connection:
-            changed = end(connection, statement, **named(claim), **values)
+            changed = end_jobs(connection, statement, **claim_parameters(claim), **values)
         self._announce(changed)
         return next(iter(changed), None)
 
@@ -394,7 +416,7 @@ class JobStore:
 
         `status` is the one that clients see (None: any). Raises NotFoundError for an unknown `after`.
         """
-        wanted = select(*JOB) if status is None else select(*JOB).where(shown_status == status)
+        wanted = select(*JOB_COLUMNS) if status is None else select(*JOB_COLUMNS).where(shown_status == status)
         if family is not None:
             wanted = wanted.where(jobs.c.family == family)
         with self._database.read() as connection:
@@ -414,13 +436,15 @@ def _retry(
 ) -> list[Job]:
     """Requeue jobs after an attempt that counts, or fail those for which it was the last of `max_attempts`."""
     lost = jobs.c.lost + 1
-    failed = end(
+    failed = end_jobs(
         connection,
-        ending(and_(claimed, lost >= max_attempts), {**FAILURE, "error": error, "lost": lost}),
+        build_ending_update(and_(claimed, lost >= max_attempts), {**FAILURE, "error": error, "lost": lost}),
         kept_seconds=kept_seconds,
         **parameters,
     )
-    return failed + apply(connection, change(claimed, {**WAITING, "lost": lost, "not_before": Clock() + delay}), **parameters)
+    return failed + run_update(
+        connection, build_update(claimed, {**REQUEUED_VALUES, "lost": lost, "not_before": Clock() + delay}), **parameters
+    )
 
 
 def _all_named(claims: Collection[Claim]) -> dict[str, Any]:
@@ -437,4 +461,4 @@ def _owned(tenant: str, id: str) -> ColumnElement[bool]:
 
 
 def _job(row: Mapping[Any, Any]) -> Job:
-    return Job(**{column.name: row[column.name] for column in JOB})
+    return Job(**{column.name: row[column.name] for column in JOB_COLUMNS})

@@ -37,7 +37,7 @@ UNSTORABLE = re.compile("[\0\ud800-\udfff]")  # NUL and lone surrogates, which d
 metadata = MetaData(naming_convention=NAMES)
 
 
-class Real(TypeDecorator[float]):
+class StrictFloat(TypeDecorator[float]):
     """A float column that always reads as a float. SQLite's RETURNING would give 1.0 back as the integer 1."""
 
     impl = Double
@@ -47,7 +47,7 @@ class Real(TypeDecorator[float]):
         return None if value is None else float(value)
 
 
-class Words(TypeDecorator[str]):
+class SafeText(TypeDecorator[str]):
     """A text column that accepts any string, such as an id from a URL.
 
     Characters that databases refuse are replaced. A lookup with such a character then finds no row, instead of failing.
@@ -70,43 +70,43 @@ _BUSY = {"fillfactor": "70", "autovacuum_vacuum_scale_factor": "0.02"}
 jobs = Table(
     "jobs",
     metadata,
-    Column("id", Words, primary_key=True),
-    Column("tenant", Words, nullable=False),
-    Column("status", Words, nullable=False),
-    Column("family", Words, nullable=False),
-    Column("pipeline", Words, nullable=False),
-    Column("created_at", Real, nullable=False),
-    Column("started_at", Real),
-    Column("completed_at", Real),
-    Column("expires_at", Real),
+    Column("id", SafeText, primary_key=True),
+    Column("tenant", SafeText, nullable=False),
+    Column("status", SafeText, nullable=False),
+    Column("family", SafeText, nullable=False),
+    Column("pipeline", SafeText, nullable=False),
+    Column("created_at", StrictFloat, nullable=False),
+    Column("started_at", StrictFloat),
+    Column("completed_at", StrictFloat),
+    Column("expires_at", StrictFloat),
     Column("record", JSON, nullable=False),  # the stored request
     Column("shown", JSON, nullable=False),  # the part of the request that clients see
-    Column("cost", Real, nullable=False),  # predicted compute
+    Column("cost", StrictFloat, nullable=False),  # predicted compute
     Column("priority", Integer, nullable=False),
-    Column("rank", Real, nullable=False),  # the order within a tenant: `created_at`, less a head start for priority
-    Column("not_before", Real, nullable=False),  # the job is not claimed before this time
+    Column("rank", StrictFloat, nullable=False),  # the order within a tenant: `created_at`, less a head start for priority
+    Column("not_before", StrictFloat, nullable=False),  # the job is not claimed before this time
     Column("attempt", Integer, nullable=False),
     Column("lost", Integer, nullable=False),  # attempts whose worker died
-    Column("owner", Words),  # the dispatcher that has claimed the job
-    Column("lease_until", Real),
+    Column("owner", SafeText),  # the dispatcher that has claimed the job
+    Column("lease_until", StrictFloat),
     Column("begun", Boolean, nullable=False),  # whether a stage has started in this attempt
-    Column("fingerprint", Words),
+    Column("fingerprint", SafeText),
     Column("progress", JSON, nullable=False),
     Column("stages", JSON, nullable=False),  # the receipts of its finished steps
     Column("error", JSON(none_as_null=True)),
     Column("output", JSON(none_as_null=True)),
-    Column("remixed_from", Words),
-    Column("webhook_url", Words),
-    Column("idempotency_key", Words),
-    Column("body_hash", Words),
+    Column("remixed_from", SafeText),
+    Column("webhook_url", SafeText),
+    Column("idempotency_key", SafeText),
+    Column("body_hash", SafeText),
     Column("version", Integer, nullable=False),
-    Column("traceparent", Words),  # trace context of the request that created it
-    Column("work", Words),  # what its plan takes, by step and stage; opaque here
+    Column("traceparent", SafeText),  # trace context of the request that created it
+    Column("work", SafeText),  # what its plan takes, by step and stage; opaque here
     Column("watched", Boolean, nullable=False, server_default=false()),  # whether a client has asked for previews
-    Column("deadline", Real),  # its batch's deadline; all releases store a job's class by this
-    Column("key_id", Words),  # the API key that created it
-    Column("end_user", Words),  # the request's `user`
-    Column("retried_at", Real),  # when an operator last returned it to the queue
+    Column("deadline", StrictFloat),  # its batch's deadline; all releases store a job's class by this
+    Column("key_id", SafeText),  # the API key that created it
+    Column("end_user", SafeText),  # the request's `user`
+    Column("retried_at", StrictFloat),  # when an operator last returned it to the queue
     CheckConstraint(f"status IN {(*LIVE, *FINAL)}", name="status"),
     CheckConstraint("cost > 0", name="cost"),
     postgresql_with=_BUSY,
@@ -136,24 +136,24 @@ Index("ix_jobs_failed", *_by_age, sqlite_where=is_failed, postgresql_where=is_fa
 tenants = Table(
     "tenants",
     metadata,
-    Column("tenant", Words, primary_key=True),
-    Column("weight", Real),
+    Column("tenant", SafeText, primary_key=True),
+    Column("weight", StrictFloat),
     Column("max_queued", Integer),
     Column("max_running", Integer),
-    Column("max_cost_per_day", Real),
-    Column("finish_tag", Real, nullable=False, server_default="0"),  # unused; 0.4.0 writes it during a rolling upgrade
+    Column("max_cost_per_day", StrictFloat),
+    Column("finish_tag", StrictFloat, nullable=False, server_default="0"),  # unused; 0.4.0 writes it during a rolling upgrade
     Column("live_bound", BigInteger),  # upper bound on its number of live jobs; null: unknown
-    Column("last_created_at", Real),
+    Column("last_created_at", StrictFloat),
 )
 
 # `scheduling/queue.py` explains the tags. Claims lock these rows, so they wait for no creation.
 accounts = Table(
     "accounts",
     metadata,
-    Column("tenant", Words, primary_key=True),
+    Column("tenant", SafeText, primary_key=True),
     Column("job_class", Integer, primary_key=True, autoincrement=False),
-    Column("finish_tag", Real, nullable=False),
-    Column("virtual_time", Real, nullable=False),  # after the tenant's last claim
+    Column("finish_tag", StrictFloat, nullable=False),
+    Column("virtual_time", StrictFloat, nullable=False),  # after the tenant's last claim
 )
 Index(None, accounts.c.job_class, accounts.c.finish_tag)
 Index(None, accounts.c.job_class, accounts.c.virtual_time)
@@ -162,28 +162,28 @@ Index(None, accounts.c.job_class, accounts.c.virtual_time)
 spending = Table(
     "spending",
     metadata,
-    Column("tenant", Words, primary_key=True),
+    Column("tenant", SafeText, primary_key=True),
     Column("hour", Integer, primary_key=True, autoincrement=False),  # since 1970
-    Column("cost", Real, nullable=False),
+    Column("cost", StrictFloat, nullable=False),
 )
 
 # For analytics, written when a job ends. Not in `jobs`, because these rows outlive the video.
 ended_jobs = Table(
     "ended_jobs",
     metadata,
-    Column("id", Words, primary_key=True),
+    Column("id", SafeText, primary_key=True),
     Column("day", Integer, nullable=False),  # since 1970, UTC
-    Column("ended_at", Real, nullable=False),
-    Column("tenant", Words, nullable=False),
-    Column("family", Words, nullable=False),
-    Column("pipeline", Words, nullable=False),
-    Column("status", Words, nullable=False),
-    Column("error", Words),  # its code
-    Column("wait_seconds", Real),  # until it was claimed for the first time; null also for a batch's job, which is meant to wait
-    Column("total_seconds", Real, nullable=False),
-    Column("cost", Real, nullable=False),
-    Column("key_id", Words),
-    Column("end_user", Words),
+    Column("ended_at", StrictFloat, nullable=False),
+    Column("tenant", SafeText, nullable=False),
+    Column("family", SafeText, nullable=False),
+    Column("pipeline", SafeText, nullable=False),
+    Column("status", SafeText, nullable=False),
+    Column("error", SafeText),  # its code
+    Column("wait_seconds", StrictFloat),  # until it was claimed for the first time; null also for a batch's job, which is meant to wait
+    Column("total_seconds", StrictFloat, nullable=False),
+    Column("cost", StrictFloat, nullable=False),
+    Column("key_id", SafeText),
+    Column("end_user", SafeText),
 )
 Index(None, ended_jobs.c.day)
 Index(None, ended_jobs.c.ended_at)
@@ -193,14 +193,14 @@ Index(None, ended_jobs.c.tenant, ended_jobs.c.day)
 ended_steps = Table(
     "ended_steps",
     metadata,
-    Column("job", Words, primary_key=True),
+    Column("job", SafeText, primary_key=True),
     Column("place", Integer, primary_key=True, autoincrement=False),
     Column("day", Integer, nullable=False),
-    Column("tenant", Words, nullable=False),
-    Column("family", Words, nullable=False),
-    Column("stage", Words, nullable=False),
-    Column("queued_seconds", Real, nullable=False),
-    Column("run_seconds", Real, nullable=False),
+    Column("tenant", SafeText, nullable=False),
+    Column("family", SafeText, nullable=False),
+    Column("stage", SafeText, nullable=False),
+    Column("queued_seconds", StrictFloat, nullable=False),
+    Column("run_seconds", StrictFloat, nullable=False),
     Column("gpus", Integer, nullable=False),
     Column("cache_hit", Boolean, nullable=False),
 )
@@ -211,11 +211,11 @@ Index(None, ended_steps.c.tenant, ended_steps.c.day)
 ended_findings = Table(
     "ended_findings",
     metadata,
-    Column("job", Words, primary_key=True),
-    Column("kind", Words, primary_key=True),
+    Column("job", SafeText, primary_key=True),
+    Column("kind", SafeText, primary_key=True),
     Column("day", Integer, nullable=False),
-    Column("tenant", Words, nullable=False),
-    Column("family", Words, nullable=False),
+    Column("tenant", SafeText, nullable=False),
+    Column("family", SafeText, nullable=False),
 )
 Index(None, ended_findings.c.day)
 Index(None, ended_findings.c.tenant, ended_findings.c.day)
@@ -223,41 +223,41 @@ Index(None, ended_findings.c.tenant, ended_findings.c.day)
 api_keys = Table(
     "api_keys",
     metadata,
-    Column("id", Words, primary_key=True),
-    Column("tenant", Words, nullable=False),
-    Column("name", Words, nullable=False),
+    Column("id", SafeText, primary_key=True),
+    Column("tenant", SafeText, nullable=False),
+    Column("name", SafeText, nullable=False),
     Column("scopes", JSON, nullable=False),
-    Column("hash", Words, nullable=False),
-    Column("created_at", Real, nullable=False),
-    Column("expires_at", Real),
-    Column("revoked_at", Real),
+    Column("hash", SafeText, nullable=False),
+    Column("created_at", StrictFloat, nullable=False),
+    Column("expires_at", StrictFloat),
+    Column("revoked_at", StrictFloat),
 )
 Index(None, api_keys.c.hash, unique=True)
 
 outbox = Table(
     "outbox",
     metadata,
-    Column("id", Words, primary_key=True),  # the event's
-    Column("tenant", Words, nullable=False),
-    Column("url", Words, nullable=False),
+    Column("id", SafeText, primary_key=True),  # the event's
+    Column("tenant", SafeText, nullable=False),
+    Column("url", SafeText, nullable=False),
     Column("payload", JSON, nullable=False),
-    Column("created_at", Real, nullable=False),
+    Column("created_at", StrictFloat, nullable=False),
     Column("tries", Integer, nullable=False),
-    Column("due_at", Real),  # null: given up
-    Column("error", Words),
-    Column("traceparent", Words),  # the job's trace context
+    Column("due_at", StrictFloat),  # null: given up
+    Column("error", SafeText),
+    Column("traceparent", SafeText),  # the job's trace context
 )
 Index(None, outbox.c.due_at)
 
 kept_steps = Table(
     "kept_steps",
     metadata,
-    Column("scope", Words, primary_key=True),
-    Column("identity", Words, primary_key=True),
+    Column("scope", SafeText, primary_key=True),
+    Column("identity", SafeText, primary_key=True),
     Column("location", _PATH, nullable=False),
     Column("bytes", BigInteger, nullable=False),
     Column("meta", JSON, nullable=False),
-    Column("used_at", Real, nullable=False),
+    Column("used_at", StrictFloat, nullable=False),
 )
 Index(None, kept_steps.c.used_at)
 Index(None, kept_steps.c.location)
@@ -266,10 +266,10 @@ Index(None, kept_steps.c.location)
 result_owners = Table(
     "result_owners",
     metadata,
-    Column("job", Words, primary_key=True),
-    Column("scope", Words, primary_key=True),
-    Column("identity", Words, primary_key=True),
-    Column("role", Words, nullable=False),
+    Column("job", SafeText, primary_key=True),
+    Column("scope", SafeText, primary_key=True),
+    Column("identity", SafeText, primary_key=True),
+    Column("role", SafeText, nullable=False),
     Column("attempt", Integer, nullable=False),  # the last one whose plan had the result; 0: none
 )
 Index(None, result_owners.c.scope, result_owners.c.identity, result_owners.c.role)
@@ -283,29 +283,29 @@ cached_bytes = select(func.sum(kept_steps.c.bytes)).where(
 files = Table(
     "files",
     metadata,
-    Column("id", Words, primary_key=True),
-    Column("tenant", Words, nullable=False),
-    Column("filename", Words, nullable=False),
-    Column("purpose", Words, nullable=False),
+    Column("id", SafeText, primary_key=True),
+    Column("tenant", SafeText, nullable=False),
+    Column("filename", SafeText, nullable=False),
+    Column("purpose", SafeText, nullable=False),
     Column("bytes", BigInteger, nullable=False),
     Column("lines", Integer, nullable=False),
-    Column("created_at", Real, nullable=False),
-    Column("expires_at", Real, nullable=False),
+    Column("created_at", StrictFloat, nullable=False),
+    Column("expires_at", StrictFloat, nullable=False),
 )
 Index(None, files.c.tenant, files.c.created_at, files.c.id)
 
 batches = Table(
     "batches",
     metadata,
-    Column("id", Words, primary_key=True),
-    Column("tenant", Words, nullable=False),
-    Column("input_file", Words, nullable=False),
+    Column("id", SafeText, primary_key=True),
+    Column("tenant", SafeText, nullable=False),
+    Column("input_file", SafeText, nullable=False),
     Column("hours", Integer, nullable=False),
     Column("labels", JSON(none_as_null=True)),
     Column("kept_seconds", Integer, nullable=False),
-    Column("idempotency_key", Words),
-    Column("created_at", Real, nullable=False),
-    Column("deadline", Real, nullable=False),
+    Column("idempotency_key", SafeText),
+    Column("created_at", StrictFloat, nullable=False),
+    Column("deadline", StrictFloat, nullable=False),
     Column("input_bytes", BigInteger, nullable=False),
     Column("total", Integer, nullable=False),
     Column("read_bytes", BigInteger, nullable=False),
@@ -313,18 +313,18 @@ batches = Table(
     Column("taken", Integer, nullable=False),
     Column("completed", Integer, nullable=False),
     Column("failed", Integer, nullable=False),
-    Column("outcome", Words),
-    Column("stopped_at", Real),
-    Column("ended_at", Real),
-    Column("output_file", Words),
-    Column("error_file", Words),
+    Column("outcome", SafeText),
+    Column("stopped_at", StrictFloat),
+    Column("ended_at", StrictFloat),
+    Column("output_file", SafeText),
+    Column("error_file", SafeText),
     Column("obstacle", JSON(none_as_null=True)),
     Column("hosts", JSON(none_as_null=True)),
     Column("version", Integer, nullable=False, server_default="0"),
-    Column("key_id", Words),
-    Column("endpoint", Words, nullable=False, server_default="/v1/videos"),
+    Column("key_id", SafeText),
+    Column("endpoint", SafeText, nullable=False, server_default="/v1/videos"),
 )
-is_unended = batches.c.ended_at.is_(None)
+is_unfinished_batch = batches.c.ended_at.is_(None)
 Index(None, batches.c.tenant, batches.c.created_at, batches.c.id)
 Index(None, batches.c.tenant, batches.c.idempotency_key, unique=True)
 Index(None, batches.c.ended_at)
@@ -332,18 +332,18 @@ Index(None, batches.c.ended_at)
 batch_lines = Table(
     "batch_lines",
     metadata,
-    Column("batch", Words, primary_key=True),
+    Column("batch", SafeText, primary_key=True),
     Column("number", Integer, primary_key=True, autoincrement=False),
-    Column("custom_id", Words),
-    Column("job", Words),
+    Column("custom_id", SafeText),
+    Column("job", SafeText),
     Column("place", Integer),  # among the ended lines of its batch, from 1; null while it is open; 0 while it is deferred
     Column("result", JSON(none_as_null=True)),
     Column("obstacle", JSON(none_as_null=True)),
-    Column("host", Words),
+    Column("host", SafeText),
     Column("start_byte", BigInteger),
     Column("end_byte", BigInteger),
     Column("tries", Integer),
-    Column("retry_at", Real),
+    Column("retry_at", StrictFloat),
 )
 Index(None, batch_lines.c.batch, batch_lines.c.retry_at, batch_lines.c.tries)
 Index(None, batch_lines.c.batch, batch_lines.c.custom_id)
@@ -353,11 +353,11 @@ Index(None, batch_lines.c.batch, batch_lines.c.place)
 deleted_rows = Table(
     "deleted_rows",
     metadata,
-    Column("id", Words, primary_key=True),
-    Column("of_table", Words, nullable=False),
-    Column("tenant", Words, nullable=False),
-    Column("created_at", Real, nullable=False),
-    Column("deleted_at", Real, nullable=False),
+    Column("id", SafeText, primary_key=True),
+    Column("of_table", SafeText, nullable=False),
+    Column("tenant", SafeText, nullable=False),
+    Column("created_at", StrictFloat, nullable=False),
+    Column("deleted_at", StrictFloat, nullable=False),
 )
 Index(None, deleted_rows.c.deleted_at)
 
@@ -366,7 +366,7 @@ pause = Table(
     "pause",
     metadata,
     Column("id", Integer, primary_key=True, autoincrement=False),
-    Column("since", Real, nullable=False),
+    Column("since", StrictFloat, nullable=False),
 )
 is_paused = select(pause.c.id).exists()
 
@@ -374,11 +374,11 @@ is_paused = select(pause.c.id).exists()
 operator_acts = Table(
     "operator_acts",
     metadata,
-    Column("id", Words, primary_key=True),
-    Column("created_at", Real, nullable=False),
-    Column("tenant", Words, nullable=False),
-    Column("key_id", Words),
-    Column("action", Words, nullable=False),
+    Column("id", SafeText, primary_key=True),
+    Column("created_at", StrictFloat, nullable=False),
+    Column("tenant", SafeText, nullable=False),
+    Column("key_id", SafeText),
+    Column("action", SafeText, nullable=False),
     Column("selection", JSON, nullable=False),
     Column("changed", JSON, nullable=False),
 )
@@ -389,14 +389,14 @@ database_identity = Table(
     "database_identity",
     metadata,
     Column("id", Integer, primary_key=True, autoincrement=False),
-    Column("name", Words, nullable=False),
+    Column("name", SafeText, nullable=False),
 )
 
 # `leftovers.py` explains the rows.
 leftovers = Table(
     "leftovers",
     metadata,
-    Column("location", Words, primary_key=True),
-    Column("noted_at", Real, nullable=False),
+    Column("location", SafeText, primary_key=True),
+    Column("noted_at", StrictFloat, nullable=False),
 )
 Index(None, leftovers.c.noted_at)

@@ -6,7 +6,7 @@ from dataclasses import asdict, dataclass
 from sqlalchemy import Connection, select
 
 from aiprod_components.errors import ConfigError
-from deployments.jobs.db.clock import Clock, later
+from deployments.jobs.db.clock import Clock, later_of
 from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.tables import api_keys, tenants
 
@@ -29,7 +29,7 @@ TENANT = [tenants.c[name] for name in Tenant.__dataclass_fields__]
 # Insert or replace a tenant's settings.
 PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT})
 # The tenant's next creation time: now, but at least one TICK after its previous one.
-NEXT_TIME = {"last_created_at": later(tenants.c.last_created_at + TICK, Clock())}
+NEXT_TIME = {"last_created_at": later_of(tenants.c.last_created_at + TICK, Clock())}
 # Lock the tenant's row by writing that time into it. The row is created if it is missing.
 LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), last_created_at=Clock())
 # Tenants that an operator has stopped from running jobs.

@@ -57,7 +57,7 @@ class BatchFiles(NamedTuple):
     error_file: str | None
 
 
-class Traces:
+class TenantRecords:
     """Finds and deletes the rows of one tenant."""
 
     def __init__(self, database: Database, tenant: str) -> None:

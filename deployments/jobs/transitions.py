@@ -16,17 +16,17 @@ from sqlalchemy.sql.dml import ReturningUpdate
 
 from deployments.jobs.analytics import record_ended
 from deployments.jobs.db.clock import Clock
-from deployments.jobs.outbox import announce
+from deployments.jobs.outbox import add_webhook_events
 from deployments.jobs.records import IN_PROGRESS, QUEUED, Claim, Job
 from deployments.jobs.tables import jobs
 
 COLUMNS = {"receipts": "stages", "workers_lost": "lost"}  # the job's fields whose columns have other names
 # The columns to select for a Job, in the order of its fields.
-JOB = [jobs.c[COLUMNS.get(field.name, field.name)].label(field.name) for field in fields(Job)]
+JOB_COLUMNS = [jobs.c[COLUMNS.get(field.name, field.name)].label(field.name) for field in fields(Job)]
 # The values for a job that goes back to the queue. It keeps the receipts of its finished steps, which need not run again.
-WAITING: dict[str, Any] = {"status": QUEUED, "owner": None, "lease_until": None, "begun": False, "progress": {}}
-# The condition that a claim still holds. Its parameters come from `named`.
-HELD = and_(
+REQUEUED_VALUES: dict[str, Any] = {"status": QUEUED, "owner": None, "lease_until": None, "begun": False, "progress": {}}
+# The condition that a claim still holds. Its parameters come from `claim_parameters`.
+CLAIM_HOLDS = and_(
     jobs.c.id == bindparam("job"),
     jobs.c.attempt == bindparam("of_attempt"),
     jobs.c.owner == bindparam("of_owner"),
@@ -34,33 +34,33 @@ HELD = and_(
 )
 
 
-def named(claim: Claim) -> dict[str, Any]:
-    """Return a claim as the parameters of HELD."""
+def claim_parameters(claim: Claim) -> dict[str, Any]:
+    """Return a claim as the parameters of CLAIM_HOLDS."""
     return {"job": claim.id, "of_attempt": claim.attempt, "of_owner": claim.owner}
 
 
-def change(where: ColumnElement[bool], values: dict[str, Any]) -> ReturningUpdate[Any]:
+def build_update(where: ColumnElement[bool], values: dict[str, Any]) -> ReturningUpdate[Any]:
     """Build an UPDATE that sets `values` and raises the job's version, by which watching clients notice the change.
 
     When the statement runs, any parameter that is named like a column sets that column too.
     Building a statement takes several times as long as running it, so callers build the frequent ones at import.
     """
-    return update(jobs).where(where).values(version=jobs.c.version + 1, **values).returning(*JOB)
+    return update(jobs).where(where).values(version=jobs.c.version + 1, **values).returning(*JOB_COLUMNS)
 
 
-def ending(where: ColumnElement[bool], values: dict[str, Any]) -> ReturningUpdate[Any]:
-    """Build an UPDATE that ends a job: it also sets the end time and clears the lease. Run it with `end`."""
-    return change(where, {"completed_at": Clock(), "lease_until": None, **values})
+def build_ending_update(where: ColumnElement[bool], values: dict[str, Any]) -> ReturningUpdate[Any]:
+    """Build an UPDATE that ends a job: it also sets the end time and clears the lease. Run it with `end_jobs`."""
+    return build_update(where, {"completed_at": Clock(), "lease_until": None, **values})
 
 
-def apply(connection: Connection, statement: ReturningUpdate[Any], **parameters: Any) -> list[Job]:
+def run_update(connection: Connection, statement: ReturningUpdate[Any], **parameters: Any) -> list[Job]:
     """Run an UPDATE, and return the jobs as they are after it."""
     return [Job(*row) for row in connection.execute(statement, parameters)]
 
 
-def end(connection: Connection, statement: ReturningUpdate[Any], **parameters: Any) -> list[Job]:
+def end_jobs(connection: Connection, statement: ReturningUpdate[Any], **parameters: Any) -> list[Job]:
     """End jobs, with their webhooks and analytics in the same transaction."""
-    ended = apply(connection, statement, **parameters)
-    announce(connection, ended)
+    ended = run_update(connection, statement, **parameters)
+    add_webhook_events(connection, ended)
     record_ended(connection, ended)
     return ended

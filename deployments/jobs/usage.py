@@ -60,7 +60,7 @@ class UsageQuery:
     filters: Mapping[str, str]
 
 
-def columns_of(group_by: Sequence[str]) -> list[str]:
+def report_columns(group_by: Sequence[str]) -> list[str]:
     """Return the fields of a report's rows, in order."""
     groups = list(group_by)
     if "key" in groups:
@@ -81,7 +81,7 @@ def read_usage(
         error = f"group_by {','.join(query.group_by)} gives more than {MAX_ROWS} rows"
         way_out = "use fewer groups, a shorter period or a filter"
         raise InvalidRequestError(f"{error}; {way_out}", field="group_by")
-    columns = columns_of(query.group_by)
+    columns = report_columns(query.group_by)
 
     def describe(sums: Mapping[Any, Any]) -> UsageRow:
         row = {**sums, **{name: round(float(sums[name] or 0), DECIMALS) for name in AMOUNTS}}

@@ -59,6 +59,6 @@ def from_text(family: str, text: str) -> tuple[Task, ...]:
     return tuple(Task(step, *split_place(place, family=family), units, (), 0) for step, place, units in json.loads(text))
 
 
-def mark_of(place: str) -> str:
+def stage_search_text(place: str) -> str:
     """Return a substring that the result of `to_text` contains exactly if one of its tasks has this place. SQL searches for it."""
     return f'",{json.dumps(place)},'

@@ -34,16 +34,16 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-# Two files in the config's folder. To ask why the start is stuck, the parent process creates QUESTION. This process
-# then writes the answer into REASON.
-QUESTION, REASON = "question", "reason"
+# Two files in the config's folder. To ask why the start is stuck, the parent process creates QUESTION_FILE. This process
+# then writes the answer into REASON_FILE.
+QUESTION_FILE, REASON_FILE = "question", "reason"
 LOGS = "logs"  # also in the config's folder: a symlink to Ray's logs, once Ray runs
 # Advice for error messages: the config needs more resources than the machine has; the start is stuck for no known cause.
 DOES_NOT_FIT_HINT = "name a config that fits this machine, or have one made with: aiprod serve --model NAME --weights FOLDER"
-BUSY = "if the machine is busy or short of memory, stop other programs and start again"
+BUSY_HINT = "if the machine is busy or short of memory, stop other programs and start again"
 # Where Prometheus looks for the addresses of Ray's metrics. Ray's own file is in a private folder, so it is copied here.
 TARGETS = Path("/tmp/ray/prom_metrics_service_discovery.json")
-TARGETS_SECONDS = 5.0  # interval of that copying, the same at which Ray writes its file
+TARGETS_COPY_SECONDS = 5.0  # interval of that copying, the same at which Ray writes its file
 START_ATTEMPTS = 3  # attempts to start Ray: a raylet gives up when its agents take more than 15 s to start, as on a busy machine
 
 
@@ -159,7 +159,7 @@ def _share_targets(file: Path) -> None:
                     os.fchmod(copy.fileno(), 0o644)
                 Path(copy.name).replace(TARGETS)
                 shared = targets
-        time.sleep(TARGETS_SECONDS)
+        time.sleep(TARGETS_COPY_SECONDS)
 
 
 def describe_unready(status: "ServeStatus") -> str:
@@ -181,7 +181,7 @@ def _last_line(message: str) -> str:
 
 def _answer_question(folder: Path) -> None:
     """Write what is not ready once that is asked."""
-    while not (folder / QUESTION).exists():
+    while not (folder / QUESTION_FILE).exists():
         time.sleep(0.5)
     import ray
     from ray import serve
@@ -192,12 +192,12 @@ def _answer_question(folder: Path) -> None:
 
 
 def _find_cause(folder: Path) -> str:
-    return describe_failed_worker(folder / LOGS) or BUSY
+    return describe_failed_worker(folder / LOGS) or BUSY_HINT
 
 
 def _write_reason(folder: Path, text: str) -> None:
-    (part := folder / f"{REASON}.part").write_text(text, encoding="utf-8")
-    part.replace(folder / REASON)  # whole or not at all
+    (part := folder / f"{REASON_FILE}.part").write_text(text, encoding="utf-8")
+    part.replace(folder / REASON_FILE)  # whole or not at all
 
 
 @contextmanager

@@ -12,7 +12,7 @@ from deployments import ray_internals
 NAMESPACE = "aiprod"
 
 
-def is_there() -> bool:
+def is_connected() -> bool:
     """Return whether this process is connected to a Ray cluster."""
     return ray.is_initialized()
 

@@ -25,7 +25,7 @@ async def await_thread(work: Future[T], *, on_cancel: Callable[[], None]) -> T:
         raise
 
 
-def refuse(answer: Future[Any], error: Exception) -> None:
+def fail_if_pending(answer: Future[Any], error: Exception) -> None:
     """Answer with an error, unless another thread has answered or cancelled."""
     with suppress(InvalidStateError):
         answer.set_exception(error)

@@ -27,7 +27,7 @@ class Weights:
         """Return the fingerprint of the weights that a stage uses."""
         return self.own.get(place, self.family)
 
-    def beside(self, other: str, weights: "Weights", *, stages: Iterable[str]) -> "Weights":
+    def with_other_family(self, other: str, weights: "Weights", *, stages: Iterable[str]) -> "Weights":
         """Return these fingerprints, extended by those of the `stages` of the family `other`, which has `weights`."""
         return replace(self, own={**self.own, **{f"{other}.{stage}": weights.of(stage) for stage in stages}})
 
@@ -52,7 +52,7 @@ class StageWeights(NamedTuple):
 
 def publish_weights(family: str, stage: str, weights: StageWeights) -> None:
     """Publish a stage's fingerprints. This blocks on Ray's head, so avoid event loops. Outside a cluster it does nothing."""
-    if not head_store.is_there():
+    if not head_store.is_connected():
         return
     known = fetch_weights(family, [stage]).get(stage)
     if weights.fault is None and known is not None and known.asked == weights.asked:
@@ -62,7 +62,7 @@ def publish_weights(family: str, stage: str, weights: StageWeights) -> None:
 
 def fetch_weights(family: str, stages: Iterable[str]) -> dict[str, StageWeights]:
     """Return what was published, by stage. Asks Ray's head."""
-    if not head_store.is_there():
+    if not head_store.is_connected():
         return {}
     keys = {_key(family, stage): stage for stage in stages}
     return {keys[key]: StageWeights(**json.loads(text)) for key, text in head_store.get_all(keys).items()}

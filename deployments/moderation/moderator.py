@@ -13,7 +13,7 @@ from aiprod_components.plan import fill
 from aiprod_components.values import InputImage
 from deployments.config.settings import ApiArgs
 from deployments.head.own_replica import replica_id
-from deployments.head.stoppable import Stoppable
+from deployments.head.stoppable import UnhealthyAfterShutdown
 from deployments.jobs.records import StepReceipt, Verdict
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import Order, Published
@@ -28,7 +28,7 @@ Items = Iterator[tuple[str, Item]]  # texts or images, each with its name for er
 MAX_CACHED_SCORES = 4096  # scores that are cached for retries
 
 
-class Moderator(Stoppable):
+class Moderator(UnhealthyAfterShutdown):
     """Runs the moderation steps of a plan, as a stage runs the other steps. It only reports: the dispatcher ends a refused job."""
 
     def __init__(self, args: ApiArgs) -> None:

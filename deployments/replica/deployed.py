@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from deployments.config.settings import FamilyArgs, SharedArgs
 from deployments.fast_imports import without_gc
-from deployments.head.stoppable import Stoppable
+from deployments.head.stoppable import UnhealthyAfterShutdown
 from deployments.messages.envelope import Sealed
 from deployments.messages.orders import CachedStep, Order
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 R = TypeVar("R", bound="replica.Replica")
 
 
-class _Deployed(Stoppable, Generic[R]):
+class _Deployed(UnhealthyAfterShutdown, Generic[R]):
     """Declares the methods that Serve and the dispatcher call on a replica. `replica.Replica` implements and documents them."""
 
     _replica: R

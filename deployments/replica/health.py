@@ -55,10 +55,10 @@ class Health:
     def find_error(self) -> str | None:
         """Return why the replica is broken, or None. Call it from any thread."""
         if self._reason is None and (error := next(filter(None, (find() for find in self.probes)), None)):
-            self.break_down(f"is broken: {error}")
+            self.mark_broken(f"is broken: {error}")
         return self._reason
 
-    def break_down(self, what: str) -> None:
+    def mark_broken(self, what: str) -> None:
         """Make the replica broken. `what` continues the sentence "stage NAME". Call it from any thread."""
         with self._lock:
             if self._reason is not None:
@@ -114,9 +114,9 @@ class Health:
 
     def _set_timer(self) -> None:
         # In a context of its own, or the log would name the job of the first call.
-        self._timer = asyncio.get_running_loop().call_later(self.period, self._look, context=Context())
+        self._timer = asyncio.get_running_loop().call_later(self.period, self._on_timer, context=Context())
 
-    def _look(self) -> None:
+    def _on_timer(self) -> None:
         self._set_timer()
         if self.find_error() is None:
             self._check_for_hang()

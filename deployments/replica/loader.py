@@ -10,7 +10,7 @@ from aiprod_components.devices.out_of_memory import is_out_of_memory
 from deployments.config.settings import StageConfig
 from deployments.local.start_progress import reporting_progress
 from deployments.replica.execution.stage_thread import StageThread
-from deployments.replica.gpu.out_of_memory import load_error
+from deployments.replica.gpu.out_of_memory import load_out_of_memory_error
 from deployments.replica.gpu.residency import GPU
 from deployments.replica.weight_swap import SwappableStage
 from deployments.server_events import StageState, send_event
@@ -60,7 +60,7 @@ def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, gp
     # Compute and cache the fingerprints now. Hashing the files on first use would delay the replica's health checks.
     _ = prepared.fingerprint, stage.family.fingerprint
     if is_out_of_memory(error := loaded.exception()):
-        raise load_error(stage.family, stage.name) from error
+        raise load_out_of_memory_error(stage.family, stage.name) from error
     loaded.result()
     log.info("stage %s/%s is ready", stage.family.name, stage.name)
     send_event(StageState(shown_name, is_ready=True))

@@ -54,7 +54,7 @@ class CallProgress:
         if self._stopped.is_set():
             raise CancelledError(f"cancelled {when}")
 
-    def go_on_after(self, done: int) -> None:
+    def resume_after(self, done: int) -> None:
         """Record that the call resumes from a checkpoint after `done` steps, so that its trace begins at the next step."""
         self._first = done + 1
 

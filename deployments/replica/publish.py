@@ -13,7 +13,7 @@ def publish(video: Video, *, store: ArtifactStore, to: Publish) -> Published:
     if to.provenance is not None:
         data = sign_video(data, video.media_type, to=to, by=to.provenance)
     files = {**_images(video), "video": (video.media_type, data)}  # by name: media type and content
-    store.put_lasting({file_key(to.prefix, name): file for name, file in files.items()})
+    store.put_durably({file_key(to.prefix, name): file for name, file in files.items()})
     sizes = {name: (kind, len(content)) for name, (kind, content) in files.items()}
     return Published(to.prefix, sizes, video.frames_digest, video.findings, video.quality)
 

@@ -38,7 +38,7 @@ def ranks_here() -> Ranks | None:
         return None
     if (strategy := placement_group_table(group)["strategy"]) != ONE_NODE:
         raise ConfigError(f"placement_group_strategy is {strategy}, and ranks share their work on one node only; make it {ONE_NODE}")
-    return Ranks(group.bundle_count, partial(RankHold, group), share=_share)
+    return Ranks(group.bundle_count, partial(RankActorHandle, group), share=_share)
 
 
 def _share(message: Message) -> Any:
@@ -52,14 +52,14 @@ class RankActor:
     def __init__(self, factory: bytes, setup: RankSetup) -> None:
         device = granted_device()  # before unpickling the factory, whose imports may initialize CUDA
         with reporting_progress():
-            self._following = RankWorker(pickle.loads(factory), setup, device=device)
+            self._worker = RankWorker(pickle.loads(factory), setup, device=device)
 
     def send(self, method: str, *arguments: Any) -> Any:
         """Call a method of this rank's worker, and return its result. Any error ends the process."""
         has_succeeded = False
         try:
             with reporting_progress() if method == "add" else nullcontext():  # `add` loads weights
-                answer = getattr(self._following, method)(*arguments)
+                answer = getattr(self._worker, method)(*arguments)
             has_succeeded = True
         finally:
             if not has_succeeded:  # the actor would survive the error, and the other ranks would wait for it for ever
@@ -72,7 +72,7 @@ class RankActor:
         threading.Event().wait()
 
 
-class RankHold:
+class RankActorHandle:
     """Starts the actor of one rank, and is rank 0's handle to it. Ray ends the actor when the replica ends."""
 
     def __init__(self, group: PlacementGroup, factory: Factory, setup: RankSetup) -> None:
@@ -84,24 +84,24 @@ class RankHold:
             scheduling_strategy=PlacementGroupSchedulingStrategy(group, placement_group_bundle_index=setup.rank),
         )
         self._actor: Any = actor.remote(pickle.dumps(factory), setup)
-        self._being = self._actor.be.options(concurrency_group="being").remote()
-        self._asked = [self._actor.__ray_ready__.remote()]
+        self._until_death = self._actor.be.options(concurrency_group="being").remote()
+        self._pending = [self._actor.__ray_ready__.remote()]
 
     def send(self, method: str, *arguments: Any) -> None:
-        self._asked.append(self._actor.send.remote(method, *arguments))
+        self._pending.append(self._actor.send.remote(method, *arguments))
 
     def wait(self, timeout: float | None) -> Any:
         try:
-            answers = ray.get(self._asked, timeout=timeout)
+            answers = ray.get(self._pending, timeout=timeout)
         except GetTimeoutError as error:
             raise UnavailableError(f"no answer within {timeout} s") from error
         except RayError as error:
             raise UnavailableError(f"its process has ended: {error}") from error
-        self._asked = []
+        self._pending = []
         return answers[-1] if answers else None
 
     def wait_for_end(self) -> None:
-        ray.wait([self._being])
+        ray.wait([self._until_death])
 
     def end(self) -> None:
         ray.kill(self._actor)

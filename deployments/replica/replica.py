@@ -35,8 +35,8 @@ from deployments.replica.execution.cpu_threads import yield_to_later_stages
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.replica.execution.suspects import Isolation
 from deployments.replica.gpu.device import granted_device, granted_ram_fraction, granted_vae_memory, has_neighbours
-from deployments.replica.gpu.lost_device import describe_loss, is_device_lost
-from deployments.replica.gpu.out_of_memory import call_error
+from deployments.replica.gpu.lost_device import describe_device_loss, is_device_lost
+from deployments.replica.gpu.out_of_memory import call_out_of_memory_error
 from deployments.replica.gpu.residency import GPU
 from deployments.replica.health import POLL_SECONDS, State
 from deployments.replica.loader import load_stages
@@ -129,25 +129,25 @@ class Replica:
         stage = self._find(order.family if job is None else job.family, order.call.stage)
         # A stage that only waits for another server has many long calls, and none of them can harm it.
         isolated = nullcontext() if stage in self._waiting_stages else self._isolation.admitted(job)
-        async with self._health.serving(), isolated as in_the_way:
+        async with self._health.serving(), isolated as must_yield:
             self._health.refuse_if_broken()  # it may have waited
-            return await self._answer(order, stage, inputs, in_the_way)
+            return await self._answer(order, stage, inputs, must_yield)
 
-    async def _answer(self, order: Order, stage: SwappableStage, inputs: Inputs, in_the_way: threading.Event | None) -> Sealed:
+    async def _answer(self, order: Order, stage: SwappableStage, inputs: Inputs, must_yield: threading.Event | None) -> Sealed:
         job = order.job
         whose = (None, "") if job is None else (job.traceparent, job.claim.id)
         with (
             log_context(step=order.step, **({} if job is None else claim_fields(job.claim, job.traceparent))),
             StepSpans(*whose, step=order.step, stage=stage.name, replica=self._replica) as spans,
         ):
-            call_run = CallRun(order, stage, self._resources, spans, in_the_way)
+            call_run = CallRun(order, stage, self._resources, spans, must_yield)
             self._calls.add(call_run)
             self._last_loras = order.demand.loras or self._last_loras
             try:
                 sealed = await call_run.answer(inputs)
             except Exception as error:
                 if is_device_lost(error):  # only a new process can go on
-                    self._health.break_down(describe_loss(error))
+                    self._health.mark_broken(describe_device_loss(error))
                     await call_run.take_blame()
                     raise UnavailableError(f"stage {stage.name} lost its device; it is being restarted, try again") from error
                 if failure_of(error) is Failure.LOSS and self._health.state is State.BROKEN:
@@ -157,7 +157,7 @@ class Replica:
                 if is_out_of_memory(error):  # in any phase
                     # What was blamed for it may quote the request.
                     log.warning("step %s ran out of memory: %s", order.step, error if isinstance(error, RuntimeError) else "on the host")
-                    raise call_error(stage.family, stage.name) from None
+                    raise call_out_of_memory_error(stage.family, stage.name) from None
                 if not isinstance(error, CancelledError):  # only its type: its message may quote the request
                     log.warning("step %s failed with %s", order.step, type(error).__name__)
                 raise

@@ -19,7 +19,7 @@ from ray.exceptions import RayError
 from ray.serve.exceptions import RayServeException
 
 from aiprod_components.media.output.previews import encode_preview
-from deployments.head.peer import Peer
+from deployments.head.peer import PeerDeployment
 from deployments.messages.orders import ForJob, Report, Wanted
 from deployments.replica.progress import CallProgress
 from deployments.replica.result_cache import Content
@@ -47,7 +47,7 @@ class JobReporter:
         stage: str,
         write: Callable[[str, str, Content], Future[None]],
         count: Callable[[], None],
-        dispatcher: Peer,
+        dispatcher: PeerDeployment,
     ) -> None:
         self._job, self._step, self._stage, self._write, self._dispatcher = job, step, stage, write, dispatcher
         self._loop = asyncio.get_running_loop()

@@ -24,8 +24,8 @@ log = logger(__name__)
 # Delay before a large result is written. Writing takes two cores and memory bandwidth while the same bytes travel to the next stage:
 # without the delay, a 13 MB file made that transfer take 50% longer.
 HAND_OVER_SECONDS = 0.025
-# Storing a result is estimated to cost FILE_SECONDS (to create, index and later remove a file), plus its size / BYTES_A_SECOND.
-FILE_SECONDS, BYTES_A_SECOND = 0.002, 1e9
+# Storing a result is estimated to cost FILE_SECONDS (to create, index and later remove a file), plus its size / BYTES_PER_SECOND.
+FILE_SECONDS, BYTES_PER_SECOND = 0.002, 1e9
 WRITERS = 4  # threads that write results; a write to a cloud bucket takes tens of milliseconds
 MAX_UNWRITTEN_BYTES = 500_000_000  # if more than this waits for a slow store, new results are not stored
 MEMORY_BYTES = 128_000_000  # size of the cache in RAM (`ResultMemory`)
@@ -34,12 +34,12 @@ ENTRY_BYTES = 2_000  # overhead of each entry of that cache: the key, the envelo
 Content = Callable[[], bytes | memoryview]  # returns a file's content; it is called in the thread that writes the file
 
 
-def is_worth_keeping(sealed: Sealed, *, seconds: float, is_needed: bool = False) -> bool:
+def is_worth_storing(sealed: Sealed, *, seconds: float, is_needed: bool = False) -> bool:
     """Return whether to store a result that took `seconds` to compute.
 
     Its type must be storable. And it must either be needed later (`is_needed`), or take longer to compute than to store.
     """
-    return sealed.kind.__name__ in KINDS and (is_needed or seconds > FILE_SECONDS + sealed.nbytes / BYTES_A_SECOND)
+    return sealed.kind.__name__ in KINDS and (is_needed or seconds > FILE_SECONDS + sealed.nbytes / BYTES_PER_SECOND)
 
 
 class ResultCache:

@@ -19,8 +19,11 @@ class SamplerCheckpoint:
 
     def __init__(self, job: ForJob, cache: ResultCache) -> None:
         self._artifacts, self._key, self._cache = job.artifacts, state_key(job.scope, job.identity), cache
-        self._is_there = job.is_repeated  # whether the store may have a checkpoint
-        self._draft, self._written_at = job.draft, 0.0  # `_written_at`: the call's seconds of work at its last checkpoint
+        self._may_exist = job.is_repeated  # whether the store may have a checkpoint
+        self._draft, self._work_seconds_at_write = (
+            job.draft,
+            0.0,
+        )  # `_work_seconds_at_write`: the call's seconds of work at its last checkpoint
         self.found: TensorTree | None = None  # the state to resume from, after `find`
 
     def find(self) -> None:
@@ -28,30 +31,30 @@ class SamplerCheckpoint:
 
         That is an earlier try's checkpoint. Without one, a job that finishes a draft resumes from the draft's saved state.
         """
-        if self._is_there:
+        if self._may_exist:
             with suppress(MissingArtifactError, UnavailableError):
                 self.found = self._read(self._key)
-            self._is_there = self.found is not None
+            self._may_exist = self.found is not None
         if self.found is None and self._draft.begun is not None:
             self.found = self._read(self._draft.begun)
 
     def _read(self, key: str) -> TensorTree:
         return self._cache.read(self._artifacts, key).open()
 
-    def keep_for_draft(self, paused: TensorTree | None) -> None:
+    def store_draft_state(self, paused: TensorTree | None) -> None:
         """Store the sampler state at which a draft stopped, so that a later job can finish it. Block until it is written."""
         if self._draft.paused is not None and paused is not None:
             self._cache.store(self._artifacts).put(self._draft.paused, to_bytes(Sealed.of(paused, receipts=())))
 
     def is_due(self, seconds: float) -> bool:
         """Return whether a checkpoint is due after this many seconds of work."""
-        return seconds - self._written_at >= SECONDS
+        return seconds - self._work_seconds_at_write >= SECONDS
 
     def write(self, state: TensorTree | None, *, seconds: float) -> None:
         """Write a checkpoint in the background, after `seconds` of work on the call."""
-        self._written_at = seconds
+        self._work_seconds_at_write = seconds
         if state is not None:
-            self._is_there = True
+            self._may_exist = True
             self._cache.put_later(self._artifacts, self._key, lambda: to_bytes(Sealed.of(state, receipts=())))
 
     def remove(self, *, after: Future[int] | None = None) -> None:
@@ -61,5 +64,5 @@ class SamplerCheckpoint:
         """
         if after is not None:
             after.add_done_callback(lambda written: self.remove())
-        elif self._is_there:
+        elif self._may_exist:
             self._cache.delete_later(self._artifacts, self._key)

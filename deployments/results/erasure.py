@@ -51,7 +51,7 @@ class Eraser:
 
     def _erase_results(self, ids: Sequence[str]) -> None:
         storage = self._storage
-        with storage.database.write(lasts=False):
+        with storage.database.write(durable=False):
             storage.jobs.expire(ids)
             self._index.release(ids)
         storage.artifacts.delete(*self._index.drop_released(ids))
@@ -136,7 +136,7 @@ class Eraser:
         while due := leftovers.read_due(until, AT_ONCE):
             self._delete_unnamed(due, steps)
             storage.database.run_deletion(leftovers.forget, due, until)
-        abandoned = [step_key(*Key.of_file(file)) for file in select_in_groups(steps, self._index.abandoned)]
+        abandoned = [step_key(*Key.of_file(file)) for file in select_in_groups(steps, self._index.find_orphans_of_ended_jobs)]
         storage.database.run_deletion(leftovers.note, set(abandoned) - select_in_groups(abandoned, leftovers.find))
         self._cleared_at = leftovers.read_clock()
 
@@ -147,9 +147,9 @@ class Eraser:
         gone = storage.jobs.missing_among(job_of.values())
         storage.artifacts.delete_under(*(prefix for prefix, job in job_of.items() if job in gone))
         file_ids = [location.rpartition("/")[2] for location in locations if location.startswith(BATCH_FILES)]
-        storage.artifacts.delete(*map(batch_file_key, storage.files.unnamed(file_ids)))
+        storage.artifacts.delete(*map(batch_file_key, storage.files.missing_among(file_ids)))
         results = {file for location in locations if location.startswith(STEPS) for file in Key.of_file(location).files}
-        loose = self._index.loose(results & steps)
+        loose = self._index.find_orphans(results & steps)
         storage.artifacts.delete(*loose)
         steps -= loose
 

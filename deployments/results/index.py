@@ -125,7 +125,7 @@ class ResultIndex:
     def own(self, claim: Claim, roles: Mapping[Key, Role]) -> dict[Key, CachedResult]:
         """Make a job an owner of results. Return all of its results that exist, those of earlier attempts too."""
         rows = [{"job": claim.id, "attempt": claim.attempt, "role": role.value, **key._asdict()} for key, role in roles.items()]
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             OWN(connection, rows)
             found = {Key(*row[:2]): CachedResult(*row[2:]) for row in connection.execute(FIND, {"owner": claim.id})}
             if found:
@@ -137,7 +137,7 @@ class ResultIndex:
         last_attempt = select(jobs.c.attempt).where(jobs.c.id == source).scalar_subquery()
         theirs = select(literal(job), *_owned_key, literal(Role.INHERITED.value), literal(0))
         theirs = theirs.where(owners.c.job == source, owners.c.attempt == last_attempt, owners.c.scope != source)
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             connection.execute(insert(owners).from_select(list(owners.c), theirs))
 
     def inherited(self, job: str) -> set[Key]:
@@ -154,12 +154,12 @@ class ResultIndex:
     def record(self, results: Mapping[Key, CachedResult]) -> None:
         """Add results whose files are in the store. Each replaces an earlier result of the same step."""
         if rows := [{**key._asdict(), **vars(results[key])} for key in sorted(results)]:
-            with self._database.write(lasts=False) as connection:
+            with self._database.write(durable=False) as connection:
                 RECORD(connection, rows)
 
     def forget(self, locations: Collection[str]) -> None:
         """Drop the rows of results whose files are gone or damaged."""
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             connection.execute(DROP, {"locations": list(locations)})
             self._disown_ended(connection, locations)
 
@@ -168,12 +168,12 @@ class ResultIndex:
 
         Commit this before `drop_released`: else two last owners could each leave a result to the other.
         """
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             connection.execute(RELEASE, {"jobs": list(ids)})
 
     def drop_released(self, ids: Collection[str]) -> list[str]:
         """Drop the results that no other jobs own than these, which were released."""
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             connection.execute(LOCK, {"jobs": list(ids)}).all()
             keys = {Key(*row) for row in connection.execute(ONLY_THEIRS, {"jobs": list(ids)})}
             connection.execute(DROP, {"locations": [step_key(*key) for key in keys]})
@@ -182,7 +182,7 @@ class ResultIndex:
 
     def disown(self, ids: Collection[str]) -> None:
         """Forget what jobs have owned, once their files are deleted. Their stages may still write some."""
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             keys = [Key(*row) for row in connection.execute(DISOWN, {"jobs": list(ids)})]
             self._leftovers.note([*map(job_folder, ids), *(step_key(*key) for key in keys if key.scope not in ids)])
 
@@ -211,7 +211,7 @@ class ResultIndex:
         oldest = select(kept_steps.c.location, kept_steps.c.bytes).where(which).order_by(kept_steps.c.used_at).limit(limit)
         idle = {"idle_seconds": IN_USE_SECONDS}
         locations: list[str] = []
-        with self._database.write(lasts=False) as connection:
+        with self._database.write(durable=False) as connection:
             for location, size in connection.execute(oldest.with_for_update(skip_locked=True, of=kept_steps), idle).all():
                 if enough_bytes > 0:
                     locations.append(location)
@@ -226,15 +226,15 @@ class ResultIndex:
         with self._database.read() as connection:
             return {key for key in keys if connection.scalar(IS_OWNED, _name(key))}
 
-    def loose(self, locations: Collection[str]) -> set[str]:
+    def find_orphans(self, locations: Collection[str]) -> set[str]:
         """Return those files below STEPS that are not indexed, and that neither a live job nor a draft owns."""
         with self._database.read() as connection:
             indexed = set(connection.scalars(select(kept_steps.c.location).where(_at), {"locations": list(locations)}))
             return {file for file in set(locations) - indexed if not connection.scalar(IS_HELD, _name(Key.of_file(file)))}
 
-    def abandoned(self, locations: Collection[str]) -> set[str]:
+    def find_orphans_of_ended_jobs(self, locations: Collection[str]) -> set[str]:
         """Return those loose files that an ended job owns: their reports were lost, or they are states of its samplers."""
-        loose = self.loose(locations)
+        loose = self.find_orphans(locations)
         with self._database.read() as connection:
             return {file for file in loose if connection.scalar(HAS_OWNER, _name(Key.of_file(file)))}
 

@@ -99,7 +99,7 @@ class JobResults:
         roles = dict.fromkeys(self.keys.values(), Role.USED) | {self.keys[name]: Role.LASTING for name in self._lasting}
         if self.job.is_draft and self._paused is not None:
             roles[self._paused] = Role.LASTING
-        with self._storage.database.write(lasts=False):
+        with self._storage.database.write(durable=False):
             if (job := self._storage.jobs.pin(self._claim, self.weights.to_text())) is None:
                 return None
             owned = self._index.own(self._claim, roles)

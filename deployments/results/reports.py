@@ -25,11 +25,13 @@ def record_reports(reports: Iterable[Report], storage: Storage) -> None:
         is_signed = job.publish is not None and job.publish.provenance is not None
         # A signed video contains its job's id, so no other request can reuse it.
         if report.published is not None and not is_signed:
-            results[_key_of(report)] = CachedResult(report.published.prefix, 0, asdict(report.published) | shape_in([report.receipt]))
+            results[_key_of(report)] = CachedResult(
+                report.published.prefix, 0, asdict(report.published) | remote_shape_fields([report.receipt])
+            )
     ResultIndex(storage.database).record(results)
 
 
-def take_reports(reports: Sequence[Report], storage: Storage) -> None:
+def index_or_discard_results(reports: Sequence[Report], storage: Storage) -> None:
     """Index the reported results of one attempt that still have an owner, and delete the files of the others.
 
     A result can lose its owner because a job may be deleted while its stages are still writing and reporting.
@@ -52,7 +54,7 @@ def take_reports(reports: Sequence[Report], storage: Storage) -> None:
         storage.artifacts.delete(*files)
 
 
-def shape_in(receipts: Sequence[StepReceipt | None]) -> dict[str, Any]:
+def remote_shape_fields(receipts: Sequence[StepReceipt | None]) -> dict[str, Any]:
     """Return the shape of a video that a remote server made, as fields for the job's output."""
     return next(({"shape": receipt["shape"]} for receipt in reversed(receipts) if receipt and "shape" in receipt), {})
 

@@ -19,7 +19,7 @@ from deployments.service.auth import Link
 from deployments.service.documents.videos import requested_of
 from deployments.service.file_ranges import FileRange
 from deployments.storage.artifacts import LINK_SECONDS, ArtifactStore, file_key, preview_key
-from deployments.storage.file_names import name_file
+from deployments.storage.file_names import download_file_name
 from deployments.storage.stores import Storage
 
 VARIANTS = ("video", "thumbnail", "spritesheet", "preview")
@@ -61,7 +61,7 @@ def find_content(job: Job, variant: str, storage: Storage, must_be_checked: bool
     if variant not in VARIANTS:
         raise InvalidRequestError(f"variant must be one of {', '.join(VARIANTS)}, got {variant[:60]!r}", field="variant")
     key, media_type = _locate(job, variant, must_be_checked=must_be_checked)
-    name = name_file(requested_of(job)["prompt"], video_id=job.id, variant=variant, media_type=media_type)
+    name = download_file_name(requested_of(job)["prompt"], video_id=job.id, variant=variant, media_type=media_type)
     if variant == "preview":
         return _read_preview(name, key, media_type, storage.artifacts)
     stat = storage.artifacts.stat(key)
@@ -72,7 +72,7 @@ def find_content(job: Job, variant: str, storage: Storage, must_be_checked: bool
 
 def for_viewer(content: Content, variant: str, link: Link) -> Content:
     """Adapt a file for the holder of a signed link: keep the prompt out of its name, and drop a bucket URL that outlasts the link."""
-    name = name_file("", video_id=link.video_id, variant=variant, media_type=content.media_type)
+    name = download_file_name("", video_id=link.video_id, variant=variant, media_type=content.media_type)
     ends_sooner = link.expires_at < time.time() + LINK_SECONDS
     return replace(content, name=name, link=None if ends_sooner else content.link)
 

@@ -15,7 +15,7 @@ from limits.strategies import FixedWindowRateLimiter
 
 from aiprod_components.errors import InvalidRequestError, NotFoundError, Subcode, shown
 from aiprod_components.names import beginning_of
-from deployments.jobs.audit_log import Action, NewAct
+from deployments.jobs.audit_log import Action, NewAuditEntry
 from deployments.jobs.bulk import BulkChanges, Outcome
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.oversight import Oversight
@@ -146,7 +146,7 @@ class OperatorService:
         return _changed(outcome)
 
     async def set_paused(self, is_paused: bool, *, caller: Caller) -> OperatorStatus:
-        act = NewAct(caller.tenant, caller.key_id, "pause" if is_paused else "resume", {})
+        act = NewAuditEntry(caller.tenant, caller.key_id, "pause" if is_paused else "resume", {})
         even_if_full = self._storage.database.run_deletion
         await in_database_thread(even_if_full, self._oversight.set_paused, is_paused, act)
         _write_line(act)
@@ -198,7 +198,7 @@ class OperatorService:
 
     async def _log(self, caller: Caller, action: Action, filters: dict[str, Any]) -> str:
         """Record an action in the audit log, and return its id."""
-        act = NewAct(caller.tenant, caller.key_id, action, filters)
+        act = NewAuditEntry(caller.tenant, caller.key_id, action, filters)
         even_if_full = self._storage.database.run_deletion
         act_id = await in_database_thread(even_if_full, self._acts.add, act)
         _write_line(act)
@@ -211,7 +211,7 @@ class OperatorService:
             self._logged_reads.hit(READ_LOG_RATE, read)
 
 
-def _write_line(act: NewAct) -> None:
+def _write_line(act: NewAuditEntry) -> None:
     log.info(
         "operator %s: %s %s",
         act.key_id or "without a key",

@@ -14,7 +14,7 @@ from itertools import islice
 
 from aiprod_components.errors import DatabaseUnavailableError
 from deployments.failures import is_transient
-from deployments.jobs.db.notifications import CHANGED, SURE_SECONDS, Listener
+from deployments.jobs.db.notifications import CHANGED, FALLBACK_POLL_SECONDS, Listener
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.records import QUEUED, Hold, Job
 from deployments.service.queue_positions import QueuePositions
@@ -141,7 +141,7 @@ class Watcher:
                     await self._asked.wait()
             self._asked.clear()
             now = time.monotonic()
-            if now - polled_at >= (SURE_SECONDS if self._listener.is_listening else POLL_SECONDS):
+            if now - polled_at >= (FALLBACK_POLL_SECONDS if self._listener.is_listening else POLL_SECONDS):
                 polled_at = now
                 self._mark_all_due()
             try:

@@ -15,13 +15,13 @@ from deployments.storage.stores import Storage, find_or_create_storage, find_sto
 DATABASE = "AIPROD_ADMIN_DATABASE"
 
 
-def open_admin(config: Path) -> Storage:
+def open_admin_storage(config: Path) -> Storage:
     """Open the storage of the config's API, or create it. A database of an older release can only be read. Raises ConfigError."""
     return find_or_create_storage(_storage_args(config))
 
 
-def find_admin(config: Path) -> Storage | None:
-    """Open the storage as `open_admin` does, or return None if it has no database yet."""
+def find_admin_storage(config: Path) -> Storage | None:
+    """Open the storage as `open_admin_storage` does, or return None if it has no database yet."""
     return find_storage(_storage_args(config))
 
 

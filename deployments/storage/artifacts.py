@@ -38,8 +38,8 @@ from aiprod_components.errors import ConfigError, MissingArtifactError
 from aiprod_components.files.private_files import denied_bits, is_private, make_private, make_private_folder
 from deployments.disks import DiskSpace, measure_space
 from deployments.storage.buckets import LONG, Timeouts, open_bucket
-from deployments.storage.file_names import describe_name, with_extension
-from deployments.storage.store_errors import refused, translate_errors
+from deployments.storage.file_names import content_disposition, with_extension
+from deployments.storage.store_errors import refusal_error, translate_errors
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -180,9 +180,9 @@ class ArtifactStore:
                 if is_lasting:
                     sync(self._folder, key)
         except MissingArtifactError as error:  # a write misses the bucket, not the file
-            raise refused(key, error) from error
+            raise refusal_error(key, error) from error
 
-    def put_lasting(self, files: Mapping[str, tuple[str, bytes]]) -> None:
+    def put_durably(self, files: Mapping[str, tuple[str, bytes]]) -> None:
         """Write files by key, each with its media type, in this order. All outlive a power cut from then on."""
         for key, (media_type, data) in files.items():
             self.put(key, data, media_type=media_type, is_lasting=False)
@@ -405,4 +405,4 @@ def _sync_path(path: Path) -> None:
 def _headers(key: str, media_type: str) -> dict[str, str]:
     """Return the headers that a bucket keeps with a file. Links cannot name it anew: their signature covers no such parameter."""
     name = with_extension(key.rpartition("/")[2], media_type)
-    return {"Content-Type": media_type, "Content-Disposition": describe_name(name)}
+    return {"Content-Type": media_type, "Content-Disposition": content_disposition(name)}

@@ -15,7 +15,7 @@ from aiprod_components.files.private_files import make_private_folder
 from deployments.config.settings import ApiArgs
 from deployments.jobs.db.database_url import parse_url, show_url
 from deployments.jobs.db.postgresql_engine import make_postgresql_engine
-from deployments.storage.data_folder import OWNER, claim_file, claim_folder, data_errors, second_server_error
+from deployments.storage.data_folder import OWNER, claim_file, claim_folder, second_server_error, translate_folder_errors
 
 WAY_OUT = "give this one a `database` of its own in the api's args"  # the hint for a second server
 
@@ -37,7 +37,7 @@ def claim_storage(args: ApiArgs, *, url: str) -> Iterator[None]:
 @contextmanager
 def _claim_sqlite(file: Path, *, url: str) -> Iterator[None]:
     """Lock an SQLite database through a lock file beside it."""
-    with data_errors(file.parent):
+    with translate_folder_errors(file.parent):
         make_private_folder(file.parent)
     with claim_file(file.with_name(f"{file.name}-{OWNER}"), url=url, what=f"the job database {file}", way_out=WAY_OUT):
         yield

@@ -13,7 +13,7 @@ OWNER = "server"  # name of the lock file, which contains the server's URL
 
 
 @contextmanager
-def data_errors(folder: Path) -> Iterator[None]:
+def translate_folder_errors(folder: Path) -> Iterator[None]:
     """Turn an OSError from using the folder into a ConfigError."""
     try:
         yield
@@ -25,7 +25,7 @@ def data_errors(folder: Path) -> Iterator[None]:
 @contextmanager
 def claim_folder(folder: Path, *, url: str) -> Iterator[None]:
     """Make the folder and lock it for the server at `url`. Raises ConfigError if another server has it."""
-    with data_errors(folder):
+    with translate_folder_errors(folder):
         make_private_folder(folder)
     way_out = "give this one a folder and a port of its own: --data FOLDER --port PORT"
     with claim_file(folder / OWNER, url=url, what=f"the data folder {folder}", way_out=way_out):
@@ -38,7 +38,7 @@ def claim_file(file: Path, *, url: str, what: str, way_out: str) -> Iterator[Non
 
     If another server has the lock, raise a ConfigError that names `what` the file protects, and the `way_out`.
     """
-    with data_errors(file.parent):
+    with translate_folder_errors(file.parent):
         lock_file = file.open("a+", encoding="utf-8")
     with lock_file:
         try:

@@ -11,7 +11,7 @@ LONGEST_WORDS, ID_DIGITS = 40, 6  # characters that a name takes from the prompt
 EXTENSIONS = {media_type: extension for extension, media_type in AUDIO_TYPES.items()}
 
 
-def name_file(prompt: str, *, video_id: str, variant: str, media_type: str) -> str:
+def download_file_name(prompt: str, *, video_id: str, variant: str, media_type: str) -> str:
     """Return a name such as `a-red-ball-3f2a91.mp4`, or `a-red-ball-3f2a91-thumbnail.webp`."""
     words = "-".join(words_in(prompt.lower()))[:LONGEST_WORDS].strip("-") or "video"
     return with_extension(f"{words}-{video_id[-ID_DIGITS:]}{'' if variant == 'video' else f'-{variant}'}", media_type)
@@ -22,7 +22,7 @@ def with_extension(name: str, media_type: str) -> str:
     return f"{name}.{EXTENSIONS.get(kind, kind.rpartition('/')[2])}"
 
 
-def describe_name(name: str) -> str:
+def content_disposition(name: str) -> str:
     """Return the `content-disposition` header (RFC 6266) that shows a file in the browser, and saves it under this name.
 
     Clients that understand only ASCII, such as curl, get the name with its non-ASCII characters removed.

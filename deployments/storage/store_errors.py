@@ -61,7 +61,7 @@ def translate_errors(key: str) -> Iterator[None]:
         raise _translate(key, error) from error
 
 
-def refused(key: str, error: Exception) -> StoreRefusedError:
+def refusal_error(key: str, error: Exception) -> StoreRefusedError:
     """Log the error's details, and return an error for clients that does not reveal the bucket."""
     log.error("the artifact store refuses %s: %s", key, error)
     return StoreRefusedError(
@@ -79,7 +79,7 @@ def _translate(key: str, error: Exception) -> AiprodError:
         log.error("the artifact store is full, so %s was not written: %s", key, text.partition("\n")[0])
         return StorageFullError(f"the disk or bucket of the server's artifacts is full; {FULL_DISK_ADVICE}")
     if number in REFUSAL_NUMBERS or isinstance(error, REFUSAL_TYPES) or REFUSAL.search(text):
-        return refused(key, error)
+        return refusal_error(key, error)
     if isinstance(error, FileNotFoundError):
         return MissingArtifactError(f"artifact {key} is not there any more")
     return StoreUnavailableError(UNREACHABLE)

@@ -14,7 +14,7 @@ from aiprod_components.files.private_files import is_private, make_private, make
 from deployments.config.settings import ApiArgs
 from deployments.disks import DiskSpace
 from deployments.jobs.analytics import EndedJobs
-from deployments.jobs.audit_log import ActLog
+from deployments.jobs.audit_log import AuditLog
 from deployments.jobs.batches import BatchStore
 from deployments.jobs.db.database import Database, find_database, find_or_create_database, open_database
 from deployments.jobs.files import FileStore
@@ -27,7 +27,7 @@ from deployments.jobs.store import JobStore
 from deployments.jobs.tenants import TenantStore
 from deployments.storage.artifacts import ArtifactStore, has_only_artifacts, sync
 from deployments.storage.buckets import BRIEF
-from deployments.storage.data_folder import OWNER, data_errors
+from deployments.storage.data_folder import OWNER, translate_folder_errors
 from deployments.storage.pairing import Pairing
 
 PEPPER_BYTES = 32  # the length of the pepper, the server's secret, with which API keys are hashed
@@ -45,7 +45,7 @@ class Storage:
     files: FileStore  # the records of uploaded files and batch files
     live: LiveJobs  # queries about unfinished and recent jobs
     ended: EndedJobs  # queries about ended jobs, such as usage reports
-    acts: ActLog  # the log of operators' actions
+    acts: AuditLog  # the log of operators' actions
     outbox: Outbox  # the webhooks to deliver
     gauges: GaugeReader  # the counts for Prometheus' gauges
     keys: KeyStore
@@ -117,7 +117,7 @@ def _assemble(args: ApiArgs, database: Database, pepper: bytes) -> Storage:
         files=files,
         live=LiveJobs(database),
         ended=EndedJobs(database, gpu_hour_price=args.analytics.gpu_hour_price),
-        acts=ActLog(database),
+        acts=AuditLog(database),
         outbox=Outbox(database),
         gauges=GaugeReader(database),
         keys=KeyStore(database, pepper),
@@ -131,7 +131,7 @@ def _assemble(args: ApiArgs, database: Database, pepper: bytes) -> Storage:
 
 def _prepare_folder(folder: Path) -> bytes:
     """Create the data folder, keep what is ours in it from other users, and return the pepper."""
-    with data_errors(folder):
+    with translate_folder_errors(folder):
         make_private_folder(folder)
         artifacts = folder / "artifacts"
         if artifacts.is_dir() and not is_private(artifacts) and has_only_artifacts(artifacts):  # as an earlier release has left it

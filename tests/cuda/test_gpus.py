@@ -10,11 +10,11 @@ from testbed.null_gpu.machine import environment_for
 
 LATE_CHOICE = """
 import os, sys, torch
-from deployments.replica.gpu.identity import named_gpu, own_gpu
+from deployments.replica.gpu.identity import visible_gpu_uuid, current_gpu_uuid
 if sys.argv[1] == "early":
     torch.cuda.init()
 os.environ["CUDA_VISIBLE_DEVICES"] = "1"
-print(own_gpu()[-1], named_gpu()[-1])
+print(current_gpu_uuid()[-1], visible_gpu_uuid()[-1])
 """
 TIGHT_CONVOLUTION = """
 import sys, torch

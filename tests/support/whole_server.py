@@ -122,7 +122,7 @@ def whole_server(folder, *, shared=False, loras=None, dispatcher=None, **setting
     else:
         replicas = _shipped_replicas()
     with pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
-        for module, name in ((dispatching, "POLL_SECONDS"), (dispatching, "FLUSH_SECONDS"), (retry_rules, "REPLICA_SECONDS")):
+        for module, name in ((dispatching, "POLL_SECONDS"), (dispatching, "FLUSH_SECONDS"), (retry_rules, "LOST_REPLICA_SECONDS")):
             patch.setattr(module, name, 0.02)
         patch.setattr(progress, "REPORT_SECONDS", 0)
         yield WholeServer(folder, stack, replicas, dispatcher or {}, settings)

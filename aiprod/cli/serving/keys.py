@@ -180,15 +180,15 @@ def list_webhooks(
 
 
 def open_storage(config: Path) -> "Storage":
-    from deployments.storage.admin import open_admin
+    from deployments.storage.admin import open_admin_storage
 
-    return open_admin(config)
+    return open_admin_storage(config)
 
 
 def find_storage(config: Path) -> "Storage | None":
-    from deployments.storage.admin import find_admin
+    from deployments.storage.admin import find_admin_storage
 
-    return find_admin(config)
+    return find_admin_storage(config)
 
 
 def _tenant_names(storage: "Storage | None") -> set[str]:

@@ -415,13 +415,13 @@ def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], start_timeo
 
 def _reason(folder: Path, process: subprocess.Popen[bytes]) -> str:
     """Return why the graph is not ready. The question and the child's reply are files beside its config."""
-    from deployments.local.cluster import QUESTION, REASON
+    from deployments.local.cluster import QUESTION_FILE, REASON_FILE
 
-    (folder / QUESTION).touch()
+    (folder / QUESTION_FILE).touch()
     deadline = time.monotonic() + ANSWER_SECONDS
     while time.monotonic() < deadline:
         code = process.poll()
-        if (answer := folder / REASON).is_file():
+        if (answer := folder / REASON_FILE).is_file():
             return answer.read_text(encoding="utf-8")
         if code is not None:
             return f"its process ended with code {code}"

@@ -19,7 +19,7 @@ from deployments.config.defaults import DISPATCHER, INGRESS
 from deployments.config.resources import NOUNS
 from deployments.config.serve_config import load_config, read_config
 from deployments.config.view import Deployment, ServeConfig
-from deployments.head.unplaced import matches, values_in
+from deployments.head.unplaced import matches, selector_values
 
 OWN_DISK_GB = 20  # the size limit of a worker pod's /tmp, as set in worker.yaml
 
@@ -163,7 +163,7 @@ def _unknown_pools(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterat
     """Find names that match nothing in selectors that do find a pool."""
     pools = {group.labels.get(LABEL) for group in groups}
     for demand in (each for each in demands if LABEL in each.selector):
-        for name in values_in(demand.selector[LABEL]):
+        for name in selector_values(demand.selector[LABEL]):
             if name not in pools:
                 yield f"{demand.at} names the unknown pool {name}; the pools are {_names(groups)}"
 

@@ -18,7 +18,7 @@ from deployments.api.front.admission import Admission
 from deployments.api.front.downloads import Downloads
 from deployments.api.front.tenants import CALL_TIMEOUT_SECONDS, TenantCache
 from deployments.config.defaults import INGRESS
-from deployments.head.peer import Peer
+from deployments.head.peer import PeerDeployment
 from deployments.service.file_ranges import FileRange
 
 # Requests without a tenant fall into these groups: those without a valid API key, those with a signed link, and CORS
@@ -80,4 +80,4 @@ class Front:
 @cache
 def get_process_front() -> Front:
     """Return the front of this process."""
-    return Front(Peer(INGRESS).handle)
+    return Front(PeerDeployment(INGRESS).handle)

@@ -27,7 +27,7 @@ from deployments.api.leaving import is_behind_haproxy
 from deployments.api.peer_users import IS_OWNER_KEY, is_owners_call
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import add_VideoServiceServicer_to_server
-from deployments.head.listeners import close_wide_listeners, own_host
+from deployments.head.listeners import close_wildcard_listeners, single_listen_host
 from deployments.service.file_ranges import VIA_FRONT_KEY
 from deployments.service.problems import problem_of
 
@@ -70,10 +70,10 @@ def _listen_on_own_host(server: grpc.aio.Server) -> Address | None:
 
     Return the new address, or None if the server still listens on all interfaces.
     """
-    host = own_host()
+    host = single_listen_host()
     if host is None or is_wildcard(host):
         return None
-    for port in close_wide_listeners():
+    for port in close_wildcard_listeners():
         return host, server.add_insecure_port(join_address(host, port))
     return None
 

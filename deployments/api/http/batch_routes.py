@@ -24,7 +24,7 @@ from deployments.service.pages import DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE
 from deployments.service.parsing.body import parse_form
 from deployments.service.temporary_space import report_full_temp_disk
 from deployments.service.upload_budget import ChargeBytes
-from deployments.storage.file_names import describe_name
+from deployments.storage.file_names import content_disposition
 
 FORM = "multipart/form-data"
 FORM_OVERHEAD_BYTES = 10_000  # bytes that an upload's form may have in addition to the file
@@ -105,7 +105,7 @@ class BatchRoutes:
     async def download_file(self, request: Request, caller: Authorized, file_id: FileId) -> Response:
         """Download a file."""
         content = await self._service.content(file_id, caller=caller)
-        headers = {"content-length": str(content.size), "content-disposition": describe_name(content.name)}
+        headers = {"content-length": str(content.size), "content-disposition": content_disposition(content.name)}
         return ContentResponse(content, headers, end=0 if request.method == "HEAD" else content.size)
 
     async def create_batch(self, request: Request, caller: Authorized, idempotency_key: BatchIdempotencyKey = None) -> Response:

@@ -9,7 +9,7 @@ from starlette.types import Receive, Scope, Send
 from aiprod_components.errors import UnsatisfiableRangeError
 from deployments.service.content import Content
 from deployments.service.file_ranges import FILE_RANGE_KEY, VIA_FRONT_KEY
-from deployments.storage.file_names import describe_name
+from deployments.storage.file_names import content_disposition
 
 RANGE = re.compile(r"bytes=(\d{0,18})-(\d{0,18})", re.ASCII | re.IGNORECASE)
 
@@ -40,7 +40,7 @@ def cache_headers(tag: str) -> dict[str, str]:
 
 def file_response(content: Content, wanted: str | None, *, tag: str, is_head: bool = False) -> Response:
     """Respond with a file, or with a part of it. `wanted` is the request's Range header, and `tag` the file's ETag."""
-    headers = {**cache_headers(tag), "accept-ranges": "bytes", "content-disposition": describe_name(content.name)}
+    headers = {**cache_headers(tag), "accept-ranges": "bytes", "content-disposition": content_disposition(content.name)}
     part = parse_range(wanted, size=content.size)
     start, end = part or (0, content.size)
     headers |= {"content-length": str(end - start)}

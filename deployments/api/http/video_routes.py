@@ -23,7 +23,7 @@ from deployments.service.pages import DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE
 from deployments.service.problems import Problem
 from deployments.service.sync_requests import create_for_waiting_client
 from deployments.service.videos import Created, VideoService
-from deployments.storage.file_names import describe_name
+from deployments.storage.file_names import content_disposition
 
 MAX_WAIT_SECONDS = 300.0  # max seconds that a GET may wait for its video
 # The response of OpenAI's routes for characters, which this server does not implement.
@@ -116,7 +116,7 @@ class VideoRoutes:
         headers = {
             **video_headers(video_object(job, position=None), seconds=time.perf_counter() - started),
             "content-length": str(content.size),
-            "content-disposition": describe_name(content.name),
+            "content-disposition": content_disposition(content.name),
         }
         return ContentResponse(content, headers, end=content.size)
 

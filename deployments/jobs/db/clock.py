@@ -26,6 +26,6 @@ def _postgresql(element: Clock, compiler: Any, **options: Any) -> str:
     return "CAST(extract(epoch FROM clock_timestamp()) AS DOUBLE PRECISION)"
 
 
-def later(one: ColumnElement[float], other: ColumnElement[float]) -> ColumnElement[float]:
+def later_of(one: ColumnElement[float], other: ColumnElement[float]) -> ColumnElement[float]:
     """Return an SQL expression for the later of two times. If `one` is null, the result is `other`."""
     return case((one > other, one), else_=other)

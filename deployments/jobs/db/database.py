@@ -39,7 +39,7 @@ FULL = f"the disk of the server's job database is full; {FULL_DISK_ADVICE}"
 UNREACHABLE = "the job database cannot be reached or is too busy; try again in a few seconds"
 # The deadline, on the monotonic clock, after which the current call must not commit. Its caller has been told "database
 # unavailable" by then, and relies on nothing having been written.
-COMMIT_BY = ContextVar("commit_by", default=math.inf)
+COMMIT_DEADLINE = ContextVar("commit_by", default=math.inf)
 IDENTITY = select(database_identity.c.name)  # the id that pairs this database with its artifact store
 _migrating = threading.Lock()  # one migration at a time: Alembic keeps its state in a global variable
 
@@ -55,8 +55,8 @@ class Database:
         self.name = show_url(engine.url)
         self.identity: str | None = None  # the database's id when the server started
         self.is_outdated = False  # if set, the tables still need a migration, and writes are refused
-        # By `lasts`: see `write`.
-        self._writers = {lasts: engine.execution_options(writes=True, lasts=lasts) for lasts in (True, False)}
+        # By `durable`: see `write`.
+        self._writers = {durable: engine.execution_options(writes=True, durable=durable) for durable in (True, False)}
         self._open = threading.local()  # the write transaction that each thread has open
         self.notifies: bool = engine.get_execution_options().get("notifies", False)  # whether LISTEN works
         self._connections = threading.Semaphore(engine.get_execution_options().get("connections", CONNECTIONS))
@@ -79,10 +79,10 @@ class Database:
             yield connection
 
     @contextmanager
-    def write(self, *, lasts: bool = True) -> Iterator[Connection]:
+    def write(self, *, durable: bool = True) -> Iterator[Connection]:
         """Run a transaction that writes. Inside another write of the same thread, it joins that transaction and shares its commit.
 
-        With `lasts=False`, SQLite commits without waiting for the disk. Such a commit survives a killed process, but a power
+        With `durable=False`, SQLite commits without waiting for the disk. Such a commit survives a killed process, but a power
         cut may undo it. Raises UnavailableError; nothing was written then, unless only the response to the commit was lost.
         """
         if (outer := getattr(self._open, "connection", None)) is not None:
@@ -91,14 +91,14 @@ class Database:
         if self.is_outdated:
             raise self._refuse_outdated()
         after_commit: list[Callable[[], None]] = []
-        with self._turn_to_write(), self._transaction(self._writers[lasts]) as connection:
+        with self._turn_to_write(), self._transaction(self._writers[durable]) as connection:
             self._open.connection = connection
             self._open.after_commit = after_commit
             try:
                 yield connection
             finally:
                 self._open.connection = None
-            if time.monotonic() > COMMIT_BY.get():
+            if time.monotonic() > COMMIT_DEADLINE.get():
                 raise DatabaseUnavailableError(UNREACHABLE)
         for call in after_commit:
             call()
@@ -141,7 +141,7 @@ class Database:
     @contextmanager
     def _turn_to_write(self) -> Iterator[None]:
         """Wait for this process's earlier writers, without a connection, which a reader may need."""
-        seconds = min(COMMIT_BY.get() - time.monotonic(), BUSY_SECONDS)
+        seconds = min(COMMIT_DEADLINE.get() - time.monotonic(), BUSY_SECONDS)
         with nullcontext(True) if self.writer_queue is None else self.writer_queue.turn(seconds) as has_come:
             if not has_come:
                 raise DatabaseUnavailableError(UNREACHABLE)

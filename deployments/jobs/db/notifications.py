@@ -15,7 +15,7 @@ log = logger(__name__)
 QUEUED, CHANGED = "aiprod_queued", "aiprod_changed"  # channels: a job was queued; a job changed visibly (payload: its id)
 RECONNECT_SECONDS = 1.0
 # While listening, a process still polls at this interval, since a broken connection can go unnoticed for this long.
-SURE_SECONDS = 5.0
+FALLBACK_POLL_SECONDS = 5.0
 
 
 class Listener:

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TypeVar
 
 from aiprod_components.errors import DatabaseUnavailableError
-from deployments.jobs.db.database import COMMIT_BY, UNREACHABLE, Database
+from deployments.jobs.db.database import COMMIT_DEADLINE, UNREACHABLE, Database
 
 THREADS = 12  # fewer than the pool's connections, since heartbeats and the artifact store's threads need connections too
 WRITING_THREADS = 2  # for SQLite: one writes, and the next waits
@@ -38,7 +38,7 @@ async def in_writing_thread(database: Database, call: Callable[..., T], /, *argu
 
 async def _run(threads: ThreadPoolExecutor, call: Callable[[], T], seconds: float) -> T:
     context = copy_context()
-    context.run(COMMIT_BY.set, time.monotonic() + seconds - COMMIT_SECONDS)
+    context.run(COMMIT_DEADLINE.set, time.monotonic() + seconds - COMMIT_SECONDS)
     async with database_limit(seconds):
         return await asyncio.get_running_loop().run_in_executor(threads, context.run, call)
 

@@ -20,7 +20,7 @@ from aiprod_components.errors import MissingArtifactError, WeightsChangedError
 from aiprod_components.plan import Call, call_cost, fill
 from aiprod_components.stages.base import FinishingStage, NotedStage
 from aiprod_components.values import UnenhancedPrompt, Video
-from deployments.head.peer import Peer
+from deployments.head.peer import PeerDeployment
 from deployments.jobs.records import StepReceipt
 from deployments.messages.envelope import LARGE_BYTES, Sealed, is_small, merge_receipts
 from deployments.messages.orders import CachedStep, Order, Publish, Published
@@ -32,7 +32,7 @@ from deployments.replica.preset_prompts import PresetPrompts
 from deployments.replica.progress import CallProgress
 from deployments.replica.publish import publish
 from deployments.replica.reporter import JobReporter
-from deployments.replica.result_cache import ResultCache, is_worth_keeping
+from deployments.replica.result_cache import ResultCache, is_worth_storing
 from deployments.replica.sampler_checkpoints import SamplerCheckpoint
 from deployments.replica.weight_swap import SwappableStage
 from deployments.storage.artifacts import ArtifactStore, note_key
@@ -52,7 +52,7 @@ class Resources:
     replica: str  # the replica's id, for receipts
     gpus: int  # the number of GPUs that the replica uses; 0 on a CPU
     thread: StageThread  # the compute thread
-    dispatcher: Peer  # gets the progress reports
+    dispatcher: PeerDeployment  # gets the progress reports
     presets: Mapping[SwappableStage, PresetPrompts]  # prompt embeds that were computed in advance
     count: Callable[[], None]  # called after each sampler step or other part of a call, to count them
     cache: ResultCache = field(default_factory=ResultCache)
@@ -63,14 +63,14 @@ class Resources:
 class CallRun:
     """Takes one call through its phases. Create it in the event loop.
 
-    `spans` records the phases for the trace. The event `in_the_way` is set when this call should stop to let a more
+    `spans` records the phases for the trace. The event `must_yield` is set when this call should stop to let a more
     urgent call have the replica (`suspects.py`).
     """
 
     def __init__(
-        self, order: Order, stage: SwappableStage, resources: Resources, spans: StepSpans, in_the_way: threading.Event | None = None
+        self, order: Order, stage: SwappableStage, resources: Resources, spans: StepSpans, must_yield: threading.Event | None = None
     ) -> None:
-        self._in_the_way = in_the_way
+        self._must_yield = must_yield
         self._order = order
         self._stage = stage
         self._resources = resources
@@ -195,7 +195,7 @@ class CallRun:
             checkpoint=self._state,
             host=self._host if isinstance(self._stage.stage, FinishingStage) else None,
         )
-        task.in_the_way = self._in_the_way
+        task.must_yield = self._must_yield
         if job is not None and (reporter := self._reporter) is not None:
             store = partial(self._cache.store, job.artifacts)
             task.notes = StepNotes(store, note_key(job.claim.id, order.step, job.retried_at), is_over=reporter.is_over)
@@ -256,11 +256,11 @@ class CallRun:
         job = self._order.job
         assert job is not None and self._state is not None, "only a job's steps are kept"
         if job.draft.paused is not None:  # before the result, which says that the call is done
-            await self._beside(partial(self._state.keep_for_draft, task.paused))
+            await self._beside(partial(self._state.store_draft_state, task.paused))
         # A draft that was not needed takes no time. If it were not stored, it would look like one that is lost.
         is_needed = job.draft.lasts or isinstance(task.call, DenoiseAgain)
         seconds = task.seconds + self._spans.seconds(PREPARE, FINISH)
-        written = self._cache.keep(sealed, job) if is_worth_keeping(sealed, seconds=seconds, is_needed=is_needed) else None
+        written = self._cache.keep(sealed, job) if is_worth_storing(sealed, seconds=seconds, is_needed=is_needed) else None
         if written is not None and job.draft.lasts:
             await self._beside(written.result)
         self._state.remove(after=written)

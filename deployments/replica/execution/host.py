@@ -11,7 +11,7 @@ from functools import partial
 from aiprod_components.stage_table import HOST_CALLS
 from deployments.config.settings import HOST_BYTES, StageConfig
 from deployments.replica.execution.host_threads import HostThreads
-from deployments.replica.execution.output_queue import Finishers
+from deployments.replica.execution.output_queue import OutputFinishers
 from deployments.scheduling.gate import Gate
 from deployments.scheduling.job_priority import JobClass, JobPriority
 
@@ -29,7 +29,7 @@ class Host:
     def __init__(self, *, is_cpu: bool) -> None:
         niceness = 0 if is_cpu else NICENESS
         self.threads = HostThreads("host", MAX_THREADS, niceness=niceness)
-        self.finishers = Finishers(niceness=niceness)  # the threads that finish outputs, such as by encoding video
+        self.finishers = OutputFinishers(niceness=niceness)  # the threads that finish outputs, such as by encoding video
         self._is_cpu = is_cpu
         self._max_bytes = HOST_BYTES
         # A gate is a fair semaphore that limits the bytes of prepared calls. There is one for each stage, job class
@@ -62,12 +62,12 @@ class Host:
         return reason and f"on the host, {reason}"
 
     @property
-    def hangs_for_another(self) -> bool:
+    def is_hung_for_other_call(self) -> bool:
         """Whether a host thread hangs, and not for the call that is on the device."""
         has_hang = self.threads.hung is not None or self.finishers.threads.hung is not None
         return has_hang and not self.finishers.is_newest_hung
 
-    def give_up(self, message: str) -> None:
+    def refuse_all_work(self, message: str) -> None:
         """Answer all work with errors from now on."""
-        self.threads.give_up(message)
-        self.finishers.threads.give_up(message)
+        self.threads.refuse_all_work(message)
+        self.finishers.threads.refuse_all_work(message)

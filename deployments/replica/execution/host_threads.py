@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from aiprod_components.devices.plain_threads import take_one_core
 from aiprod_components.errors import NotReadyError, UnavailableError
 from deployments.config.settings import StageConfig
-from deployments.messages.threads import refuse
+from deployments.messages.threads import fail_if_pending
 from deployments.replica.execution.cpu_threads import lower_priority
 from deployments.replica.execution.watchdog import Watchdog
 
@@ -28,19 +28,19 @@ class HostThreads:
         self._lock = threading.Lock()
         self._watched: dict[Future[Any], Watchdog] = {}  # all unfinished work, by its future
         self.hung: Future[Any] | None = None  # the work that `find_hang` found hung
-        self._refusal: str | None = None  # set by `give_up`: the error message for all further work
+        self._refusal: str | None = None  # set by `refuse_all_work`: the error message for all further work
 
     def submit(self, work: Callable[[], T], *, waits_for_store: bool = False) -> Future[T]:
         """Run `work` in the pool, with the caller's log fields, and return its future.
 
-        Work counts as hung if it neither uses the CPU nor calls `note_advance`. Work that `waits_for_store` is
+        Work counts as hung if it neither uses the CPU nor calls `signal_host_watchdog`. Work that `waits_for_store` is
         exempt: only `max_step_seconds` limits it.
         """
         answer = Future[T]()
         watchdog = Watchdog()
         with self._lock:
             if self._refusal is not None:
-                refuse(answer, NotReadyError(self._refusal))
+                fail_if_pending(answer, NotReadyError(self._refusal))
                 return answer
             self._watched[answer] = watchdog
         answer.add_done_callback(self._forget)
@@ -53,7 +53,7 @@ class HostThreads:
             try:
                 result = work()
             except Exception as error:  # noqa: BLE001 - it is raised where the answer is awaited
-                refuse(answer, error)
+                fail_if_pending(answer, error)
                 return
             with suppress(InvalidStateError):  # it was given up as hung
                 answer.set_result(result)
@@ -72,13 +72,13 @@ class HostThreads:
                 return reason
         return None
 
-    def give_up(self, message: str) -> None:
+    def refuse_all_work(self, message: str) -> None:
         """Answer all work with errors from now on. Only the job of hung work loses an attempt."""
         with self._lock:
             self._refusal = message
             answers = list(self._watched)
         for answer in answers:
-            refuse(answer, UnavailableError(message) if answer is self.hung else NotReadyError(message))
+            fail_if_pending(answer, UnavailableError(message) if answer is self.hung else NotReadyError(message))
 
     def _forget(self, answer: Future[Any]) -> None:
         with self._lock:
@@ -89,7 +89,7 @@ def is_host_thread() -> bool:
     return _watchdog.get() is not None
 
 
-def note_advance() -> None:
+def signal_host_watchdog() -> None:
     """Tell the watchdog of this host thread that its work goes on."""
     if (watchdog := _watchdog.get()) is not None:
         watchdog.beat()

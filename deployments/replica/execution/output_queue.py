@@ -20,7 +20,7 @@ from aiprod_components.errors import CancelledError
 from aiprod_components.stage_table import HOST_CALLS
 from aiprod_components.stages.base import Unfinished
 from deployments.config.settings import HOST_BYTES
-from deployments.replica.execution.host_threads import HostThreads, note_advance
+from deployments.replica.execution.host_threads import HostThreads, signal_host_watchdog
 
 POLL_SECONDS = 0.1  # interval between checks for cancellation while one thread waits for the other
 
@@ -34,7 +34,7 @@ class _Backlog:
     is_dropped: bool = False  # one of the two threads has given up or ended, so no piece is wanted any more
 
 
-class Finishers:
+class OutputFinishers:
     """Finishes the outputs of one compute thread in host threads. At most `max_bytes` of their pieces are queued."""
 
     def __init__(self, *, niceness: int = 0) -> None:
@@ -117,7 +117,7 @@ class Finishers:
         with self._changed:
             while not backlog.is_dropped:
                 check()
-                note_advance()  # also while waiting: the thread that computes has its own watchdog
+                signal_host_watchdog()  # also while waiting: the thread that computes has its own watchdog
                 if backlog.pieces:
                     self._held_bytes -= backlog.pieces[0].nbytes
                     self._changed.notify_all()

@@ -21,7 +21,7 @@ import torch
 
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import CancelledError, NotReadyError, UnavailableError
-from deployments.messages.threads import refuse
+from deployments.messages.threads import fail_if_pending
 from deployments.replica.execution.batch_sizes import BatchSizes
 from deployments.replica.execution.cpu_threads import CpuThreads, Threads
 from deployments.replica.execution.host import Host
@@ -29,7 +29,7 @@ from deployments.replica.execution.subgroup_tasks import SubgroupTasks
 from deployments.replica.execution.task import Task
 from deployments.replica.execution.task_order import TaskOrder
 from deployments.replica.execution.watchdog import Watchdog
-from deployments.replica.gpu.lost_device import describe_loss, is_device_lost
+from deployments.replica.gpu.lost_device import describe_device_loss, is_device_lost
 from deployments.replica.gpu.residency import GPU
 from deployments.replica.gpu.step_memory import StepMemory
 from deployments.replica.health import Health
@@ -42,7 +42,7 @@ POLL_SECONDS = 0.01  # polling interval while the scheduling policy keeps the de
 
 
 @dataclass(frozen=True, eq=False)
-class _Chore:
+class _ControlWork:
     """Holds work that belongs to no call, such as loading weights."""
 
     function: Callable[[], Any]
@@ -55,8 +55,8 @@ class StageThread:
     def __init__(self, name: str, gpu: GPU | None = None, *, ranks: int = 1) -> None:
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
         self._lock = threading.Lock()
-        self._arrived = deque[Task | _Chore]()  # work that has not begun, in the order of arrival
-        self._between_steps = deque[_Chore]()  # short chores that need not wait for the running calls to end
+        self._arrived = deque[Task | _ControlWork]()  # work that has not begun, in the order of arrival
+        self._between_steps = deque[_ControlWork]()  # short chores that need not wait for the running calls to end
         self._stepped: list[Task] = []  # the calls that have begun and are not answered yet
         self._is_working = False  # whether the thread's loop (`_work`) is running
         self._woken = threading.Event()  # set when work arrives, or a subgroup's step ends
@@ -64,7 +64,7 @@ class StageThread:
         self._memory = StepMemory(self._gpu)
         self._cores = CpuThreads()
         self._computing: list[Task] = []  # the calls that the thread computes right now
-        self._chore: _Chore | None = None  # the one that is running now
+        self._chore: _ControlWork | None = None  # the one that is running now
         self._refusal: str | None = None  # once the replica is broken: the error message for all work
         self.sizes = BatchSizes()
         self.order = TaskOrder(self._gpu)
@@ -76,7 +76,7 @@ class StageThread:
     def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         """Run a function in this thread once all earlier calls are answered. Calls that arrive later wait for the function."""
         future = Future[T]()
-        self._arrive(_Chore(partial(function, *arguments), future), queue=self._arrived)
+        self._arrive(_ControlWork(partial(function, *arguments), future), queue=self._arrived)
         return future
 
     def submit_between_steps(self, function: Callable[[], T]) -> Future[T]:
@@ -88,7 +88,7 @@ class StageThread:
                 task.park()  # offloads its sampler state to RAM
             return function()
 
-        self._arrive(_Chore(run, future), queue=self._between_steps)
+        self._arrive(_ControlWork(run, future), queue=self._between_steps)
         return future
 
     def set_threads(self, threads: Threads) -> None:
@@ -104,7 +104,7 @@ class StageThread:
         """Make the replica broken if this thread or one of the host's hangs. Call it regularly."""
         config = self.watchdog.config
         if reason := self.watchdog.find_hang() or self.subgroups.find_hang(config) or self.host.find_hang(config):
-            self.health.break_down(f"is hung: {reason}")
+            self.health.mark_broken(f"is hung: {reason}")
 
     def _refuse_all(self, message: str) -> None:
         """Answer all work with errors: its jobs go on elsewhere, and Serve has no call to wait for.
@@ -116,17 +116,17 @@ class StageThread:
             waiting = [*self._arrived, *self._between_steps, *self._stepped]
             self._arrived.clear()
             self._between_steps.clear()
-        for task in [] if self.host.hangs_for_another else [*self._computing, *self.subgroups.computing]:
-            refuse(task.answer, UnavailableError(message))
+        for task in [] if self.host.is_hung_for_other_call else [*self._computing, *self.subgroups.computing]:
+            fail_if_pending(task.answer, UnavailableError(message))
         for work in filter(None, (self._chore, *waiting)):
-            refuse(work.answer, NotReadyError(message))
-        self.host.give_up(message)
+            fail_if_pending(work.answer, NotReadyError(message))
+        self.host.refuse_all_work(message)
         self._woken.set()
 
-    def _arrive(self, work: Task | _Chore, *, queue: deque[Any]) -> None:
+    def _arrive(self, work: Task | _ControlWork, *, queue: deque[Any]) -> None:
         with self._lock:
             if self._refusal is not None:
-                refuse(work.answer, NotReadyError(self._refusal))
+                fail_if_pending(work.answer, NotReadyError(self._refusal))
                 return
             queue.append(work)
             self._woken.set()
@@ -171,7 +171,7 @@ class StageThread:
         self._run_between_steps()
         calls = self._waiting_calls()
         if not calls and not self._stepped:
-            if self._arrived and isinstance(chore := self._arrived[0], _Chore) and self._take(chore):
+            if self._arrived and isinstance(chore := self._arrived[0], _ControlWork) and self._take(chore):
                 self._run_chore(chore)
             return
         if self.subgroups.is_in_use:
@@ -217,13 +217,13 @@ class StageThread:
             self._run_chore(chore)
             self.watchdog.beat()
 
-    def _run_chore(self, chore: _Chore) -> None:
+    def _run_chore(self, chore: _ControlWork) -> None:
         self._chore = chore
         self.watchdog.beat(is_loading=True)
         try:
             chore.answer.set_result(chore.function())
         except Exception as error:  # noqa: BLE001 - it is raised where the answer is awaited
-            refuse(chore.answer, error)
+            fail_if_pending(chore.answer, error)
         self._chore = None
 
     def _waiting_calls(self) -> list[Task]:
@@ -240,7 +240,7 @@ class StageThread:
                 calls.append(work)
         return calls
 
-    def _take(self, work: Task | _Chore) -> bool:
+    def _take(self, work: Task | _ControlWork) -> bool:
         """Take work from those that have arrived. False: it was cancelled or refused."""
         with self._lock:
             if self._refusal is not None:
@@ -348,7 +348,7 @@ class StageThread:
         self._stepped = [task for task in self._stepped if task not in answered]
         errors = [task.answer.exception() for task in answered]
         for error in filter(is_device_lost, errors):  # before another call meets it, and is blamed
-            self.health.break_down(describe_loss(error))
+            self.health.mark_broken(describe_device_loss(error))
         if self.health.find_error() is not None:
             return
         self.subgroups.release_answered()

@@ -41,7 +41,7 @@ class _RankThread:
 
 
 @dataclass(frozen=True)
-class _Held:
+class _StateHolder:
     """Records which subgroup holds a call's sampler state between two steps."""
 
     ranks: range
@@ -50,7 +50,7 @@ class _Held:
 
 
 @dataclass(frozen=True)
-class _Lack:
+class _MemoryShortage:
     """Records that a kind of step ran out of memory on a subgroup of some size."""
 
     ranks: int  # the size of that subgroup
@@ -71,8 +71,8 @@ class SubgroupTasks:
         self._wake = wake
         self._threads = [_RankThread(Watchdog(gpu)) for _ in range(count)]
         self._steps: dict[Task, Future[Timed | None]] = {}  # the steps that are running
-        self._held: dict[Task, _Held] = {}
-        self._too_few: dict[Hashable, _Lack] = {}  # by `Task.workload`
+        self._held: dict[Task, _StateHolder] = {}
+        self._too_few: dict[Hashable, _MemoryShortage] = {}  # by `Task.workload`
 
     @property
     def is_in_use(self) -> bool:
@@ -163,11 +163,13 @@ class SubgroupTasks:
             return
         if timed is None:
             log.info("a step ran out of memory on %d ranks; videos of its kind get more for %g s", len(task.ranks), LIMIT_SECONDS)
-            self._too_few[task.workload] = _Lack(max(len(task.ranks), self._ranks_too_few(task)), time.monotonic() + LIMIT_SECONDS)
+            self._too_few[task.workload] = _MemoryShortage(
+                max(len(task.ranks), self._ranks_too_few(task)), time.monotonic() + LIMIT_SECONDS
+            )
             return
         stepped, seconds = timed
         part = seconds * len(task.ranks) / self.count  # its part of the replica's time, as in a batch
-        self._held[task] = _Held(task.ranks, stepped.is_whole)
+        self._held[task] = _StateHolder(task.ranks, stepped.is_whole)
         self._order.note_step(task, part)
         with self._order.charging([task]):
             task.advance_parked(stepped.state, seconds=seconds, charged=part)

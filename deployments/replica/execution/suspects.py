@@ -15,7 +15,7 @@ from deployments.scheduling.state import Account
 
 
 @dataclass(eq=False)
-class _Visit:
+class _CallEntry:
     """Represents one call that is in the replica, or waits to be admitted."""
 
     job: str | None  # the job's id; None for a call without a job
@@ -24,18 +24,18 @@ class _Visit:
     is_suspect: bool = False
     admitted: asyncio.Event = field(default_factory=asyncio.Event)
     # Set when this call is admitted and blocks a more urgent call. This call then stops, so that the other can enter.
-    in_the_way: threading.Event = field(default_factory=threading.Event)
+    must_yield: threading.Event = field(default_factory=threading.Event)
 
     @property
     def account(self) -> Account:
         """The call's job class and tenant."""
         return self.priority.job_class, self.priority.tenant
 
-    def excludes(self, other: "_Visit") -> bool:
+    def excludes(self, other: "_CallEntry") -> bool:
         """Return whether the two calls must not be in the replica together: their jobs differ, and one is a suspect."""
         return self.job != other.job and (self.is_suspect or other.is_suspect)
 
-    def outranks(self, other: "_Visit") -> bool:
+    def outranks(self, other: "_CallEntry") -> bool:
         """Return whether this call goes before the other.
 
         An interactive call goes before a batch call. Within one class and tenant, a higher priority goes first,
@@ -52,23 +52,23 @@ class Isolation:
     """Admits the calls of one replica by class, priority and arrival. Without a suspect, none waits. Use it in the event loop."""
 
     def __init__(self) -> None:
-        self._inside = list[_Visit]()
-        self._waiting = list[_Visit]()
+        self._inside = list[_CallEntry]()
+        self._waiting = list[_CallEntry]()
 
     @asynccontextmanager
     async def admitted(self, job: ForJob | None) -> AsyncIterator[threading.Event]:
         """Admit a call for all its phases. Yield an event that is set when it blocks a call that outranks it."""
-        visit = _Visit(None) if job is None else _Visit(job.claim.id, job.priority, job.created_at, job.is_suspect)
+        visit = _CallEntry(None) if job is None else _CallEntry(job.claim.id, job.priority, job.created_at, job.is_suspect)
         self._line_up(visit)
         try:
             self._admit()
             await visit.admitted.wait()
-            yield visit.in_the_way
+            yield visit.must_yield
         finally:
             (self._inside if visit.admitted.is_set() else self._waiting).remove(visit)
             self._admit()
 
-    def _line_up(self, visit: _Visit) -> None:
+    def _line_up(self, visit: _CallEntry) -> None:
         """Put a call before those of its tenant and class that it outranks. The calls of other tenants keep their places."""
         has_passed = False
         for place, other in enumerate(self._waiting):
@@ -82,7 +82,7 @@ class Isolation:
             if others := [other for other in self._inside if visit.excludes(other)]:
                 for other in others:
                     if visit.outranks(other):
-                        other.in_the_way.set()
+                        other.must_yield.set()
                 return
             self._waiting.remove(visit)
             self._inside.append(visit)

@@ -33,21 +33,21 @@ from aiprod_components.stages.base import (
 from aiprod_components.stages.distributed.rank_group import lost_rank_error
 from aiprod_components.stages.offloaded_state import OffloadedState
 from aiprod_components.tensors import TensorTree
-from deployments.messages.threads import refuse
+from deployments.messages.threads import fail_if_pending
 from deployments.replica.execution.host import Host
-from deployments.replica.execution.host_threads import is_host_thread, note_advance
+from deployments.replica.execution.host_threads import is_host_thread, signal_host_watchdog
 from deployments.replica.gpu.residency import GPU
 from deployments.replica.progress import CallProgress
 from deployments.replica.sampler_checkpoints import SamplerCheckpoint
 from deployments.scheduling.job_priority import JobPriority
 
 # The error message of a call that stops so that a more urgent job can have the replica to itself (`suspects.py`).
-GAVE_WAY = "a replica tries one job at a time after a loss, and a more urgent one goes first"
+YIELDED_MESSAGE = "a replica tries one job at a time after a loss, and a more urgent one goes first"
 NO_ANSWER = object()  # returned by a part of the work when the call has no result yet
 
 
 @dataclass(frozen=True)
-class _Pausing:
+class _PartProgress:
     """The progress object that a stage gets for a call without sampler steps. It reports each finished part of the call."""
 
     progress: CallProgress
@@ -56,13 +56,13 @@ class _Pausing:
     def advance(self, done: int, total: int) -> None:
         self.progress.advance(done, total)
         if is_host_thread():  # a host thread finishes the call's output, and has its own watchdog
-            note_advance()
+            signal_host_watchdog()
         else:
             self.between()
 
 
 @dataclass(frozen=True)
-class _Preparing:
+class _PreparationProgress:
     """The progress object that a stage gets while a host thread prepares a call.
 
     It checks for cancellation, and reports nothing.
@@ -72,7 +72,7 @@ class _Preparing:
 
     def advance(self, done: int, total: int) -> None:
         self.progress.check("while it was prepared")
-        note_advance()  # tells the host thread's watchdog that the work is not hung
+        signal_host_watchdog()  # tells the host thread's watchdog that the work is not hung
 
 
 class Task:
@@ -129,7 +129,7 @@ class Task:
         self.paused: TensorTree | None = None  # the state in which a `Pause` has ended
         self.notes: Notes | None = None  # for a stage whose work continues outside this process
         self.host = host
-        self.in_the_way: threading.Event | None = None  # once it is set, the call leaves before its begin or after its next step
+        self.must_yield: threading.Event | None = None  # once it is set, the call leaves before its begin or after its next step
         self.on_begun: Callable[[], object] = lambda: None  # once the stage has taken the prepared call
         self._prepared: Any = None
         self._parked: OffloadedState | None = None
@@ -149,7 +149,7 @@ class Task:
     def prepare(self) -> None:
         """Have the stage prepare the call. Call it in a host thread, before the task is queued."""
         self.progress.check()
-        self._prepared = self._begin().prepare(self._whole_call, _Preparing(self.progress))
+        self._prepared = self._begin().prepare(self._whole_call, _PreparationProgress(self.progress))
 
     def drop_prepared(self) -> None:
         self._prepared = None
@@ -166,12 +166,12 @@ class Task:
 
         GPU memory is freed for the stage first.
         """
-        self._work(partial(self._start, gpu, _Pausing(self.progress, between)))
+        self._work(partial(self._start, gpu, _PartProgress(self.progress, between)))
 
-    def _start(self, gpu: GPU | None, progress: _Pausing) -> Any:
+    def _start(self, gpu: GPU | None, progress: _PartProgress) -> Any:
         self.progress.check()
         if self._must_leave:
-            raise NotReadyError(GAVE_WAY)
+            raise NotReadyError(YIELDED_MESSAGE)
         self.stage = self._begin()
         if (known := self._known_answer()) is not None:
             return known
@@ -180,20 +180,20 @@ class Task:
         finally:
             self.on_begun()
 
-    def _compute_on(self, gpu: GPU, progress: _Pausing) -> Any:
+    def _compute_on(self, gpu: GPU, progress: _PartProgress) -> Any:
         moving = gpu.moving_seconds
         try:
             return gpu.run(self.place, partial(self._compute, progress), call=self.call)
         finally:
             self.seconds -= gpu.moving_seconds - moving  # that is waiting, not work
 
-    def _compute(self, progress: _Pausing) -> Any:
+    def _compute(self, progress: _PartProgress) -> Any:
         call = self.call if self._prepared is None else self._prepared
         if self.can_step and isinstance(self.stage, SteppedStage):
             self.state = start_steps(self.stage, call)
             if self._checkpoint is not None and self._checkpoint.found is not None:
                 self.state = self.stage.resume(self.state, self._checkpoint.found)
-                self.progress.go_on_after(self.state.done)
+                self.progress.resume_after(self.state.done)
             return self._finish_if_done(self.state)
         if isinstance(self.stage, NotedStage) and self.notes is not None:
             return self.stage.run_noted(call, self.progress, notes=self.notes)
@@ -302,7 +302,7 @@ class Task:
             if self._checkpoint is not None and (must_leave or self._checkpoint.is_due(self._computed_seconds)):
                 self._checkpoint.write(self.stage.save_checkpoint(state), seconds=self._computed_seconds)
             if must_leave:
-                raise NotReadyError(GAVE_WAY)
+                raise NotReadyError(YIELDED_MESSAGE)
         return self._finish_if_done(before)
 
     def _check_ranks(self) -> None:
@@ -320,7 +320,7 @@ class Task:
 
     @property
     def _must_leave(self) -> bool:
-        return self.in_the_way is not None and self.in_the_way.is_set()
+        return self.must_yield is not None and self.must_yield.is_set()
 
     def _finish_if_done(self, before: Any) -> Any:
         if self.state.done < self.steps:
@@ -350,4 +350,4 @@ class Task:
     def fail(self, error: Exception) -> None:
         """Answer with an error. An out-of-memory error is recreated: its traceback would keep the work's tensors on the device."""
         self.state = self._parked = None
-        refuse(self.answer, torch.OutOfMemoryError(str(error)) if is_out_of_memory(error) else error)
+        fail_if_pending(self.answer, torch.OutOfMemoryError(str(error)) if is_out_of_memory(error) else error)

@@ -18,7 +18,7 @@ from aiprod_components.stages import stages_on_ranks
 from aiprod_components.stages.vae_memory import budget_in_group, budget_of_replica, total_memory
 from deployments.machine import has_gpu
 from deployments.replica.gpu.choice import VAE_MEMORY, read_vae_memory, take_gpu
-from deployments.replica.gpu.identity import named_gpu, own_gpu
+from deployments.replica.gpu.identity import current_gpu_uuid, visible_gpu_uuid
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
@@ -57,8 +57,8 @@ def granted_device() -> torch.device:
 
 def check_given_gpu() -> None:
     """Raise ConfigError if this process uses a different GPU than CUDA_VISIBLE_DEVICES names. Pass if that cannot be determined."""
-    own = own_gpu()  # the UUID of the GPU that this process uses
-    named = own and named_gpu()  # the UUID of the GPU that it should use
+    own = current_gpu_uuid()  # the UUID of the GPU that this process uses
+    named = own and visible_gpu_uuid()  # the UUID of the GPU that it should use
     if named is None or named == own:
         return
     raise ConfigError(

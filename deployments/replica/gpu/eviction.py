@@ -2,7 +2,7 @@
 
 from collections.abc import Container, Mapping
 
-from deployments.replica.gpu.weight_groups import Users
+from deployments.replica.gpu.weight_groups import StageSet
 from deployments.scheduling.policy import family_of
 
 
@@ -27,12 +27,12 @@ class EvictionOrder:
         self._expected = [*others[at:], *reversed(others[:at])]
         self._recent = [*others, place]
 
-    def choose(self, sizes: Mapping[Users, int], *, lacking: float) -> list[Users]:
+    def choose(self, sizes: Mapping[StageSet, int], *, lacking: float) -> list[StageSet]:
         """Return the groups of weights to offload to free `lacking` bytes, or all groups if they add up to less.
 
-        A group is identified by its `Users`, the set of stages that use it. `sizes` has each group's bytes.
+        A group is identified by its `StageSet`, the set of stages that use it. `sizes` has each group's bytes.
         """
-        chosen: list[Users] = []
+        chosen: list[StageSet] = []
         # Take first the groups whose next use, by any of their stages, is furthest away.
         for users in sorted(sizes, key=lambda users: min(map(self._distance, users)), reverse=True):
             if lacking > 0:

@@ -14,7 +14,7 @@ from uuid import UUID
 TIMEOUT = 30  # seconds to wait for the subprocess
 
 
-def own_gpu() -> str | None:
+def current_gpu_uuid() -> str | None:
     """Return the UUID of this process's first GPU or MIG slice, or None if the driver does not say."""
     device = ctypes.c_int()
     uuid = ctypes.create_string_buffer(16)
@@ -26,7 +26,7 @@ def own_gpu() -> str | None:
     return None if has_failed else str(UUID(bytes=uuid.raw))
 
 
-def named_gpu() -> str | None:
+def visible_gpu_uuid() -> str | None:
     """Return the UUID of the first GPU that CUDA_VISIBLE_DEVICES names now, or None if the driver does not say."""
     try:
         asked = subprocess.run([sys.executable, "-I", "-S", __file__], capture_output=True, text=True, timeout=TIMEOUT, check=True)
@@ -36,4 +36,4 @@ def named_gpu() -> str | None:
 
 
 if __name__ == "__main__":
-    sys.stdout.write(own_gpu() or "")
+    sys.stdout.write(current_gpu_uuid() or "")

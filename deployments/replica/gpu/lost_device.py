@@ -20,7 +20,7 @@ def is_device_lost(error: BaseException | None) -> bool:
     return (has_fatal_message or isinstance(error, torch.AcceleratorError)) and not is_out_of_memory(error)
 
 
-def describe_loss(error: BaseException | None) -> str:
+def describe_device_loss(error: BaseException | None) -> str:
     """Return the end of a sentence that begins with "stage NAME". It quotes only the error's first line; the rest is debugging hints."""
     first_line = str(error).strip().partition("\n")[0]
     return f"has lost its device ({first_line[:200]})"

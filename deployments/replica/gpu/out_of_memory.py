@@ -7,7 +7,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.options import FLOAT8, PRODUCTS
 
 
-def call_error(family: Family, stage: str) -> DeviceMemoryError:
+def call_out_of_memory_error(family: Family, stage: str) -> DeviceMemoryError:
     """Return the error for a stage that ran out of GPU memory during a call."""
     return DeviceMemoryError(
         f"stage {stage} of {family.name} ran out of device memory; ask for a smaller size or fewer frames, "
@@ -15,7 +15,7 @@ def call_error(family: Family, stage: str) -> DeviceMemoryError:
     )
 
 
-def load_error(family: Family, stage: str) -> DeviceMemoryError:
+def load_out_of_memory_error(family: Family, stage: str) -> DeviceMemoryError:
     """Return the error for a stage that ran out of GPU memory while it loaded its weights."""
     return DeviceMemoryError(f"stage {stage} of {family.name} ran out of device memory while it loaded; {_way_out(family, stage)}")
 

@@ -22,24 +22,24 @@ from aiprod_components.lora.placement import drop_loras, spare_lora_bytes
 from aiprod_components.stages.activity import count_allocations
 from aiprod_components.stages.shared_networks import SharedNetworks, Source
 from deployments.replica.gpu.eviction import EvictionOrder
-from deployments.replica.gpu.weight_groups import HostCopies, Storages, Users, count_bytes, find_weights, group_by_users
-from deployments.replica.gpu.working_memory import MARGIN, Need, WorkingMemory
+from deployments.replica.gpu.weight_groups import HostCopies, StageSet, Storages, count_bytes, find_weights, group_by_users
+from deployments.replica.gpu.working_memory import MARGIN, WorkingMemory, WorkKey
 from deployments.scheduling.policy import family_of
 from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
 SPARE = 0.1  # fraction of GPU memory to free for work whose need is unknown; MIN_BUDGET bytes at most
-FOR_COPIES = 0.8  # fraction of the process's RAM for offloaded weights; LoRAs, uploads and frames need the rest
+OFFLOAD_RAM_FRACTION = 0.8  # fraction of the process's RAM for offloaded weights; LoRAs, uploads and frames need the rest
 
 T = TypeVar("T")
 
 
 @dataclass(eq=False)
-class _Away:
+class _OffloadedGroup:
     """Holds a group of weights that is offloaded to RAM."""
 
-    users: Users  # the stages that use these weights
+    users: StageSet  # the stages that use these weights
     storages: Storages  # the weights' storages on the GPU, which are empty now
     nbytes: int  # their size when loaded
 
@@ -64,13 +64,13 @@ class GPU:
         self._module: Any = torch.get_device_module(device)
         self.memory: Any = self._module if hasattr(self._module, "mem_get_info") else None
         self.order = EvictionOrder()
-        self.copies = HostCopies(FOR_COPIES * ram_fraction * total_bytes())
+        self.copies = HostCopies(OFFLOAD_RAM_FRACTION * ram_fraction * total_bytes())
         self._stages: dict[str, Callable[[], Any]] = {}  # by place: a function that returns the stage object
         self._networks = SharedNetworks()  # lets stages share identical networks
         self._loading = ""  # the FAMILY.STAGE that is being loaded
         self._held: list[object] = []  # the networks that this stage has loaded so far
-        self._present: set[Users] = set()  # the groups of weights on the device, each named by the stages that use it
-        self._away: list[_Away] = []  # the groups that are offloaded
+        self._present: set[StageSet] = set()  # the groups of weights on the device, each named by the stages that use it
+        self._away: list[_OffloadedGroup] = []  # the groups that are offloaded
         self._working = WorkingMemory()
         self._family = ""  # the family whose weights were last moved back to the device
         self.swaps, self.moved_at, self.moving_seconds = 0, 0.0, 0.0
@@ -78,7 +78,7 @@ class GPU:
     def add(self, place: str, stage: Callable[[], Any]) -> None:
         """Let the weights of a stage be moved. The function returns the stage as it is at the time."""
         self._stages[place] = stage
-        self._present.add(Users([place]))
+        self._present.add(StageSet([place]))
 
     def load(self, place: str, make: Callable[[], T]) -> T:
         """Load a stage that was added, by calling `make`.
@@ -91,7 +91,7 @@ class GPU:
                 return self.run(place, make)
         finally:
             self._held.clear()
-            self._present.add(Users([place]))
+            self._present.add(StageSet([place]))
 
     def expect(self, source: Source) -> None:
         """Free GPU memory for the next network of the stage that is loading, and for its warm-up."""
@@ -105,15 +105,15 @@ class GPU:
             return
         storages = find_weights(network, self._device).storages
         self._away = [part for group in self._away for part in self._split(group, storages)]
-        self._free_memory(Need(self._loading))
+        self._free_memory(WorkKey(self._loading))
 
-    def _split(self, group: _Away, held: Storages) -> list[_Away]:
+    def _split(self, group: _OffloadedGroup, held: Storages) -> list[_OffloadedGroup]:
         """Divide a group into what the loading stage shares, and what can stay away."""
-        parts = defaultdict[Users, Storages](dict)
+        parts = defaultdict[StageSet, Storages](dict)
         for storage, tensor in group.storages.items():
             users = group.users | {self._loading} if storage in held else group.users
             parts[users][storage] = tensor
-        return [_Away(users, part, self.copies.count_away(part)) for users, part in parts.items()]
+        return [_OffloadedGroup(users, part, self.copies.count_away(part)) for users, part in parts.items()]
 
     @property
     def is_shared(self) -> bool:
@@ -156,12 +156,12 @@ class GPU:
         """
         stage = self._stages[place]() if self._can_move and place in self._stages else None
         try:
-            return self._run_or_evict(Need.of(place, stage, call, is_step=is_step), work)
+            return self._run_or_evict(WorkKey.of(place, stage, call, is_step=is_step), work)
         finally:
             if self._has_neighbours and not self.is_cpu:  # which cannot ask it to free memory
                 drop_loras(only_spare=True)
 
-    def _run_or_evict(self, need: Need, work: Callable[[], T]) -> T:
+    def _run_or_evict(self, need: WorkKey, work: Callable[[], T]) -> T:
         try:
             return self._run_or_drop_loras(need, work)
         except Exception as error:
@@ -172,7 +172,7 @@ class GPU:
         self._free(math.inf, place=need.place)
         return self._run(need, work)
 
-    def _run_or_drop_loras(self, need: Need, work: Callable[[], T]) -> T:
+    def _run_or_drop_loras(self, need: WorkKey, work: Callable[[], T]) -> T:
         try:
             return self._run(need, work)
         except Exception as error:
@@ -181,7 +181,7 @@ class GPU:
         self.recover()
         return self._run(need, work)
 
-    def _run(self, need: Need, work: Callable[[], T]) -> T:
+    def _run(self, need: WorkKey, work: Callable[[], T]) -> T:
         if not self._can_move:
             return work()
         self.order.note(need.place)
@@ -193,7 +193,7 @@ class GPU:
         self._working.note(need, self.memory.max_memory_allocated() - max(before, self.memory.memory_allocated()))
         return made
 
-    def _free_memory(self, need: Need) -> None:
+    def _free_memory(self, need: WorkKey) -> None:
         """Bring a stage's weights to the device, with free memory for its work beside them."""
         place = need.place
         groups = self._away_of(place)
@@ -210,7 +210,7 @@ class GPU:
         self.swaps += family_of(place) != self._family
         self._family = family_of(place)
 
-    def _away_of(self, place: str) -> list[_Away]:
+    def _away_of(self, place: str) -> list[_OffloadedGroup]:
         return [group for group in self._away if place in group.users]
 
     def _has_others(self, place: str) -> bool:
@@ -238,9 +238,9 @@ class GPU:
         self._present = set(groups)
         sizes = {users: count_bytes(group) for users, group in groups.items() if place not in users}
         if chosen := self.order.choose(sizes, lacking=nbytes - self.free_bytes()):
-            self._move_out([_Away(users, groups[users], sizes[users]) for users in chosen], instead=place)
+            self._move_out([_OffloadedGroup(users, groups[users], sizes[users]) for users in chosen], instead=place)
 
-    def _move_out(self, groups: list[_Away], *, instead: str) -> None:
+    def _move_out(self, groups: list[_OffloadedGroup], *, instead: str) -> None:
         began = time.monotonic()
         self.synchronize()  # `offload: group` copies in a stream of its own
         for group in groups:

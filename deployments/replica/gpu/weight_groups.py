@@ -37,21 +37,21 @@ WITHOUT_WEIGHTS = (
     RankGroup,
 )
 
-Users = frozenset[str]  # the stages (FAMILY.STAGE) that use a group of weights; it identifies the group
+StageSet = frozenset[str]  # the stages (FAMILY.STAGE) that use a group of weights; it identifies the group
 Storages = dict[UntypedStorage, Tensor]  # maps each storage to one of the tensors that view it
 
 
 @dataclass
-class Weights:
+class StageStorages:
     """Holds the storages of a stage's weights, which are empty while offloaded, and the objects that fuse LoRAs into them."""
 
     storages: Storages = field(default_factory=Storages)
     fusers: set[LoraFuser] = field(default_factory=set[LoraFuser])
 
 
-def find_weights(stage: Any, device: torch.device) -> Weights:
+def find_weights(stage: Any, device: torch.device) -> StageStorages:
     """Return a stage's weights on `device`, found by searching its attributes recursively."""
-    found = Weights()
+    found = StageStorages()
     seen: set[tuple[int, bool]] = set()
     todo: list[tuple[Any, bool]] = [(stage, False)]  # each value, with whether it was reached through one of OWNERS
     while todo:
@@ -77,13 +77,13 @@ def _parts_of(value: Any) -> list[Any]:
     return [part for part in parts if (part if isinstance(part, dict) else not isinstance(part, WITHOUT_WEIGHTS))]
 
 
-def group_by_users(stages: Mapping[str, Weights]) -> dict[Users, Storages]:
+def group_by_users(stages: Mapping[str, StageStorages]) -> dict[StageSet, Storages]:
     """Return the storages that are on the device, each once, by the stages that use them."""
-    groups = defaultdict[Users, Storages](dict)
+    groups = defaultdict[StageSet, Storages](dict)
     for weights in stages.values():
         for storage, tensor in weights.storages.items():
             if storage.nbytes() and storage.resizable():
-                users = Users(place for place, each in stages.items() if storage in each.storages)
+                users = StageSet(place for place, each in stages.items() if storage in each.storages)
                 groups[users][storage] = tensor
     return dict(groups)
 

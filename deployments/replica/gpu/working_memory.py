@@ -20,7 +20,7 @@ MAX_SIZES = 1000  # the measurements are cleared when there are this many, to bo
 
 
 @dataclass(frozen=True)
-class Need:
+class WorkKey:
     """Describes a piece of work, as the key under which its memory is measured."""
 
     place: str  # the stage, as FAMILY.STAGE
@@ -29,7 +29,7 @@ class Need:
     estimate: float | None = None  # the stage's own estimate in bytes, if it makes one
 
     @classmethod
-    def of(cls, place: str, stage: Any, call: Any, *, is_step: bool) -> "Need":
+    def of(cls, place: str, stage: Any, call: Any, *, is_step: bool) -> "WorkKey":
         """Describe a call or one of its steps. Without a call, the work is loading."""
         if call is None:
             return cls(place, is_step)
@@ -41,10 +41,10 @@ class WorkingMemory:
     """Records the peak bytes of past work, and predicts those of new work."""
 
     def __init__(self) -> None:
-        self._measured: dict[Need, int] = {}
+        self._measured: dict[WorkKey, int] = {}
         self._latest = defaultdict[str, dict[bool, int]](dict)  # by stage: bytes of its last step, and of its last other work
 
-    def note(self, need: Need, nbytes: int) -> None:
+    def note(self, need: WorkKey, nbytes: int) -> None:
         """Record the peak bytes that a piece of work has needed."""
         if len(self._measured) >= MAX_SIZES:
             self._measured.clear()
@@ -57,7 +57,7 @@ class WorkingMemory:
         """Return the bytes that a stage needs for more work like its last."""
         return MARGIN * max(self._latest[place].values(), default=0)
 
-    def expect(self, need: Need, *, spare: float) -> float:
+    def expect(self, need: WorkKey, *, spare: float) -> float:
         """Return the bytes that the work will need. A call of a new size without an estimate gets at least `spare` bytes."""
         if need.size is None:
             return self.latest(need.place)

@@ -5,7 +5,7 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, Field
 from typing_extensions import TypedDict
 
-from deployments.jobs.audit_log import Act, Action
+from deployments.jobs.audit_log import Action, AuditEntry
 from deployments.jobs.bulk import AT_ONCE
 from deployments.jobs.oversight import FailedJobs, TenantJobs
 from deployments.jobs.records import Hold, Job
@@ -139,7 +139,7 @@ def job_object(job: Job, *, position: int | None, hold: Hold | None) -> Operator
     }
 
 
-def act_object(act: Act) -> OperatorAct:
+def act_object(act: AuditEntry) -> OperatorAct:
     return {
         "id": act.id,
         "object": "operator.act",

@@ -14,7 +14,7 @@ from typing_extensions import TypedDict
 
 from deployments.config.defaults import API, MODERATOR
 from deployments.head.survey import Survey
-from deployments.jobs.gauges import Flow, ModelJobs, no_jobs
+from deployments.jobs.gauges import ModelJobs, QueueSnapshot, zero_job_counts
 from deployments.messages.activity import WINDOW_SECONDS, Activity, StageActivity
 from deployments.messages.weights import StageWeights
 
@@ -140,7 +140,7 @@ class Observed:
     weights: Mapping[str, Mapping[str, StageWeights]]
     activities: Sequence[Activity]
     unclaimed: Mapping[str, int]
-    flow: Flow
+    flow: QueueSnapshot
     is_draining: bool = False
     head_silence: float = 0.0
 
@@ -240,7 +240,7 @@ def _describe_model(
         status=observed.survey.applications.get(family, ABSENT),
         stages=[_describe_stage(each, pools[each.pool], weights.get(each.name)) for each in stages],
         bottleneck=_find_bottleneck(stages, pools),
-        jobs=observed.flow.jobs.get(family, no_jobs()),
+        jobs=observed.flow.jobs.get(family, zero_job_counts()),
     )
     if family not in observed.stages:
         model["fault"] = observed.faults.get(family, UNSERVED_REASON)

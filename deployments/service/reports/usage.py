@@ -12,7 +12,7 @@ from aiprod_components.errors import InvalidRequestError, shown
 from deployments.config.settings import AnalyticsArgs
 from deployments.jobs.analytics import DAY
 from deployments.jobs.db.database import Database
-from deployments.jobs.usage import GROUPS, UsageQuery, UsageRow, columns_of, read_usage
+from deployments.jobs.usage import GROUPS, UsageQuery, UsageRow, read_usage, report_columns
 from deployments.service.auth import Caller
 from deployments.service.filters import TIME_FORMATS, KeyId, Name, read_period, stored_name, visible_tenant
 from deployments.service.parsing.model_names import ModelNames
@@ -85,7 +85,7 @@ class UsageService:
             "object": "usage",
             "since": since,
             "until": until,
-            "columns": columns_of(query.group_by),
+            "columns": report_columns(query.group_by),
             "gpu_hour_price": price,
             "warnings": [warning] if since < tomorrow - days * DAY else [],
             "data": rows,

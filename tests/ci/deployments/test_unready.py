@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from ray.serve.schema import ApplicationStatusOverview, DeploymentStatusOverview, ServeStatus
 
-from deployments.local.cluster import REASON, describe_unready, noting_errors, start_ray
+from deployments.local.cluster import REASON_FILE, describe_unready, noting_errors, start_ray
 from tests.support.wording import mentions
 
 
@@ -47,13 +47,13 @@ def exit_after(error):
 def test_an_error_that_serve_prints_before_it_exits_is_noted(tmp_path):
     with pytest.raises(SystemExit), noting_errors(tmp_path):
         exit_after(TimeoutError("Proxies not available after 60s."))
-    assert mentions((tmp_path / REASON).read_text(), "Ray ... Proxies not available after 60s; if")
+    assert mentions((tmp_path / REASON_FILE).read_text(), "Ray ... Proxies not available after 60s; if")
 
 
 def test_a_server_that_is_stopped_notes_nothing(tmp_path):
     with pytest.raises(SystemExit), noting_errors(tmp_path):
         exit_after(KeyboardInterrupt())
-    assert not (tmp_path / REASON).exists()
+    assert not (tmp_path / REASON_FILE).exists()
 
 
 def test_a_ray_that_a_busy_machine_starts_too_slowly_is_started_again(tmp_path, monkeypatch):

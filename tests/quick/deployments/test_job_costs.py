@@ -109,7 +109,7 @@ def running(tmp_path, monkeypatch):
     monkeypatch.setattr(Dispatcher, "_beat", lambda self: asyncio.sleep(600))
     monkeypatch.setattr(reporter, "QUIET_SECONDS", 600)
     monkeypatch.setattr(result_cache, "FILE_SECONDS", 600)
-    monkeypatch.setattr(retry_rules, "REPLICA_SECONDS", 0)
+    monkeypatch.setattr(retry_rules, "LOST_REPLICA_SECONDS", 0)
     world = World()
     monkeypatch.setattr(type(FAMILY.make()), "fingerprint", "weights")
     for name in USED:

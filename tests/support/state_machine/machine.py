@@ -368,7 +368,7 @@ class Machine:
     async def settle(self):
         """Wait until all work has ended, and fetch its results."""
         await self.repair()
-        await self._until(lambda: not self.server.read(select(tables.batches.c.id).where(tables.is_unended)), "the batches")
+        await self._until(lambda: not self.server.read(select(tables.batches.c.id).where(tables.is_unfinished_batch)), "the batches")
         await self._until(lambda: not self._live_jobs(), "the jobs")
         await self._until(lambda: all(reader.done() for reader in self._readers), "the streams")
         await self._until(lambda: not any(process.calls for pool in self.server.pools for process in pool.serving), "the replicas")

@@ -39,7 +39,7 @@ SHORT_PAUSES = {
     "batches.pauses": {"BATCH_PAUSE": 0.1, "MAX_BATCH_PAUSE": 0.4},
     "dispatcher.dispatcher": {"POLL_SECONDS": 0.1, "FLUSH_SECONDS": 0.1},
     "dispatcher.maintenance": {"REAP_SECONDS": 0.2, "SWEEP_SECONDS": 0.3},
-    "dispatcher.retry_rules": {"WAIT_SECONDS": 0.1, "REPLICA_SECONDS": 0.02, "MAX_SECONDS": 0.2},
+    "dispatcher.retry_rules": {"WAIT_SECONDS": 0.1, "LOST_REPLICA_SECONDS": 0.02, "MAX_SECONDS": 0.2},
     "scheduling.policy": {"SLICE_SECONDS": 0.01, "LINGER_SECONDS": 0.02},
     "service.watcher": {"POLL_SECONDS": 0.05},
     "replica.sampler_checkpoints": {"SECONDS": 0.015},
@@ -153,7 +153,7 @@ class TracedServer:
             return connection.execute(statement).all()
 
     def write(self, statement):
-        with self.storage.database.write(lasts=False) as connection:
+        with self.storage.database.write(durable=False) as connection:
             connection.execute(statement)
 
     def stored_files(self):

@@ -14,7 +14,7 @@ from aiprod.kubernetes.overlay.gpu_nodes import GKE, LABELS, MEMORY, node_affini
 from aiprod.kubernetes.overlay.renderer import refuse_stale, stale_files
 from aiprod.kubernetes.overlay.site import Site, ports_of
 from aiprod_components.errors import ConfigError, InvalidRequestError
-from deployments.storage.admin import open_admin
+from deployments.storage.admin import open_admin_storage
 from tests.support.aiprod.capacity.slow_gpus import take_100_seconds_to_sample
 from tests.support.aiprod.kubernetes.manifests import (
     cluster,
@@ -396,7 +396,7 @@ def test_in_a_pod_keys_go_to_the_servers_database_or_nowhere(tmp_path, monkeypat
     }.items():
         monkeypatch.delenv(variable, raising=False)
         with pytest.raises(ConfigError) as refused:
-            open_admin(ROOT / "serve_config.yaml")
+            open_admin_storage(ROOT / "serve_config.yaml")
         assert refused.value.field == variable and not list(tmp_path.iterdir())
         monkeypatch.setenv(variable, value)
     assert CliRunner().invoke(app, ["keys", "create", "me"]).exit_code == 0

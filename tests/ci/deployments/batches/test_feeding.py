@@ -141,7 +141,7 @@ def test_a_line_waits_for_a_model_that_cannot_be_served_now(world, monkeypatch):
 
 
 def test_a_batch_is_cancelled_while_no_stage_is_there(world, monkeypatch):
-    monkeypatch.setattr(known_stages.KnownStages, "now", known_stages.Stages())
+    monkeypatch.setattr(known_stages.KnownStages, "now", known_stages.StageAvailability())
     idle = world.start_dispatcher()._feeder
     until(lambda: not idle._is_live)
     assert world.ended(world.openai.batches.cancel(world.send([line("a")]).id))[0].status == "cancelled"

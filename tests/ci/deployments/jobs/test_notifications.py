@@ -61,7 +61,7 @@ def test_what_a_client_would_see_is_announced_and_a_cut_connection_is_made_anew(
 
 def test_a_job_is_claimed_and_its_end_is_seen_without_a_poll_or_a_call(postgres, tmp_path, monkeypatch):
     for module in (watcher, claim_loop):
-        monkeypatch.setattr(module, "SURE_SECONDS", 600)
+        monkeypatch.setattr(module, "FALLBACK_POLL_SECONDS", 600)
     monkeypatch.setattr(dispatching, "SURVEY_SECONDS", 600)
     monkeypatch.setattr(dispatching, "POLL_SECONDS", 0.02)
     api = make_api(tmp_path, database=postgres.create_database("notified"))
@@ -79,9 +79,9 @@ def test_a_job_is_claimed_and_its_end_is_seen_without_a_poll_or_a_call(postgres,
     assert asyncio.run(run()).status == "completed"
 
 
-@pytest.mark.parametrize("method", ["look", "claim_turn"])
+@pytest.mark.parametrize("method", ["poll_queue", "claim_turn"])
 def test_a_job_is_claimed_although_the_claim_after_its_notification_failed(method, postgres, tmp_path, monkeypatch):
-    monkeypatch.setattr(claim_loop, "SURE_SECONDS", 600)
+    monkeypatch.setattr(claim_loop, "FALLBACK_POLL_SECONDS", 600)
     monkeypatch.setattr(dispatching, "SURVEY_SECONDS", 600)
     for pause in ("POLL_SECONDS", "RETRY_SECONDS"):
         monkeypatch.setattr(dispatching, pause, 0.02)

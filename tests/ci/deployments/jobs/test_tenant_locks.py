@@ -9,7 +9,7 @@ from sqlalchemy import func, select, text
 
 from deployments.config.settings import DispatcherConfig, QueueArgs
 from deployments.dispatcher.claim_loop import ClaimLoop
-from deployments.dispatcher.known_stages import Stages
+from deployments.dispatcher.known_stages import StageAvailability
 from deployments.jobs.db.announcer import Announcer
 from deployments.jobs.db.notifications import CHANGED, Listener
 from deployments.jobs.records import Claim
@@ -41,7 +41,7 @@ def claim_until(store, database, is_enough, *, slots):
                 await loop.fill_slots()
 
     storage = SimpleNamespace(jobs=store, database=database)
-    loop = ClaimLoop("one", storage, LIMITS, stages=lambda: Stages(families=FAMILIES), begin=begin, notice_batches=list)
+    loop = ClaimLoop("one", storage, LIMITS, stages=lambda: StageAvailability(families=FAMILIES), begin=begin, on_unfinished_batch=list)
     loop.config = DispatcherConfig(slots=slots)
     asyncio.run(run())
     return standings

@@ -23,7 +23,7 @@ from aiprod_components.stages.gpu_check import check_gpu
 from deployments.config.view import ServeConfig
 from deployments.replica.gpu import device, identity
 from deployments.replica.gpu.choice import GPUS
-from deployments.replica.gpu.out_of_memory import call_error
+from deployments.replica.gpu.out_of_memory import call_out_of_memory_error
 from tests.support.aiprod.training.gpus import pretend_gpu
 
 T4 = GPUKind("Tesla T4", 15.6, has_bfloat16=False)
@@ -45,7 +45,7 @@ identity = runpy.run_path(sys.argv[1])
 if sys.argv[2] == "early":
     ctypes.CDLL("libcuda.so.1").cuInit(0)
 os.environ["CUDA_VISIBLE_DEVICES"] = "3"
-print(identity["own_gpu"]()[:2], identity["named_gpu"]()[:2])
+print(identity["current_gpu_uuid"]()[:2], identity["visible_gpu_uuid"]()[:2])
 """
 
 
@@ -86,7 +86,7 @@ def test_every_precision_of_diffusers_but_float32_is_refused_there():
 @pytest.mark.parametrize("is_apple", [False, True])
 def test_float8_is_advised_unless_the_gpu_is_apple_s(is_apple, monkeypatch):
     monkeypatch.setattr(torch.backends.mps, "is_available", lambda: is_apple)
-    assert ("float8" in call_error(make_family("miniature"), "denoiser").message) is not is_apple
+    assert ("float8" in call_out_of_memory_error(make_family("miniature"), "denoiser").message) is not is_apple
 
 
 @pytest.mark.parametrize(("cards", "precision"), [([T4], "float32"), ([T4, L4], None)])
@@ -120,15 +120,15 @@ def test_a_config_in_bfloat16_is_refused_before_the_start(monkeypatch):
 
 @pytest.mark.parametrize(("own", "named"), [("a", "a"), ("a", None), (None, "b")])
 def test_a_replica_passes_unless_it_is_known_to_have_another_gpu(own, named, monkeypatch):
-    monkeypatch.setattr(device, "own_gpu", lambda: own)
-    monkeypatch.setattr(device, "named_gpu", lambda: named)
+    monkeypatch.setattr(device, "current_gpu_uuid", lambda: own)
+    monkeypatch.setattr(device, "visible_gpu_uuid", lambda: named)
     device.check_given_gpu()
 
 
 def test_a_replica_on_another_gpu_is_refused(monkeypatch):
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "1")
-    monkeypatch.setattr(device, "own_gpu", lambda: "a")
-    monkeypatch.setattr(device, "named_gpu", lambda: "b")
+    monkeypatch.setattr(device, "current_gpu_uuid", lambda: "a")
+    monkeypatch.setattr(device, "visible_gpu_uuid", lambda: "b")
     with pytest.raises(ConfigError, match=r"given GPU 1 \(b\), but computes on a"):
         device.check_given_gpu()
 
@@ -144,4 +144,4 @@ def test_a_driver_that_was_started_early_has_another_gpu_than_the_named_one(star
 
 def test_no_gpu_is_named_where_none_is_visible(monkeypatch):
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
-    assert identity.named_gpu() is None
+    assert identity.visible_gpu_uuid() is None

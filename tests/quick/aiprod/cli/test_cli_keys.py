@@ -9,7 +9,7 @@ from typer.testing import CliRunner, Result
 
 from aiprod.cli.main import app
 from aiprod_client.webhooks import verify_webhook
-from deployments.storage.admin import open_admin
+from deployments.storage.admin import open_admin_storage
 from deployments.storage.stores import Storage
 from tests.support.commands import refused
 from tests.support.deployments.jobs.samples import new_job
@@ -23,7 +23,7 @@ def storage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Storage:
     """What the commands work on."""
     monkeypatch.setenv("AIPROD_DATA", str(tmp_path))
     monkeypatch.delenv("AIPROD_PEPPER", raising=False)
-    return open_admin(CONFIG)
+    return open_admin_storage(CONFIG)
 
 
 def run(*arguments: str) -> Result:

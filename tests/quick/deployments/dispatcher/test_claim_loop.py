@@ -6,7 +6,7 @@ import pytest
 
 from deployments.config.settings import ApiArgs, DispatcherConfig
 from deployments.dispatcher import claim_loop
-from deployments.dispatcher.known_stages import Stages
+from deployments.dispatcher.known_stages import StageAvailability
 from deployments.jobs.tenants import Tenant, TenantStore
 from deployments.scheduling.job_priority import JobClass, JobPriority
 from deployments.storage.stores import open_storage
@@ -26,9 +26,9 @@ class Claimer:
             "one",
             self.storage,
             args.queue,
-            stages=lambda: Stages(families=("x", "y")),
+            stages=lambda: StageAvailability(families=("x", "y")),
             begin=lambda job, priority: self.priorities.update({job.id: priority}),
-            notice_batches=lambda: None,
+            on_unfinished_batch=lambda: None,
         )
         self.loop.config = DispatcherConfig(slots=2)
 

@@ -28,9 +28,9 @@ SLOW_DOWN = GenericError("503 Slow Down")
 def _impatient(monkeypatch):
     """The same pauses, shorter."""
     monkeypatch.setattr(module, "RETRY_SECONDS", 0.1)
-    for pause in ("POLL_SECONDS", "SURVEY_SECONDS", "MISSING_SECONDS"):
+    for pause in ("POLL_SECONDS", "SURVEY_SECONDS", "MISSING_STAGE_SURVEY_SECONDS"):
         monkeypatch.setattr(module, pause, 0.05)
-    for pause in ("WAIT_SECONDS", "REPLICA_SECONDS", "MAX_SECONDS"):
+    for pause in ("WAIT_SECONDS", "LOST_REPLICA_SECONDS", "MAX_SECONDS"):
         monkeypatch.setattr(retry_rules, pause, 0.1)
 
 

@@ -18,7 +18,7 @@ from tests.support.deployments.stages_here import Stages, abandon, ask, ended, w
 
 @pytest.fixture
 def args(tmp_path, monkeypatch):
-    for pause in ("POLL_SECONDS", "SURVEY_SECONDS", "MISSING_SECONDS"):
+    for pause in ("POLL_SECONDS", "SURVEY_SECONDS", "MISSING_STAGE_SURVEY_SECONDS"):
         monkeypatch.setattr(module, pause, 0.02)
     return ApiArgs(families=[{"name": "miniature"}], data=str(tmp_path))
 

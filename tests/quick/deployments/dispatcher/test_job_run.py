@@ -95,7 +95,7 @@ def test_a_job_awaits_the_stages_that_it_has_called_and_not_heard_begin(run, mon
 
     monkeypatch.setattr("deployments.dispatcher.job_run.run_plan", calling)
     with pytest.raises(TimeoutError):
-        asyncio.run(run.walk({}))
+        asyncio.run(run.execute({}))
     assert seen == [["text_encoder"], [], ["denoiser"]] and run.awaited_stages() == []
 
 

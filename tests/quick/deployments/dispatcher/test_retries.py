@@ -30,16 +30,16 @@ CONFIG = DispatcherConfig(refused_seconds=30)
 @pytest.mark.parametrize(
     ("error", "retry"),
     [
-        (UnavailableError("a replica is gone"), Retry(1.0, counts=True, is_here=True)),
-        (MissingArtifactError("a kept result is gone"), Retry(1.0, counts=True, is_here=True)),
+        (UnavailableError("a replica is gone"), Retry(1.0, counts=True, in_same_attempt=True)),
+        (MissingArtifactError("a kept result is gone"), Retry(1.0, counts=True, in_same_attempt=True)),
         (StoreRefusedError("403"), Retry(30.0, counts=True)),
         (WeightsChangedError("a rollout"), Retry(0.2, counts=False)),
         (StoreUnavailableError("503"), Retry(3.0, counts=False)),
         (DatabaseUnavailableError("read-only"), Retry(3.0, counts=False)),
         (NotReadyError("the database is away"), Retry(3.0, counts=False)),
         (StorageFullError("no room"), Retry(30.0, counts=True)),
-        (ModeratorError("it is away"), Retry(1.0, counts=True, is_here=True)),
-        (ModeratorBusyError("429", retry_after=60), Retry(60.0, counts=False, is_here=True)),
+        (ModeratorError("it is away"), Retry(1.0, counts=True, in_same_attempt=True)),
+        (ModeratorBusyError("429", retry_after=60), Retry(60.0, counts=False, in_same_attempt=True)),
     ],
     ids=lambda value: type(value).__name__,
 )

@@ -17,7 +17,7 @@ from tests.support.deployments.stages_here import FAMILY, Stages, ask, ended, ne
 
 @pytest.fixture(autouse=True)
 def _impatient(monkeypatch):
-    for pause in ("RETRY_SECONDS", "POLL_SECONDS", "SURVEY_SECONDS", "MISSING_SECONDS"):
+    for pause in ("RETRY_SECONDS", "POLL_SECONDS", "SURVEY_SECONDS", "MISSING_STAGE_SURVEY_SECONDS"):
         monkeypatch.setattr(module, pause, 0.02)
     monkeypatch.setattr(retry_rules, "WAIT_SECONDS", 0.0)
     monkeypatch.setattr(last_answer, "ANSWER_SECONDS", 0.05)

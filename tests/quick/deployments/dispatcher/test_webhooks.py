@@ -10,7 +10,7 @@ from openai import OpenAI
 from sqlalchemy import insert, select, update
 
 from deployments.dispatcher import webhooks
-from deployments.dispatcher.webhooks import Deliverer, sign
+from deployments.dispatcher.webhooks import WebhookDeliverer, sign
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import open_database
 from deployments.jobs.keys import webhook_secret
@@ -25,7 +25,7 @@ CLIENT = OpenAI(api_key="none", base_url="http://127.0.0.1:9")
 LOCAL = Outgoing(OutgoingPolicy(enabled=True, allow_networks=("127.0.0.0/8",)))
 
 
-def secret_of(tenant):
+def get_secret(tenant):
     return webhook_secret(PEPPER, tenant)
 
 
@@ -61,7 +61,7 @@ def delivered(database, reply, *, outgoing=LOCAL, rounds=1):
     async def run():
         async with serving(reply) as server:
             announce(database, f"http://127.0.0.1:{server.port}/hook")
-            deliverer = Deliverer(Outbox(database), outgoing, secret_of)
+            deliverer = WebhookDeliverer(Outbox(database), outgoing, get_secret)
             for _ in range(rounds):
                 make_due(database)
                 await deliverer.deliver_due()
@@ -72,10 +72,10 @@ def delivered(database, reply, *, outgoing=LOCAL, rounds=1):
 
 
 def test_each_tenant_has_one_secret():
-    secret = secret_of("ann")
+    secret = get_secret("ann")
     assert secret.startswith("whsec_") and len(base64.b64decode(secret.removeprefix("whsec_"))) == 32
-    assert secret == secret_of("ann")
-    assert len({secret, secret_of("ben"), secret_of(""), webhook_secret(b"q" * 32, "ann")}) == 4
+    assert secret == get_secret("ann")
+    assert len({secret, get_secret("ben"), get_secret(""), webhook_secret(b"q" * 32, "ann")}) == 4
 
 
 def test_a_signature_equals_the_standards_example():
@@ -91,7 +91,7 @@ def test_a_signature_equals_the_standards_example():
 @pytest.mark.parametrize("status", ["200 OK", "202 Accepted", "204 No Content"])
 def test_an_event_arrives_signed_and_is_forgotten(database, status):
     server = delivered(database, saying(status=status))
-    CLIENT.webhooks.verify_signature(server.bodies[0], server.headers(), secret=secret_of("ann"))
+    CLIENT.webhooks.verify_signature(server.bodies[0], server.headers(), secret=get_secret("ann"))
     assert server.heads[0].startswith("POST /hook HTTP/1.1\r\n")
     assert server.headers()["webhook-id"] == "evt_1"
     assert server.headers()["content-type"] == "application/json"
@@ -114,7 +114,7 @@ def test_a_second_try_has_the_same_id_and_a_new_time(database):
 
         async with serving(reply) as server:
             announce(database, f"http://127.0.0.1:{server.port}/")
-            deliverer = Deliverer(Outbox(database), LOCAL, secret_of)
+            deliverer = WebhookDeliverer(Outbox(database), LOCAL, get_secret)
             for pause in (1.05, 0):  # the time is in whole seconds
                 make_due(database)
                 await deliverer.deliver_due()
@@ -177,7 +177,7 @@ def test_a_slow_receiver_delays_no_other(database, monkeypatch):
             slow, quick = [await stack.enter_async_context(serving(reply)) for reply in (silence, saying())]
             for number in range(8):
                 announce(database, f"http://127.0.0.1:{slow.port}/", id=f"slow_{number}", tenant="ben")
-            deliverer = Deliverer(Outbox(database), LOCAL, secret_of)
+            deliverer = WebhookDeliverer(Outbox(database), LOCAL, get_secret)
             assert await deliverer.deliver_due() == 8
             announce(database, f"http://127.0.0.1:{quick.port}/")
             assert await deliverer.deliver_due() == 1
@@ -199,7 +199,7 @@ def test_deliveries_at_once_are_limited(database, monkeypatch):
         async with serving(silence) as server:
             for number in range(5):
                 announce(database, f"http://127.0.0.1:{server.port}/", id=f"evt_{number}")
-            deliverer = Deliverer(Outbox(database), LOCAL, secret_of)
+            deliverer = WebhookDeliverer(Outbox(database), LOCAL, get_secret)
             begun = [await deliverer.deliver_due(), await deliverer.deliver_due()]
             await deliverer.settle()
             begun.append(await deliverer.deliver_due())
@@ -214,7 +214,7 @@ def test_two_deliverers_do_not_deliver_the_same_event(database):
         async with serving(saying()) as server:
             for number in range(20):
                 announce(database, f"http://127.0.0.1:{server.port}/", id=f"evt_{number}")
-            pair = [Deliverer(Outbox(database), LOCAL, secret_of) for _ in range(2)]
+            pair = [WebhookDeliverer(Outbox(database), LOCAL, get_secret) for _ in range(2)]
             await asyncio.gather(*(one.deliver_due() for one in pair))
             await asyncio.gather(*(one.settle() for one in pair))
             return len(server.heads)
@@ -233,7 +233,7 @@ def test_deliveries_go_on_after_the_database_was_away(database, monkeypatch, cap
     async def run():
         async with serving(saying()) as server:
             announce(database, f"http://127.0.0.1:{server.port}/")
-            deliverer, begun = Deliverer(outbox, LOCAL, secret_of), []
+            deliverer, begun = WebhookDeliverer(outbox, LOCAL, get_secret), []
             for broken in ("claim_deliveries", "delivered", None):
                 with monkeypatch.context() as patch:
                     if broken is not None:

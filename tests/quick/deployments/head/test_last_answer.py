@@ -7,7 +7,7 @@ import threading
 from ray.exceptions import ActorUnavailableError
 
 from deployments.head import last_answer
-from deployments.head.last_answer import LastAnswer
+from deployments.head.last_answer import CachedHeadQuery
 
 
 def test_callers_who_ask_together_share_one_question(monkeypatch):
@@ -16,7 +16,7 @@ def test_callers_who_ask_together_share_one_question(monkeypatch):
 
     async def run():
         all_wait = threading.Event()
-        head = LastAnswer(lambda: (asked.append(1), all_wait.wait(), len(asked))[2], unknown=0)
+        head = CachedHeadQuery(lambda: (asked.append(1), all_wait.wait(), len(asked))[2], unknown=0)
         callers = asyncio.gather(*(head.get() for _ in range(50)))
         await asyncio.sleep(0)
         all_wait.set()
@@ -35,7 +35,7 @@ def test_a_head_that_hangs_or_fails_leaves_the_last_answer_until_it_is_back(monk
         yield lambda: "second"
 
     async def run():
-        head = LastAnswer(map(operator.call, answers()).__next__, unknown="unknown")
+        head = CachedHeadQuery(map(operator.call, answers()).__next__, unknown="unknown")
         await head.refresh()
         while_it_hangs = {await head.get() for _ in range(100)}
         await asyncio.sleep(0.02)

@@ -3,7 +3,7 @@
 import pytest
 from ray.serve._private.common import DeploymentStatusTrigger, ReplicaState
 
-from deployments.head.survey import survey_of
+from deployments.head.survey import build_survey
 
 NODES = [{"Alive": True, "Labels": {"aiprod-pool": "denoise"}, "Resources": {"CPU": 1}}]
 STARTING, RUNNING = ReplicaState.STARTING, ReplicaState.RUNNING
@@ -30,7 +30,7 @@ def test_a_stage_serves_loads_or_is_absent(target, replicas, pool, trigger, expe
         "replicas": [{"state": state, "node_id": node, "start_time_s": 99.0} for state, node in replicas],
         "deployment_config": {"ray_actor_options": {"num_cpus": 1, "label_selector": {"aiprod-pool": pool}}},
     }
-    survey = survey_of({"ltx2": {"status": "RUNNING", "deployments": {"denoiser": denoiser}}}, NODES, now=100.0)
+    survey = build_survey({"ltx2": {"status": "RUNNING", "deployments": {"denoiser": denoiser}}}, NODES, now=100.0)
     assert ("serving" if survey.serving else "loading" if survey.loading else "absent") == expected
     assert survey.serving | survey.loading <= {"ltx2.denoiser"}
 
@@ -53,7 +53,7 @@ def test_a_family_in_shared_processes_is_as_far_as_each_of_its_stages():
         "other": shared({"families": [{"name": "flux"}]}),
         "refused": shared({"families": "mochi"}, "DEPLOY_FAILED"),
     }
-    survey = survey_of(applications, NODES, now=100.0)
+    survey = build_survey(applications, NODES, now=100.0)
     assert (survey.applications["wan"], survey.applications["flux"]) == ("DEPLOYING", "RUNNING")
     assert survey.replicas["wan.text_encoder"] == survey.replicas["flux.denoiser"] == 1
     assert "wan.denoiser" not in survey.serving | survey.loading and "aiprod-pool=nowhere" in survey.why_unplaced("wan.denoiser")
@@ -65,6 +65,6 @@ def test_a_family_with_a_shared_pool_waits_for_both_applications(own, pool):
         "wan": {"status": own, "deployments": {}},
         "text": shared({"families": [{"name": "wan"}], "stages": ["text_encoder"]}, pool),
     }
-    survey = survey_of(applications, NODES, now=100.0)
+    survey = build_survey(applications, NODES, now=100.0)
     assert survey.applications["wan"] == "DEPLOYING"
     assert survey.deployment_of("wan.text_encoder") == "text.stages"

@@ -100,7 +100,7 @@ def test_the_live_graph_counts_recent_ends_and_finds_the_latest_jobs(database, s
     store.fail(Claim.of(claim(store)), LOST, [])
     store.report(Claim.of(claim(store)))
     counts = {"queued": 1, "in_progress": 1, "completed": 0, "failed": 1}
-    assert GaugeReader(database).read_flow().jobs == {"miniature": counts}
+    assert GaugeReader(database).read_queue_snapshot().jobs == {"miniature": counts}
     assert [job.id for job in LiveJobs(database).latest("ada", 1)] == [running.id, failed.id]
 
 

@@ -26,7 +26,7 @@ def serve(store, number):
 def look(store, interactive, batch=0):
     """The turns for so many free slots of each class."""
     slots = {JobClass.INTERACTIVE: {"miniature": interactive}, JobClass.BATCH: {"miniature": batch}}
-    return store.look(slots, frozenset()).turns
+    return store.poll_queue(slots, frozenset()).turns
 
 
 def take(store, turns):

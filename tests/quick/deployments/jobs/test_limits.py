@@ -126,7 +126,7 @@ def test_running_jobs_of_both_classes_hold_back_a_tenants_batch(limited):
     run_job(storage, "ada")
     fill(storage, "ada", queue_line)
     slots = {job_class: {"miniature": 1} for job_class in JobClass}
-    (turn,) = storage.jobs.look(slots, frozenset()).turns
+    (turn,) = storage.jobs.poll_queue(slots, frozenset()).turns
     claims = [storage.jobs.claim_turn(turn, owner, LEASE, frozenset()) for owner in "abc"]
     assert list(map(len, claims)) == [1, 1, 0]
 
@@ -176,7 +176,7 @@ def test_jobs_that_are_cancelled_together_are_all_refunded_and_charged_again_by_
     ids = [create(storage.jobs, cost=cost).id for cost in (1, 2)]
     storage.jobs.cancel_all(ids)
     storage.jobs.check_quota("ada", 4)
-    storage.jobs.revive(ids)
+    storage.jobs.requeue_ended(ids)
     assert len(fill(storage, "ada")) == 1
 
 
@@ -185,7 +185,7 @@ def test_retried_jobs_fill_their_tenants_queue(limited):
     ids = [create(storage.jobs).id for _ in range(3)]
     storage.jobs.cancel_all(ids)
     queue_job(storage, "ada")()  # counts the empty queue
-    storage.jobs.revive(ids)
+    storage.jobs.requeue_ended(ids)
     assert fill(storage, "ada") == []
 
 

@@ -25,7 +25,7 @@ def opened(tmp_path):
 
 
 def write(database, order, name):
-    with database.write(lasts=False):
+    with database.write(durable=False):
         order.append(name)
 
 
@@ -90,7 +90,7 @@ def test_a_read_is_answered_while_more_writers_wait_than_there_are_threads(opene
     has_read = threading.Event()
 
     def slow_write():
-        with database.write(lasts=False):
+        with database.write(durable=False):
             assert has_read.wait(60)
 
     def read():

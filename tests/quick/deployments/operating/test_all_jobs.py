@@ -11,7 +11,7 @@ from deployments.config.settings import DispatcherConfig
 from deployments.dispatcher.known_stages import Stages
 from deployments.dispatcher.stranded import StrandedJobs
 from deployments.jobs import bulk
-from deployments.jobs.audit_log import ActLog
+from deployments.jobs.audit_log import AuditLog
 from deployments.jobs.records import Claim
 from deployments.jobs.tables import operator_acts, spending
 from deployments.jobs.tenants import Tenant
@@ -214,7 +214,7 @@ def test_a_job_that_is_retried_while_its_tenant_deletes_it_is_gone(site, monkeyp
 
     def retry_first(ids):
         monkeypatch.undo()
-        assert site.jobs.revive(ids)
+        assert site.jobs.requeue_ended(ids)
         site.jobs.expire(ids)
 
     monkeypatch.setattr(site.jobs, "expire", retry_first)
@@ -225,10 +225,10 @@ def test_a_job_that_is_retried_while_its_tenant_deletes_it_is_gone(site, monkeyp
 def test_a_paused_queue_takes_jobs_and_starts_neither_them_nor_replicas(site):
     site.queued("bob")
     slots = {JobClass.INTERACTIVE: {"miniature": 1}}
-    (chosen_before,) = site.jobs.look(slots, frozenset()).turns
+    (chosen_before,) = site.jobs.poll_queue(slots, frozenset()).turns
     assert site.act("pause")["paused"] and site.act("pause")["paused"]
     assert site.client_of("ada").post("/v1/videos", json=SMALL).is_success
-    assert site.jobs.look(slots, frozenset()).turns == []
+    assert site.jobs.poll_queue(slots, frozenset()).turns == []
     assert site.jobs.claim_turn(chosen_before, "one", 60, frozenset()) == []
     assert site.storage.live.read() == ([], [])
     assert not site.operator.delete("/v1/operator/pause").json()["paused"]
@@ -282,7 +282,7 @@ def test_a_change_that_cannot_be_logged_is_not_made(site, monkeypatch):
         raise DatabaseUnavailableError("it is away")
 
     video = site.queued()
-    monkeypatch.setattr(ActLog, "note_changed", refuse)
+    monkeypatch.setattr(AuditLog, "record_changed_ids", refuse)
     assert site.operator.post("/v1/operator/cancel", json={"all": True}).status_code == 503
     assert site.jobs.get(video).status == "queued"
 

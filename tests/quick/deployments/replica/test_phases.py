@@ -18,7 +18,7 @@ from deployments.config.settings import FamilyArgs
 from deployments.messages.orders import Order
 from deployments.replica.execution import host
 from deployments.replica.execution.host_threads import plain_threads
-from deployments.replica.execution.output_queue import Finishers
+from deployments.replica.execution.output_queue import OutputFinishers
 from deployments.replica.execution.stage_thread import StageThread
 from deployments.replica.replica import StageReplica
 from deployments.scheduling.job_priority import JobClass, JobPriority
@@ -219,7 +219,7 @@ def test_a_hang_in_any_phase_ends_the_replica_and_counts_against_its_call(phase,
 
 
 def test_the_device_shows_life_while_it_waits_for_the_host():
-    finishers = Finishers()
+    finishers = OutputFinishers()
     finishers.max_bytes = PIECE
     alive = threading.Event()
     made = Unfinished(map(piece, range(3)), lambda pieces: alive.wait(TIMEOUT) and join(pieces), 3 * PIECE)
@@ -231,7 +231,7 @@ def test_a_call_that_is_repeated_after_running_out_of_memory_has_each_piece_once
         yield piece(0)
         raise torch.OutOfMemoryError
 
-    finishers = Finishers()
+    finishers = OutputFinishers()
     finishers.max_bytes = PIECE
     finished = []
     with pytest.raises(torch.OutOfMemoryError):

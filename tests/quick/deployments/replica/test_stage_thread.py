@@ -249,12 +249,12 @@ def test_a_function_waits_for_the_calls_before_it_and_those_behind_it_for_the_fu
 
 def test_a_call_that_gives_way_keeps_all_of_its_steps(tmp_path):
     job = ForJob(Claim("video_1", 1, "a"), f"file://{tmp_path}", "f", "identity", "scope")
-    in_the_way = threading.Event()
+    must_yield = threading.Event()
     cache = ResultCache()
     turn = turn_of(
-        Counter(lambda states: states[0].done == 2 and in_the_way.set()), Counting("a", 20), checkpoint=SamplerCheckpoint(job, cache)
+        Counter(lambda states: states[0].done == 2 and must_yield.set()), Counting("a", 20), checkpoint=SamplerCheckpoint(job, cache)
     )
-    turn.in_the_way = in_the_way
+    turn.must_yield = must_yield
     (error,) = answered(StageThread("first"), turn)
     cache._writer.submit(int).result()  # so everything before is written
     state = SamplerCheckpoint(replace(job, is_repeated=True), ResultCache())

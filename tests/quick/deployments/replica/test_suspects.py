@@ -21,7 +21,7 @@ class Calls:
         self.isolation = Isolation()
         self.inside = []
         self.tasks = {}
-        self.in_the_way = {}
+        self.must_yield = {}
 
     async def arrive(self, *names):
         for name in names:
@@ -36,7 +36,7 @@ class Calls:
         priority = JobPriority("@" * ("@" in name), job_class=JobClass("-" in name), head_start=3600 * ("!" in name))
         created_at = 0 if "~" in name else 7200
         job = ForJob(Claim(name[0], "owner", 1), "", "", "", "", priority=priority, is_suspect="?" in name, created_at=created_at)
-        async with self.isolation.admitted(job) as self.in_the_way[name]:
+        async with self.isolation.admitted(job) as self.must_yield[name]:
             self.inside.append(name)
             try:
                 await asyncio.Event().wait()
@@ -100,9 +100,9 @@ def test_a_call_is_asked_to_give_way_only_to_one_that_outranks_it(first, second,
     async def meet():
         calls = Calls()
         await calls.arrive(first)
-        assert not calls.in_the_way[first].is_set()
+        assert not calls.must_yield[first].is_set()
         assert await calls.arrive(second) == [first]
-        assert calls.in_the_way[first].is_set() == gives_way
+        assert calls.must_yield[first].is_set() == gives_way
         assert await calls.end(first) == [second]
 
     asyncio.run(meet())

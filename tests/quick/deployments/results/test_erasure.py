@@ -12,7 +12,7 @@ from deployments.jobs.records import Claim
 from deployments.messages.orders import ForJob, Report
 from deployments.results import erasure, index
 from deployments.results.index import CachedResult, Key
-from deployments.results.reports import take_reports
+from deployments.results.reports import index_or_discard_results
 from deployments.storage.artifacts import state_key, upload_key
 from tests.support.deployments.jobs.samples import AT_ONCE, LOST, at_once, pass_time
 from tests.support.deployments.results import BYTES
@@ -149,7 +149,7 @@ def test_a_result_that_is_written_after_its_job_was_deleted_is_removed(jobs):
     scope, identity = results.keys["draft"]
     whose = ForJob(Claim.of(results.job), "", "old", identity, scope)
     jobs.storage.artifacts.put(whose.location, b"late")
-    take_reports([Report(whose, "draft", "denoiser", kept_bytes=4)], jobs.storage)
+    index_or_discard_results([Report(whose, "draft", "denoiser", kept_bytes=4)], jobs.storage)
     assert_empty(jobs)
 
 

@@ -120,7 +120,7 @@ def test_a_lasting_file_is_on_the_disk_with_its_folders_and_a_step_need_not_be(t
 
     store.put("videos/a/1/video", b"an mp4")
     store.copy("videos/a/1/video", "videos/b/1/video")
-    store.put_lasting({"videos/c/1/thumbnail": ("image/webp", b"a picture"), "videos/c/1/video": ("video/mp4", b"an mp4")})
+    store.put_durably({"videos/c/1/thumbnail": ("image/webp", b"a picture"), "videos/c/1/video": ("video/mp4", b"an mp4")})
     assert all(map(on_disk, ("videos/a/1/video", "videos/b/1/video", "videos/c/1/thumbnail", "videos/c/1/video")))
     store.put("steps/a", b"latents", is_lasting=False)
     assert not on_disk("steps/a")

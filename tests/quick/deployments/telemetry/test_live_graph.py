@@ -4,7 +4,7 @@ import pytest
 from pydantic import TypeAdapter
 
 from deployments.dispatcher import stage_load
-from deployments.jobs.gauges import Flow, no_jobs
+from deployments.jobs.gauges import QueueSnapshot, zero_job_counts
 from deployments.service.reports import live_graph
 from deployments.service.reports.timelines import Timeline
 from tests.support.deployments.api.asking import eventually
@@ -79,13 +79,13 @@ def test_a_pool_without_a_node_says_why_and_one_at_zero_is_asleep():
 
 
 def test_a_removed_model_is_listed_while_its_jobs_wait():
-    graph = three_models(flow=Flow({"gone": no_jobs() | {"queued": 2}}, is_paused=False))
+    graph = three_models(flow=QueueSnapshot({"gone": zero_job_counts() | {"queued": 2}}, is_paused=False))
     gone = graph["families"]["gone"]
     assert (gone["status"], gone["jobs"]["queued"], "fault" in gone) == ("ABSENT", 2, True)
 
 
 def test_a_real_server_shows_a_held_step_in_its_graph_and_timeline(tmp_path, monkeypatch):
-    monkeypatch.setattr(stage_load, "SURE_WAIT_SECONDS", 0.05)
+    monkeypatch.setattr(stage_load, "MIN_COUNTED_WAIT_SECONDS", 0.05)
     monkeypatch.setattr(live_graph, "LONG_WAIT_SECONDS", 0.05)
     with whole_server(tmp_path) as server:
 
@@ -103,7 +103,7 @@ def test_a_real_server_shows_a_held_step_in_its_graph_and_timeline(tmp_path, mon
         graph = read()
         steps = {step["step"]: step for step in read(f"/v1/timelines/{video}", Timeline)["steps"]}
     assert bottlenecks(graph) == {}
-    assert graph["families"]["miniature"]["jobs"] == no_jobs() | {"completed": 2}
+    assert graph["families"]["miniature"]["jobs"] == zero_job_counts() | {"completed": 2}
     assert "denoiser" in stage_of(graph, "miniature", "text_encoder")["feeds"]
     assert stage_of(graph, "miniature", "vae_encoder")["feeds"] == [], "no job had a picture"
     assert stage_of(graph, "miniature", "vae_decoder")["feeds"] == []

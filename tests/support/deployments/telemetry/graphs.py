@@ -1,7 +1,7 @@
 """Graphs of made-up clusters, described by the real code."""
 
 from deployments.head.survey import Survey
-from deployments.jobs.gauges import Flow
+from deployments.jobs.gauges import QueueSnapshot
 from deployments.service.reports.live_graph import Observed, describe_graph
 
 STAGES = ("text_encoder", "vae_encoder", "denoiser", "vae_decoder")
@@ -42,6 +42,6 @@ def three_models(*activities, replicas=None, unplaced=None, **observed):
         "faults": {},
         "weights": {},
         "unclaimed": {},
-        "flow": Flow({}, is_paused=False),
+        "flow": QueueSnapshot({}, is_paused=False),
     }
     return describe_graph(Observed(survey=survey, activities=activities, **usual | observed))
