@@ -29,7 +29,7 @@ from aiprod_components.stages.base import Progress, SteppedStage, run_steps
 DIGITS = 5  # decimals of a stored ratio, as in the tables of MagCache's authors
 
 
-class Remembering(Protocol):
+class StateWithResiduals(Protocol):
     """A denoiser's state between two sampler steps. `remembered` holds the latest residual of each kind of forward pass."""
 
     @property
@@ -97,7 +97,7 @@ def _measure(denoiser: SteppedStage[Any, Any, Any], call: Denoise | Sample, prog
     """
     ratios = defaultdict[Pass, list[float]](list)
 
-    def note(before: Remembering, after: Remembering) -> None:
+    def note(before: StateWithResiduals, after: StateWithResiduals) -> None:
         for kind in before.remembered.keys() & after.remembered.keys():
             now, then = (torch.linalg.vector_norm(state.remembered[kind], dim=-1, dtype=torch.float32) for state in (after, before))
             ratio = (now / then).mean().item()

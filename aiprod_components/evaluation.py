@@ -33,14 +33,14 @@ from aiprod_components.models.reward import RewardHead
 from aiprod_components.values import VideoShape
 
 VIDEO_SUFFIXES = (".mp4", ".mov", ".webm")  # file extensions of the videos that are compared
-FRAMES, RATE = 17, 16.0  # frames and frame rate at which videos are compared: their first second
-SIDE = 224  # input size of I3D, AlexNet and DINOv2, in pixels
+CLIP_FRAMES, CLIP_FRAME_RATE = 17, 16.0  # frames and frame rate at which videos are compared: their first second
+INPUT_SIDE = 224  # input size of I3D, AlexNet and DINOv2, in pixels
 DINO_STEP = 4  # DINOv2 sees every fourth frame, since neighbouring frames are nearly equal
 FVD_FRAMES = 16  # frames per clip for FVD, as in papers
-I3D_FILE = "FVD needs the file i3d_torchscript.pt of StyleGAN-V"  # the hint in errors about the I3D weights
+I3D_HINT = "FVD needs the file i3d_torchscript.pt of StyleGAN-V"  # the hint in errors about the I3D weights
 
 Clip = UInt8[Tensor, "1 T H W 3"]
-Extract = Callable[[Clip], Float[Tensor, "1 D"]]  # a function that returns a clip's feature vector
+FeatureExtractor = Callable[[Clip], Float[Tensor, "1 D"]]  # a function that returns a clip's feature vector
 
 
 @dataclass(frozen=True)
@@ -165,7 +165,7 @@ def videos_in(folder: Path) -> list[Path]:
 def read_clip(path: Path) -> Clip:
     """Return the first frames of a video, cropped to a square. One that ends early stays at its last frame."""
     try:
-        return torch.from_numpy(read_film(path, VideoShape(FRAMES, SIDE, SIDE, RATE)))[None]
+        return torch.from_numpy(read_film(path, VideoShape(CLIP_FRAMES, INPUT_SIDE, INPUT_SIDE, CLIP_FRAME_RATE)))[None]
     except InvalidMediaError as error:
         raise InvalidMediaError(f"{path.parent}: {error.message}", field=error.field) from error
 
@@ -183,21 +183,21 @@ def miniature_latents() -> Callable[[Clip], Float[Tensor, "C N"]]:
     return encode
 
 
-def motion_features(file: Path) -> Extract:
+def motion_features(file: Path) -> FeatureExtractor:
     """Return a function that extracts I3D features. `file` is the TorchScript that papers compute FVD with; loading it
     runs its code.
     """
     try:
         i3d: Any = torch.jit.load(file, map_location="cpu")  # pyright: ignore[reportPrivateImportUsage]
     except (RuntimeError, ValueError, OSError) as error:
-        raise CheckpointError(f"{file} is not the TorchScript of I3D; {I3D_FILE}") from error
+        raise CheckpointError(f"{file} is not the TorchScript of I3D; {I3D_HINT}") from error
 
     def extract(clip: Clip) -> Float[Tensor, "1 D"]:
         pixels = rearrange(clip[:, :FVD_FRAMES], "b t h w c -> b c t h w").float()
         try:
             return i3d(pixels, rescale=True, resize=True, return_features=True)
         except RuntimeError as error:
-            raise CheckpointError(f"{file} does not answer as I3D does; {I3D_FILE}") from error
+            raise CheckpointError(f"{file} does not answer as I3D does; {I3D_HINT}") from error
 
     return extract
 

@@ -12,14 +12,14 @@ LAST = "last"  # what a user types instead of an id to mean the latest one
 INVISIBLE = re.compile("[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]")
 ACCENTS = re.compile("[\u0300-\u036f]")
 # Homoglyphs: Cyrillic, Greek and rare Latin letters whose small or capital form looks like a common Latin one.
-TWINS = str.maketrans(
+HOMOGLYPHS = str.maketrans(
     "авекмнорстухіјѕԁһԛԝӏ" + "αβεζηικμνορτυχ" + "ıɑɡ",
     "abekmhopctyxijsdhqwl" + "abezhikmnoptyx" + "iag",
 )
 ESCAPES = {"\t": r"\t", "\n": r"\n", "\r": r"\r", "'": r"\'", "\\": r"\\"}  # how bash's $'...' quotes write these characters
 
 
-def beginning_of(typed: str, *, kind: str) -> str | None:
+def id_prefix_of(typed: str, *, kind: str) -> str | None:
     """Return the id prefix that a user has typed, such as "video_12ab" for "12ab" and the `kind` "video".
 
     Returns None if nothing follows the kind: "video_$UNSET", with an unset shell variable, must not find the only video.
@@ -35,7 +35,7 @@ def find_id(typed: str, ids: Iterable[str], *, kind: str) -> str | None:
     """
     if typed == LAST:
         return next(iter(ids), None)
-    if (beginning := beginning_of(typed, kind=kind)) is None:
+    if (beginning := id_prefix_of(typed, kind=kind)) is None:
         return None
     found = list(islice((each for each in ids if each.startswith(beginning)), 2))
     if len(found) == 2:
@@ -97,4 +97,4 @@ def _escape(character: str) -> str:
 def _outline(name: str) -> str:
     """Reduce a name to a form that is equal for all names that look alike."""
     folded = ACCENTS.sub("", unicodedata.normalize("NFKD", unicodedata.normalize("NFKD", name).casefold()))
-    return "".join(each for each in folded if _is_plain(each) and each != " ").translate(TWINS)
+    return "".join(each for each in folded if _is_plain(each) and each != " ").translate(HOMOGLYPHS)

@@ -15,7 +15,7 @@ from aiprod_components.values import LatentGrid, Upload
 
 T = TypeVar("T")
 
-NOTHING: Mapping[str, str] = {}  # an empty mapping, as a default argument
+EMPTY_MAPPING: Mapping[str, str] = {}  # an empty mapping, as a default argument
 
 
 @dataclass(frozen=True)
@@ -186,7 +186,7 @@ def _map_parts(value: Any, kind: type[Any], resolve: Callable[[Any], object]) ->
     return value
 
 
-def identify(plan: Plan, *, fingerprint: str, own: Mapping[str, str] = NOTHING) -> dict[str, str]:
+def identify(plan: Plan, *, fingerprint: str, own: Mapping[str, str] = EMPTY_MAPPING) -> dict[str, str]:
     """Return each step's identity: a hash of its stage's fingerprint, its call, and the identities of its inputs.
 
     Steps with equal identities have equal results, whatever their plans and names. `own` holds the fingerprints of stages that do not have

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 
-LONGEST_PAUSE = 86_400.0  # seconds; a wrong Retry-After header must not stop retries forever
+MAX_RETRY_AFTER_SECONDS = 86_400.0  # seconds; a wrong Retry-After header must not stop retries forever
 TRANSIENT_REFUSALS = (408, 429)  # HTTP's Request Timeout and Too Many Requests
 
 
@@ -22,7 +22,7 @@ def read_retry_after(headers: Mapping[str, str]) -> float:
         # The sender's clock may differ from ours.
         now = _read_date(headers.get("date", "")) or datetime.now(UTC)
         seconds = ((_read_date(value) or now) - now).total_seconds()
-    return min(seconds, LONGEST_PAUSE) if seconds > 0 else 0.0
+    return min(seconds, MAX_RETRY_AFTER_SECONDS) if seconds > 0 else 0.0
 
 
 def _read_date(text: str) -> datetime | None:

@@ -6,7 +6,7 @@ computes each (`families/architecture.py`). Serve's controller imports this modu
 
 from dataclasses import dataclass
 
-HOST_CALLS = 4  # max calls whose CPU work, before or after the GPU's, a replica runs at once
+MAX_HOST_CALLS = 4  # max calls whose CPU work, before or after the GPU's, a replica runs at once
 
 
 @dataclass(frozen=True)
@@ -30,7 +30,7 @@ class StageKind:
 STAGES: dict[str, StageKind] = {
     "prompt_enhancer": StageKind(drain=300),
     "text_encoder": StageKind(ongoing=2, queued=64, offloads=True),
-    "vae_encoder": StageKind(ongoing=HOST_CALLS, queued=64),
+    "vae_encoder": StageKind(ongoing=MAX_HOST_CALLS, queued=64),
     "audio_encoder": StageKind(ongoing=2, queued=64, is_light=True),
     "denoiser": StageKind(ongoing=4, drain=300, offloads=True),
     "denoiser_2": StageKind(ongoing=4, drain=300, offloads=True),
@@ -38,11 +38,11 @@ STAGES: dict[str, StageKind] = {
     "upsampler": StageKind(),
     "refiner": StageKind(ongoing=4, drain=300, offloads=True),
     "audio_decoder": StageKind(ongoing=2, is_light=True),
-    "vae_decoder": StageKind(ongoing=HOST_CALLS, drain=300),
+    "vae_decoder": StageKind(ongoing=MAX_HOST_CALLS, drain=300),
     "optical_flow": StageKind(ongoing=2, queued=64, drain=300, is_light=True),
     "engine": StageKind(ongoing=64, queued=64),  # it only waits for other servers
 }
 # The approximate fraction of each stage's weights that is on the GPU at a time with `offload: group`.
-OFFLOADED: dict[str, float] = {name: 0.1 for name, stage in STAGES.items() if stage.offloads}
-SAMPLING = ("denoiser", "denoiser_2", "refiner")  # the stages whose memory grows with their batch
-WITH_VAE = ("vae_encoder", "vae_decoder", "reward")  # the stages whose tile size depends on their memory budget
+RESIDENT_FRACTIONS: dict[str, float] = {name: 0.1 for name, stage in STAGES.items() if stage.offloads}
+SAMPLING_STAGES = ("denoiser", "denoiser_2", "refiner")  # the stages whose memory grows with their batch
+VAE_STAGES = ("vae_encoder", "vae_decoder", "reward")  # the stages whose tile size depends on their memory budget

@@ -27,9 +27,9 @@ from aiprod_components.errors import ConfigError
 log = logging.getLogger(__name__)
 
 # The environment variables that set the cache's folder, its max size, and extra disk space to leave free.
-FOLDER = "AIPROD_START_CACHE"
-LIMIT = "AIPROD_START_CACHE_GB"
-RESERVE = "AIPROD_START_CACHE_RESERVE_GB"
+FOLDER_VARIABLE = "AIPROD_START_CACHE"
+LIMIT_VARIABLE = "AIPROD_START_CACHE_GB"
+RESERVE_VARIABLE = "AIPROD_START_CACHE_RESERVE_GB"
 DEFAULT_GB = 100.0  # the cache's max size if its variable is not set
 FREE_FRACTION = 0.2  # min fraction of the disk that stays free; Kubernetes evicts pods below 0.15
 SMALL_ENTRY_BYTES = 1 << 16  # entries up to this many bytes are written however full the disk is
@@ -37,14 +37,14 @@ SMALL_ENTRY_BYTES = 1 << 16  # entries up to this many bytes are written however
 # every start.
 RECENT_SECONDS = 3600.0
 STALLED_SECONDS = 120.0  # stop waiting for a writer that has made no progress for this long
-PAGE = 1 << 12  # bytes that the checksum adds up into one value
-BLOCK = 1 << 19  # bytes per read, small enough to stay in the CPU cache
-SHARD = 1 << 26  # consecutive bytes that one thread checks
+PAGE_BYTES = 1 << 12  # bytes that the checksum adds up into one value
+READ_BYTES = 1 << 19  # bytes per read, small enough to stay in the CPU cache
+SHARD_BYTES = 1 << 26  # consecutive bytes that one thread checks
 CHECKSUM_BYTES = hashlib.sha256().digest_size  # length in bytes of the checksum at the end of an entry
 SPACE_LOCK = "room.lock"  # held while files are counted, added or renamed
 OWN_FILE = re.compile(r"[0-9a-f]{64}\.(entry|lock|\w+\.part)")  # names of the cache's files; others are left alone
 
-Pieces = Callable[[], Iterable[bytes | memoryview]]  # a function that yields an entry's content, piece by piece
+MakeContent = Callable[[], Iterable[bytes | memoryview]]  # a function that yields an entry's content, piece by piece
 
 
 @dataclass(frozen=True)
@@ -56,7 +56,7 @@ class StartCache:
     reserve: float = 0.0
     threads: int = 1
 
-    def fetch(self, key: str, make: Pieces, *, size: int) -> memoryview | None:
+    def fetch(self, key: str, make: MakeContent, *, size: int) -> memoryview | None:
         """Memory-map an entry, writing it first if it is missing. Return None if it cannot be stored.
 
         `key` is a SHA-256 in hex, and `size` the max number of bytes that `make` yields. Changes to the returned memory
@@ -70,7 +70,7 @@ class StartCache:
             log.warning("the start cache %s keeps no entry of %d bytes: %s", self.folder, size, error)
             return None
 
-    def _write_once(self, key: str, make: Pieces, size: int) -> memoryview | None:
+    def _write_once(self, key: str, make: MakeContent, size: int) -> memoryview | None:
         self.folder.mkdir(parents=True, exist_ok=True)
         with locked(self.folder / f"{key}.lock") as lock:
             if found := self._read(key):
@@ -106,16 +106,16 @@ class StartCache:
         import numpy as np  # commands that only find this folder start faster without it
 
         def check(first: int) -> int:
-            pages = np.zeros((BLOCK // PAGE, PAGE // 8), np.uint64)
+            pages = np.zeros((READ_BYTES // PAGE_BYTES, PAGE_BYTES // 8), np.uint64)
             block = pages.data.cast("B")
             checksum = 0
-            for start in range(first, min(first + SHARD, size), BLOCK):
+            for start in range(first, min(first + SHARD_BYTES, size), READ_BYTES):
                 os.preadv(file.fileno(), [block[: size - start]], start)
                 checksum = zlib.crc32(pages.sum(axis=1).data, checksum)  # a CRC of all bytes takes six times as long
             return checksum
 
         with ThreadPoolExecutor(self.threads) as readers:
-            checksums = list(readers.map(check, range(0, size, SHARD)))
+            checksums = list(readers.map(check, range(0, size, SHARD_BYTES)))
         return hashlib.sha256(f"{key} {size} {checksums}".encode()).digest()
 
     @contextmanager
@@ -147,7 +147,9 @@ class StartCache:
                 leaving.append(path)
                 lacking -= status.st_size
         if lacking > 0:
-            raise OSError(f"it lacks {lacking / 1e9:.1f} GB; raise {LIMIT}, or set {FOLDER} to a folder on an emptier disk")
+            raise OSError(
+                f"it lacks {lacking / 1e9:.1f} GB; raise {LIMIT_VARIABLE}, or set {FOLDER_VARIABLE} to a folder on an emptier disk"
+            )
         for path in leaving:
             path.unlink(missing_ok=True)
 
@@ -164,12 +166,12 @@ def start_cache(*, threads: int = 1) -> StartCache:
     """Return the cache that the environment describes. Raises ConfigError for a wrong size."""
     # A pod cannot see the size limit of its volumes, and is evicted beyond it.
     default = 0.0 if "KUBERNETES_SERVICE_HOST" in os.environ else DEFAULT_GB
-    return StartCache(start_cache_folder(), _read_bytes(LIMIT, default), _read_bytes(RESERVE, 0.0), threads)
+    return StartCache(start_cache_folder(), _read_bytes(LIMIT_VARIABLE, default), _read_bytes(RESERVE_VARIABLE, 0.0), threads)
 
 
 def start_cache_folder() -> Path:
     home = os.environ.get("XDG_CACHE_HOME") or "~/.cache"
-    return Path(os.path.expanduser(os.environ.get(FOLDER) or f"{home}/aiprod/start"))  # noqa: PTH111  # Path raises without a home
+    return Path(os.path.expanduser(os.environ.get(FOLDER_VARIABLE) or f"{home}/aiprod/start"))  # noqa: PTH111  # Path raises without a home
 
 
 def _read_bytes(variable: str, default: float) -> float:

@@ -22,7 +22,7 @@ from aiprod_components.local import NoProgress
 from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.pipelines import default_pipeline, fields_of, parse_request, pipelines_of
 from aiprod_components.plan import Call, Plan, Step, fill
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages import make_stage
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import Footage, InputImage, VideoShape
@@ -30,8 +30,8 @@ from aiprod_components.values import Footage, InputImage, VideoShape
 META = torch.device("meta")
 # The tensor methods that read values, which a tensor on the meta device does not have.
 VALUE_READERS = ("cpu", "item", "tolist", "__bool__", "__int__", "__float__", "__index__", "equal", "allclose")
-ONE_STAGE = "ti2vid_one_stage"  # the pipeline of small dummy calls, if the family has it and the stage is not of stage 2
-SIDE, SAMPLE_RATE = 64, 16_000  # of the dummy uploads: side in pixels, and audio samples per second
+ONE_STAGE_PIPELINE = "ti2vid_one_stage"  # the pipeline of small dummy calls, if the family has it and the stage is not of stage 2
+UPLOAD_SIDE, SAMPLE_RATE = 64, 16_000  # of the dummy uploads: side in pixels, and audio samples per second
 # The request fields that a plan needs in order to include each optional stage.
 FIELDS_FOR_STAGE: Mapping[str, Mapping[str, Any]] = {
     "prompt_enhancer": {"enhance_prompt": True},
@@ -40,25 +40,25 @@ FIELDS_FOR_STAGE: Mapping[str, Mapping[str, Any]] = {
 }
 # Caches the dummy results of the last two text encoder calls (with and without a negative prompt), keyed by family
 # and call. It is a deque instead of a dict, because families are not hashable.
-_prompts = deque[tuple[tuple[Family, EncodePrompt], Any]](maxlen=2)
+_prompt_cache = deque[tuple[tuple[Family, EncodePrompt], Any]](maxlen=2)
 
 
 def trial_call(family: Family, name: str, *, is_small: bool = True) -> Call[Any]:
     """Return a stage's call for the smallest or the default video, with ones in place of other stages' results."""
     if name in (FLOW, "audio_encoder"):
-        video = VideoShape(2 if name == FLOW else family.grid.frames_in(2), 2 * SIDE, 2 * SIDE, family.video.frame_rate)
+        video = VideoShape(2 if name == FLOW else family.grid.frames_in(2), 2 * UPLOAD_SIDE, 2 * UPLOAD_SIDE, family.video.frame_rate)
         return EstimateFlow(_footage(video), 0, video) if name == FLOW else EncodeAudio(_footage(video), 0.0, video)
     plan = _plan(family, name, is_small=is_small)
     step = next(step for step in plan.steps if step.call.stage == name)
     if isinstance(step.call, DecodeVideo):
         step = replace(step, call=replace(step.call, sound=None))  # audio is muxed on the CPU, so the trial needs none
-    return _filled(step, plan, family, {})
+    return _call_with_inputs(step, plan, family, {})
 
 
 def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
     """Plan a dummy request that includes the stage `name`."""
-    is_short = is_small and name not in REFINING and ONE_STAGE in pipelines_of(family)
-    pipeline = ONE_STAGE if is_short else default_pipeline(family)
+    is_short = is_small and name not in REFINING and ONE_STAGE_PIPELINE in pipelines_of(family)
+    pipeline = ONE_STAGE_PIPELINE if is_short else default_pipeline(family)
     known = fields_of(pipeline, family)
     images = {"image": {"picture": _image()}, "last_frame": _image(), "reference_images": (_image(),)}
     needed = {*family.required_fields, *(["image"] if name == "vae_encoder" else [])}
@@ -66,7 +66,7 @@ def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
     fields |= {field: value for field, value in images.items() if field in needed and field in known}
     if "acceleration" in known:  # whatever the default is, any client may ask for the VAE
         fields["acceleration"] = EXACT
-    if pipeline == "native" and name not in SAMPLING:  # its passes cannot be left out on the meta device, and take seconds there
+    if pipeline == "native" and name not in SAMPLING_STAGES:  # its passes cannot be left out on the meta device, and take seconds there
         cheapest = {"num_inference_steps": family.limits.min_steps, "guidance_scale": 1.0}
         fields |= {field: value for field, value in cheapest.items() if field in known}
     if is_small:
@@ -77,21 +77,21 @@ def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
     return parse_request(fields, family=family).plan(family)
 
 
-def _filled(step: Step, plan: Plan, family: Family, results: dict[str, Any]) -> Call[Any]:
+def _call_with_inputs(step: Step, plan: Plan, family: Family, results: dict[str, Any]) -> Call[Any]:
     """Return a step's call with its inputs, which are added to `results` where they are missing."""
     for earlier in plan.steps:
         if earlier.name in step.inputs and earlier.name not in results:
-            call = _filled(earlier, plan, family, results)
+            call = _call_with_inputs(earlier, plan, family, results)
             results[earlier.name] = _blank_prompt(family, call) if isinstance(call, EncodePrompt) else _blank_result(family, call)
     return fill(step.call, results)
 
 
 def _blank_prompt(family: Family, call: EncodePrompt) -> Any:
     """Return dummy prompt embeddings, cached for all stages of a process: a large text encoder takes 15 seconds for them."""
-    known = next((result for key, result in _prompts if key == (replace(family, vae_budget=None), call)), None)
+    known = next((result for key, result in _prompt_cache if key == (replace(family, vae_budget=None), call)), None)
     if known is None:
         known = _blank_result(family, call)
-        _prompts.append(((replace(family, vae_budget=None), call), known))
+        _prompt_cache.append(((replace(family, vae_budget=None), call), known))
     return known
 
 
@@ -148,7 +148,7 @@ def _on_meta(value: Any) -> Any:
 
 
 def _image() -> InputImage:
-    Image.new("RGB", (SIDE, SIDE), "grey").save(file := io.BytesIO(), "PNG")
+    Image.new("RGB", (UPLOAD_SIDE, UPLOAD_SIDE), "grey").save(file := io.BytesIO(), "PNG")
     return InputImage(file.getvalue())
 
 

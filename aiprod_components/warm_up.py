@@ -15,13 +15,13 @@ from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import CancelledError, ConfigError
 from aiprod_components.families.base import REFINING, Family
 from aiprod_components.local import NoProgress
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages.base import SteppedStage, run_steps
 from aiprod_components.stages.distributed.rank_group import without_compiling
 
 log = logging.getLogger(__name__)
 
-STEPS = 3  # sampler steps to run; UniPC first solves a linear system in its third step, which loads cuSOLVER
+WARM_UP_STEPS = 3  # sampler steps to run; UniPC first solves a linear system in its third step, which loads cuSOLVER
 
 
 def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> None:
@@ -30,17 +30,17 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
     Compiled code is specialized for the first shapes that it sees, so a compiled stage warms up with the default video
     if that fits in memory.
     """
-    compiles = name in SAMPLING and getattr(family.options, "compile", False)
+    compiles = name in SAMPLING_STAGES and getattr(family.options, "compile", False)
     if (device.type == "cpu" and not compiles) or family.architecture.outline is None:
         return
     if family.missing_for(REFINING if name in REFINING else [name]):  # no request can use this stage
         return
     try:
-        if not (compiles and _fits(family, name, stage)):
-            _try(family, name, stage, is_small=True)
+        if not (compiles and _try_default_size(family, name, stage)):
+            _run_dummy_call(family, name, stage, is_small=True)
         elif device.type != "cpu":
             with without_compiling():  # otherwise the blocks would be compiled for this size too
-                _try(family, name, stage, is_small=True)
+                _run_dummy_call(family, name, stage, is_small=True)
     except Exception as error:  # compilers and kernels raise errors of any type
         cause = f"{type(error).__name__}: {' '.join(str(error).split())[:400]}"
         way_out = (
@@ -53,10 +53,10 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
         torch.get_device_module(device).empty_cache()  # other stages may share the GPU
 
 
-def _fits(family: Family, name: str, stage: Any) -> bool:
+def _try_default_size(family: Family, name: str, stage: Any) -> bool:
     """Warm up with the default video size. Return False if that runs out of memory."""
     try:
-        _try(family, name, stage, is_small=False)
+        _run_dummy_call(family, name, stage, is_small=False)
     except RuntimeError as error:
         if not is_out_of_memory(error):
             raise
@@ -64,7 +64,7 @@ def _fits(family: Family, name: str, stage: Any) -> bool:
     return True
 
 
-def _try(family: Family, name: str, stage: Any, *, is_small: bool) -> None:
+def _run_dummy_call(family: Family, name: str, stage: Any, *, is_small: bool) -> None:
     """Run a dummy call for the smallest or the default video. A sampler stops after its first steps."""
     from aiprod_components.trial_calls import trial_call  # imports all pipelines, which a replica needs for nothing else
 
@@ -73,7 +73,7 @@ def _try(family: Family, name: str, stage: Any, *, is_small: bool) -> None:
     except Exception:  # the dummy call could not be built; the stage itself may still work
         log.exception("stage %s is not warmed up: no call could be made for it", name)
         return
-    progress = _FirstSteps(STEPS if is_small else 1) if name in (*SAMPLING, "prompt_enhancer") else NoProgress()
+    progress = _FirstSteps(WARM_UP_STEPS if is_small else 1) if name in (*SAMPLING_STAGES, "prompt_enhancer") else NoProgress()
     with suppress(CancelledError):
         if isinstance(stage, SteppedStage):
             run_steps(stage, call, progress, watch=cast(Any, stage.preview))

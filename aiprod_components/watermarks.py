@@ -30,14 +30,14 @@ OPACITY = 0.6
 
 KEY_VARIABLE, PUBLIC_KEY = "AIPROD_WATERMARK_KEY", "aiprod"  # the variable with the invisible mark's key, and the default key
 PATTERN_CELLS = 64  # cells per side of the invisible pattern, which repeats over the frame
-LEVELS = 2  # how much brighter or darker the mark makes a pixel, of 255
-FINE_BELOW = 256  # frames with a shorter side below this have cells of 2 pixels instead of 4: small frames need more cells
-CLIP = 4.0  # detection clamps each cell's contrast to this many levels of 255, so that edges in the image count little
+MARK_AMPLITUDE = 2  # how much brighter or darker the mark makes a pixel, of 255
+SMALL_FRAME_SIDE = 256  # frames with a shorter side below this have cells of 2 pixels instead of 4: small frames need more cells
+MAX_CELL_CONTRAST = 4.0  # detection clamps each cell's contrast to this many levels of 255, so that edges in the image count little
 LUMA = (0.299, 0.587, 0.114)  # weights of red, green and blue in luminance
 
 # The min score of `detect` that counts as a mark. The score of unmarked frames is standard normal, so it exceeds 6
 # once in a billion.
-DETECTED = 6.0
+DETECTION_THRESHOLD = 6.0
 
 
 @runtime_checkable
@@ -54,7 +54,7 @@ class Visible:
 
     def apply(self, frames: Pixels, *, start: int) -> Pixels:
         height, width = frames.shape[2:4]
-        plate = _plate(height, width)
+        plate = _label_image(height, width)
         rows, columns = plate.shape[:2]
         bottom, right = height - _margin(height, width), width - _margin(height, width)
         marked = frames.clone()
@@ -88,7 +88,7 @@ class Invisible:
 
 
 def detect(frames: UInt8[Tensor, "T H W 3"], *, key: str) -> float:
-    """Return how strongly frames carry the invisible mark of `key`, in standard deviations. `DETECTED` and more is certain."""
+    """Return how strongly frames carry the invisible mark of `key`, in standard deviations. `DETECTION_THRESHOLD` and more is certain."""
     cell = _cell(*frames.shape[1:3])
     cells = torch.stack([_residual(frame, cell) for frame in frames]).mean(dim=0)
     folded = torch.zeros(PATTERN_CELLS, PATTERN_CELLS)
@@ -133,7 +133,7 @@ def _margin(height: int, width: int) -> int:
 
 
 @lru_cache(maxsize=16)
-def _plate(height: int, width: int) -> Float[Tensor, "h w 4"]:
+def _label_image(height: int, width: int) -> Float[Tensor, "h w 4"]:
     """Draw the label: red, green and blue from 0 to 255, and opacity."""
     size = max(min(height, width) // 18, 8)
     font = ImageFont.load_default(size)
@@ -146,7 +146,7 @@ def _plate(height: int, width: int) -> Float[Tensor, "h w 4"]:
 
 
 def _cell(height: int, width: int) -> int:
-    return 2 if min(height, width) < FINE_BELOW else 4
+    return 2 if min(height, width) < SMALL_FRAME_SIDE else 4
 
 
 @lru_cache(maxsize=16)
@@ -164,7 +164,7 @@ def _grain(key: str, cell: int, width: int) -> UInt8[Tensor, "3 h W 3"]:
     """
     across = -(-width // (PATTERN_CELLS * cell))
     signs = repeat(_signs(key), "r c -> (r y) (across c x) rgb", across=across, y=cell, x=cell, rgb=3)
-    change = signs[:, :width] * LEVELS
+    change = signs[:, :width] * MARK_AMPLITUDE
     return torch.stack([(-change).clamp(min=0), 255 - change.clamp(min=0), change % 256]).to(torch.uint8)
 
 
@@ -174,4 +174,4 @@ def _residual(frame: UInt8[Tensor, "H W 3"], cell: int) -> Float[Tensor, "h w"]:
     luma = frame[:height, :width].float() @ torch.tensor(LUMA)
     cells = reduce(luma, "(h y) (w x) -> 1 1 h w", "mean", y=cell, x=cell)
     around = (F.avg_pool2d(F.pad(cells, [1] * 4, mode="replicate"), 3, stride=1) * 9 - cells) / 8
-    return rearrange((cells - around).clamp(-CLIP, CLIP), "1 1 h w -> h w")
+    return rearrange((cells - around).clamp(-MAX_CELL_CONTRAST, MAX_CELL_CONTRAST), "1 1 h w -> h w")

@@ -13,7 +13,7 @@ from typing import IO
 
 import numpy as np
 
-from aiprod.capacity.simulation.model import Line, Model, Visit
+from aiprod.capacity.simulation.model import Model, StageQueue, StageVisit
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import Slo
 from aiprod.capacity.traffic import Floats, Traffic
@@ -67,8 +67,8 @@ def derive_rate(traffic: Traffic, baseline: Baseline) -> float:
 
 def derive_slos(traffic: Traffic, baseline: Baseline) -> list[str]:
     """Return SLOs for the traffic as it is sent: for all requests, and for each steady class."""
-    jobs = tuple((Visit(0, baseline[each.name]),) for each in traffic.classes)
-    one_process = Model((Line("one process", replicas=1),), jobs, family=(0,) * len(jobs))
+    jobs = tuple((StageVisit(0, baseline[each.name]),) for each in traffic.classes)
+    one_process = Model((StageQueue("one process", replicas=1),), jobs, family=(0,) * len(jobs))
     outcome = simulate(one_process, traffic.columns())
     kinds = outcome.columns.kind[outcome.completed]
     latencies = {"": outcome.latency}

@@ -16,27 +16,27 @@ import yaml
 from pydantic import BaseModel, Field, FiniteFloat, ValidationError
 
 from aiprod.capacity.pools import Pools
-from aiprod.capacity.serve_config import Served
+from aiprod.capacity.serve_config import ServedConfig
 from aiprod.capacity.simulation.graph import graphs_of
-from aiprod.capacity.simulation.scenario import Setting
+from aiprod.capacity.simulation.scenario import Scenario
 from aiprod.capacity.simulation.simulator import simulate
-from aiprod.capacity.time_fit import Sample, line_through, stage_time
+from aiprod.capacity.time_fit import Sample, fit_line, stage_time
 from aiprod.capacity.timing.times import Contention, Hop, Overhead, StageTime, Times
 from aiprod.capacity.traffic import Columns, Traffic
 from aiprod_components.calls.checks import MODERATOR
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import write_file
-from aiprod_components.files.written_values import describe
+from aiprod_components.files.written_values import describe_validation_error
 from deployments.jobs.work import Graph, Task, graph_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RequestReader
 
 COMPLETED = "completed"  # the status of a finished video in the API
-# How a job's measured overhead is split. The fraction BEFORE passes before a dispatcher can claim the job. HELD
+# How a job's measured overhead is split. The fraction BEFORE_CLAIM_FRACTION passes before a dispatcher can claim the job. IN_SLOT_FRACTION
 # passes while the job occupies one of the dispatcher's slots. The rest passes after the job's end.
-BEFORE, HELD = 0.25, 0.4
-# The contention exponent (`times.Contention`) is found by bisection between 0 and MAX_EXPONENT, in HALVINGS steps.
-MAX_EXPONENT, HALVINGS = 4.0, 12
+BEFORE_CLAIM_FRACTION, IN_SLOT_FRACTION = 0.25, 0.4
+# The contention exponent (`times.Contention`) is found by bisection between 0 and MAX_EXPONENT, in BISECTION_STEPS steps.
+MAX_EXPONENT, BISECTION_STEPS = 4.0, 12
 # If even MAX_EXPONENT slows the steps by less than this factor, too few of them overlapped to fit an exponent.
 MIN_SLOWDOWN = 1.05
 
@@ -111,7 +111,7 @@ class FinishedVideo:
         return max(self.latency - max(ends), 0.0)
 
 
-def calibrate_from_jobs(jobs: Sequence[Mapping[str, Any]], served: Served, *, source: str) -> Calibration:
+def calibrate_from_jobs(jobs: Sequence[Mapping[str, Any]], served: ServedConfig, *, source: str) -> Calibration:
     """Calibrate from a server's jobs. Those with settings that the API does not show are skipped; their cost reveals them.
 
     Raises InvalidRequestError when no job can be used.
@@ -147,7 +147,7 @@ def _read_job(job: Mapping[str, Any], reader: RequestReader) -> FinishedVideo | 
 
 
 def calibrate_from_result(
-    result: Any, traffic: Traffic, served: Served, pools: Pools, *, stages_of: Callable[[str], Sequence[Mapping[str, Any]]]
+    result: Any, traffic: Traffic, served: ServedConfig, pools: Pools, *, stages_of: Callable[[str], Sequence[Mapping[str, Any]]]
 ) -> Calibration:
     """Calibrate from a load test of this traffic. `stages_of` fetches the receipts of videos whose row has none.
 
@@ -156,10 +156,10 @@ def calibrate_from_result(
     try:
         rows = LoadTest.model_validate(result).rows
     except ValidationError as error:
-        field, message = describe(result, error.errors()[0], LoadTest)
+        field, message = describe_validation_error(result, error.errors()[0], LoadTest)
         raise InvalidRequestError(f"result: {message}; name a load test's JSON", field=field) from error
     made = list(_finished(rows, traffic, served, stages_of=stages_of))
-    setting = Setting(traffic, served.families, Times(source="none", stages={}), pools, served.slots, served.limits)
+    setting = Scenario(traffic, served.families, Times(source="none", stages={}), pools, served.slots, served.limits)
     spans = [(row.at, row.at + row.latency) for row in rows]
     alone = [each for each in made if sum(start < each.at + each.latency and end > each.at for start, end in spans) == 1]
     base = alone if setting.is_shared else made
@@ -179,7 +179,7 @@ def calibrate_from_result(
 
 
 def _finished(
-    rows: Sequence[Row], traffic: Traffic, served: Served, *, stages_of: Callable[[str], Sequence[Mapping[str, Any]]]
+    rows: Sequence[Row], traffic: Traffic, served: ServedConfig, *, stages_of: Callable[[str], Sequence[Mapping[str, Any]]]
 ) -> Iterator[FinishedVideo]:
     """Yield the completed videos. Raises InvalidRequestError for rows of another traffic or another config."""
     graphs = dict(zip((each.name for each in traffic.classes), graphs_of(traffic, served.families), strict=True))
@@ -221,7 +221,7 @@ def _hop_of(alone: Sequence[FinishedVideo]) -> Hop:
     if not samples:
         return Hop()
     # Add a hop without payload, since otherwise a fit to hops of one size would start at 0 seconds.
-    base, slope = line_through([*samples, Sample(0.0, min(sample.seconds for sample in samples))])
+    base, slope = fit_line([*samples, Sample(0.0, min(sample.seconds for sample in samples))])
     return Hop(seconds=round(base, 5), seconds_per_megabyte=round(slope, 5))
 
 
@@ -229,11 +229,11 @@ def _overhead_of(alone: Sequence[FinishedVideo]) -> Overhead:
     if not alone:
         return Overhead()
     unaccounted = float(np.median([each.unaccounted for each in alone]))
-    fractions = {"before": BEFORE, "held": HELD, "after": 1 - BEFORE - HELD}
+    fractions = {"before": BEFORE_CLAIM_FRACTION, "held": IN_SLOT_FRACTION, "after": 1 - BEFORE_CLAIM_FRACTION - IN_SLOT_FRACTION}
     return Overhead(**{name: round(fraction * unaccounted, 4) for name, fraction in fractions.items()})
 
 
-def _contention(setting: Setting, rows: Sequence[Row], made: Sequence[FinishedVideo]) -> Contention:
+def _contention(setting: Scenario, rows: Sequence[Row], made: Sequence[FinishedVideo]) -> Contention:
     """Fit the exponent with which the simulated steps take as long in total as the measured ones."""
     measured = sum(receipt.run_seconds for each in made for _, receipt in each.calls)
     model, columns = setting.model([1] * len(setting.deployments)), _columns_of(rows, setting.traffic)
@@ -245,7 +245,7 @@ def _contention(setting: Setting, rows: Sequence[Row], made: Sequence[FinishedVi
     low, high = 0.0, MAX_EXPONENT
     if busy(high) < MIN_SLOWDOWN * busy(low):
         return Contention()
-    for _ in range(HALVINGS):
+    for _ in range(BISECTION_STEPS):
         middle = (low + high) / 2
         low, high = (middle, high) if busy(middle) < measured else (low, middle)
     return Contention(exponent=round((low + high) / 2, 3))

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
-from aiprod.capacity.timing.measured_gpu import MeasuredGPU, Numbers, is_report, read_report
-from aiprod.capacity.timing.speeds import COPY_SPEED, DEFAULT, Generation, Speeds, speeds_of_sheet
+from aiprod.capacity.timing.measured_gpu import MeasuredGPU, Precision, is_report, read_report
+from aiprod.capacity.timing.speeds import COPY_SPEED, DEFAULT_BACKEND, Generation, Speeds, speeds_of_sheet
 from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB, exchange_bytes
 from aiprod_components.errors import InvalidRequestError
 
@@ -66,15 +66,15 @@ class GPUKind:
             return Speeds(own.products, own.attention, own.convolution, own.bandwidth, own.copy_speed, own.launch_seconds)
         if self.tflops is None or self.bandwidth is None or self.generation is None:
             return None
-        sheet: dict[Numbers, float | None] = {"16 bits": self.tflops, "tf32": self.tf32, "float32": self.float32, "float8": self.float8}
-        peaks: dict[Numbers, float] = {numbers: peak for numbers, peak in sheet.items() if peak}
+        sheet: dict[Precision, float | None] = {"16 bits": self.tflops, "tf32": self.tf32, "float32": self.float32, "float8": self.float8}
+        peaks: dict[Precision, float] = {numbers: peak for numbers, peak in sheet.items() if peak}
         return speeds_of_sheet(peaks, bandwidth=self.bandwidth, sustained=self.sustained, generation=self.generation)
 
-    def seconds(self, *, flops: float, moved: float, numbers: Numbers = "16 bits") -> float:
+    def seconds(self, *, flops: float, moved: float, numbers: Precision = "16 bits") -> float:
         """Return how long a kernel with these FLOPs and moved bytes takes, or nan if the GPU's speed is unknown."""
         if self.speeds is None:
             return float("nan")
-        return self.speeds.on_gpu("product" if flops else "memory", flops=flops, moved=moved, numbers=numbers, backend=DEFAULT)
+        return self.speeds.on_gpu("product" if flops else "memory", flops=flops, moved=moved, numbers=numbers, backend=DEFAULT_BACKEND)
 
     def copy_seconds(self, size: float) -> float:
         """Return how long this many bytes take from RAM to the GPU."""

@@ -15,18 +15,18 @@ import numpy as np
 
 from aiprod.capacity.pools import Monolith, fewest_replicas, hourly_cost
 from aiprod.capacity.simulation.model import UNLIMITED, Model, Outcome
-from aiprod.capacity.simulation.scenario import Setting, work_of
+from aiprod.capacity.simulation.scenario import Scenario, work_of
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import Slo
 from aiprod.capacity.traffic import Columns
 from aiprod_components.errors import InvalidRequestError, with_hint
 
-EXCERPT = 30_000  # the search simulates only this many arrivals; its result is checked with all of them
-FACTORS = (1.05, 1.1, 1.25, 1.5, 2.0, 3.0, 4.0, 8.0, 16.0)  # multiples of the traffic that are tried until the SLO breaks
-CLOSE = 1.01  # the factor at which the SLO breaks is refined by bisection, until its bounds are within this ratio
-FULL = 1 + 1e-9  # a stage is overloaded above this utilization: 100%, plus a tolerance for rounding
-NEVER = 2**31  # a replica count that stands for no limit
-SLOTS = "the dispatcher's slots"  # names the bottleneck when jobs wait for a slot, not for a stage
+SEARCH_ARRIVALS = 30_000  # the search simulates only this many arrivals; its result is checked with all of them
+TRAFFIC_FACTORS = (1.05, 1.1, 1.25, 1.5, 2.0, 3.0, 4.0, 8.0, 16.0)  # multiples of the traffic that are tried until the SLO breaks
+BISECTION_RATIO = 1.01  # the factor at which the SLO breaks is refined by bisection, until its bounds are within this ratio
+MAX_UTILIZATION = 1 + 1e-9  # a stage is overloaded above this utilization: 100%, plus a tolerance for rounding
+UNLIMITED_REPLICAS = 2**31  # a replica count that stands for no limit
+SLOTS_BOTTLENECK = "the dispatcher's slots"  # names the bottleneck when jobs wait for a slot, not for a stage
 
 
 @dataclass(frozen=True)
@@ -35,7 +35,7 @@ class Verdict:
 
     outcome: Outcome
     violations: tuple[str, ...]  # a message for each way in which the SLO is missed
-    bottleneck: str  # the stage that is overloaded, or else has the longest waits; or SLOTS
+    bottleneck: str  # the stage that is overloaded, or else has the longest waits; or SLOTS_BOTTLENECK
 
     @property
     def holds(self) -> bool:
@@ -43,7 +43,7 @@ class Verdict:
 
 
 @dataclass(frozen=True)
-class Break:
+class BreakingPoint:
     """Says at how much more traffic the SLO breaks, and why."""
 
     factor: float | None  # the multiple of the traffic at which it breaks; None if it holds up to `tried`
@@ -71,11 +71,11 @@ class MonolithPlan:
 class Plan:
     """Replicas of each deployment, their simulated result, and what breaks first."""
 
-    setting: Setting
+    setting: Scenario
     slo: Slo
     replicas: tuple[int, ...]
     verdict: Verdict
-    breaks: Break
+    breaks: BreakingPoint
     monolith: MonolithPlan | None
 
     @property
@@ -96,7 +96,7 @@ class Plan:
         return cost_per_hour * self.setting.traffic.seconds / 3600 * 1000 / completed if completed else math.inf
 
 
-def make_plan(setting: Setting, slo: Slo) -> Plan:
+def make_plan(setting: Scenario, slo: Slo) -> Plan:
     """Plan replicas for an SLO. Raises InvalidRequestError when no number of replicas meets it."""
     slo.check_has_latency()
     columns = setting.traffic.columns()
@@ -104,7 +104,7 @@ def make_plan(setting: Setting, slo: Slo) -> Plan:
         seconds = setting.traffic.seconds
         raise InvalidRequestError(f"traffic: no request arrives within its {seconds:g} seconds; make it longer", field="seconds")
     maximum = [
-        setting.pools.of(stage).cores or NEVER for _, stage in setting.deployments
+        setting.pools.of(stage).cores or UNLIMITED_REPLICAS for _, stage in setting.deployments
     ]  # more than one per core would slow each other down
     search = Search(setting.model(), slo, columns, setting.traffic.seconds, maximum)
     replicas = search.fewest([setting.pools.of(stage).price * setting.pools.resources_of(stage).gpus for _, stage in setting.deployments])
@@ -159,7 +159,7 @@ class Search:
         late = outcome.late(self._limit)
         waits = outcome.waited[:, late].sum(axis=1)
         worst = int(np.argmax(waits))
-        return SLOTS if outcome.for_slot[late].sum() > waits[worst] else self.model.lines[worst].name
+        return SLOTS_BOTTLENECK if outcome.for_slot[late].sum() > waits[worst] else self.model.lines[worst].name
 
     @property
     def _limit(self) -> float:
@@ -230,7 +230,7 @@ def smallest(is_enough: Callable[[int], bool], minimum: int, maximum: int) -> in
     return maximum
 
 
-def find_break(setting: Setting, search: Search, replicas: Sequence[int]) -> Break:
+def find_break(setting: Scenario, search: Search, replicas: Sequence[int]) -> BreakingPoint:
     """Increase the traffic until the SLO breaks."""
 
     def judge(factor: float) -> Verdict:
@@ -238,29 +238,29 @@ def find_break(setting: Setting, search: Search, replicas: Sequence[int]) -> Bre
         return denser.judge(replicas, denser.part)
 
     holding, broken = 1.0, None
-    for factor in (1.0, *FACTORS):
+    for factor in (1.0, *TRAFFIC_FACTORS):
         if not (verdict := judge(factor)).holds:
             broken = factor, verdict
             break
         holding = factor
     if broken is None:
-        return Break(None, FACTORS[-1])
+        return BreakingPoint(None, TRAFFIC_FACTORS[-1])
     factor, verdict = broken
-    while factor > holding * CLOSE:
+    while factor > holding * BISECTION_RATIO:
         middle = (holding + factor) / 2
         if (found := judge(middle)).holds:
             holding = middle
         else:
             factor, verdict = middle, found
-    return Break(factor, factor, verdict.bottleneck, verdict.violations)
+    return BreakingPoint(factor, factor, verdict.bottleneck, verdict.violations)
 
 
-def _monolith(setting: Setting, slo: Slo, kind: Monolith, columns: Columns) -> MonolithPlan:
+def _monolith(setting: Scenario, slo: Slo, kind: Monolith, columns: Columns) -> MonolithPlan:
     memory = setting.memory_gb
     if kind.memory_gb is not None and memory > kind.memory_gb:
         reason = f"the weights of all stages are {memory:g} GB, and one {kind.accelerator} has {kind.memory_gb:g}"
         return MonolithPlan(kind, memory, cannot=reason)
-    search = Search(setting.monolith(kind), slo, columns, setting.traffic.seconds, max_replicas=[NEVER])
+    search = Search(setting.monolith(kind), slo, columns, setting.traffic.seconds, max_replicas=[UNLIMITED_REPLICAS])
     try:
         replicas = search.fewest([kind.price_per_hour])
     except InvalidRequestError as error:
@@ -269,12 +269,12 @@ def _monolith(setting: Setting, slo: Slo, kind: Monolith, columns: Columns) -> M
 
 
 def densest_part(columns: Columns) -> Columns:
-    """Return the densest `EXCERPT` arrivals, which are few enough to simulate repeatedly."""
-    if len(columns) <= EXCERPT:
+    """Return the densest `SEARCH_ARRIVALS` arrivals, which are few enough to simulate repeatedly."""
+    if len(columns) <= SEARCH_ARRIVALS:
         return columns
-    spans = columns.at[EXCERPT:] - columns.at[:-EXCERPT]
+    spans = columns.at[SEARCH_ARRIVALS:] - columns.at[:-SEARCH_ARRIVALS]
     begin = int(np.argmin(spans))
-    part = slice(begin, begin + EXCERPT)
+    part = slice(begin, begin + SEARCH_ARRIVALS)
     start = columns.at[begin]
     return Columns(columns.at[part] - start, columns.kind[part], columns.cancelled_at[part] - start)
 
@@ -282,9 +282,9 @@ def densest_part(columns: Columns) -> Columns:
 def _overfull(model: Model, loads: Sequence[float]) -> dict[int, float]:
     """Return the utilisation of overloaded lines; for an overloaded machine, that of the line with most of its work."""
     full = {index: load / line.replicas for index, (load, line) in enumerate(zip(loads, model.lines, strict=True))}
-    over = {index: load for index, load in full.items() if load > FULL}
+    over = {index: load for index, load in full.items() if load > MAX_UTILIZATION}
     for number, machine in enumerate(model.machines):
         on_it = {index: each * model.lines[index].threads for index, each in enumerate(loads) if model.lines[index].machine == number}
-        if (load := sum(on_it.values()) / machine.cores) > FULL:
+        if (load := sum(on_it.values()) / machine.cores) > MAX_UTILIZATION:
             over |= {max(on_it, key=on_it.__getitem__): load}
     return over

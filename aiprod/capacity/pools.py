@@ -16,10 +16,10 @@ from aiprod.capacity.gpus import GPUKind, find_gpu
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.written_values import Strict, matching
 
-LABEL = "aiprod-pool"  # the Ray node label whose value is the name of the node's pool
-EDGE = 1e-9  # tolerance for rounding errors in sums of GPU fractions
+POOL_LABEL = "aiprod-pool"  # the Ray node label whose value is the name of the node's pool
+EPSILON = 1e-9  # tolerance for rounding errors in sums of GPU fractions
 # Matches one part of the option `--gpus`, NAME[:COUNT][@PRICE], such as H100:8@2.50. NAME may be the path of a .json report.
-GPUS = re.compile(r"(?P<card>.+\.json|[^:@;+]+)(:(?P<count>[1-9]\d{0,3}))?(@(?P<price>\d{1,9}(\.\d+)?))?")
+GPUS_OPTION = re.compile(r"(?P<card>.+\.json|[^:@;+]+)(:(?P<count>[1-9]\d{0,3}))?(@(?P<price>\d{1,9}(\.\d+)?))?")
 # Matches a count that is written without its colon, such as "8x H100". Such a count is refused, because it would be
 # mistaken for a part of the GPU's name, or for its memory size.
 STRAY_COUNT = re.compile(r"^\d+\s*[x×* ]\s*(?!g)[a-z]|(^|[\s=x×*])\d{1,3}$", re.IGNORECASE)
@@ -190,7 +190,7 @@ def parse_gpus(text: str) -> tuple[Pool, ...]:
     """Return a pool for each part of a text such as `H100:8,L4:2@0.80`. Raises InvalidRequestError."""
     named: list[tuple[str, int, float | None]] = []
     for part in text.split(","):
-        found = GPUS.fullmatch(part.strip())
+        found = GPUS_OPTION.fullmatch(part.strip())
         if found is None or (not found["count"] and STRAY_COUNT.search(found["card"])):
             way_out = "write CARD:COUNT or CARD:COUNT@PRICE, such as H100:8,L4:2@0.80"
             raise InvalidRequestError(f"--gpus has {part!r}; {way_out}", field="gpus")
@@ -242,7 +242,7 @@ def count_gpus(fractions: Sequence[float]) -> int:
     parts = sorted((fraction for fraction in fractions if fraction < 1), reverse=True)
     gpus_by_free: dict[float, int] = {}  # the number of GPUs by their free fraction
     for fraction in parts:
-        fullest = min((free for free in gpus_by_free if free >= fraction - EDGE), default=None)
+        fullest = min((free for free in gpus_by_free if free >= fraction - EPSILON), default=None)
         if fullest is not None:
             gpus_by_free[fullest] -= 1
             if not gpus_by_free[fullest]:
@@ -260,4 +260,4 @@ def hourly_cost(pools: Sequence[Pool], replicas: Mapping[str, int]) -> float:
 
 def fewest_replicas(load: float) -> int:
     """Return the fewest replicas for a load in seconds of work per second."""
-    return max(math.ceil(load - EDGE), 1)
+    return max(math.ceil(load - EPSILON), 1)

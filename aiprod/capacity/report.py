@@ -3,12 +3,12 @@
 from typing import Any
 
 from aiprod.capacity.plan import MonolithPlan, Plan
-from aiprod.capacity.serve_config import Served, Sizes
+from aiprod.capacity.serve_config import PlannedSizes, ServedConfig
 from aiprod.capacity.simulation.model import Outcome
 from aiprod.capacity.slo import QUANTILES, quantile_name
 
 
-def report_of(plan: Plan, served: Served) -> dict[str, Any]:
+def report_of(plan: Plan, served: ServedConfig) -> dict[str, Any]:
     """Return the JSON report of a plan. `served` is the serve config that was planned for."""
     setting, outcome = plan.setting, plan.verdict.outcome
     return {
@@ -95,7 +95,7 @@ def _monolith(plan: Plan, monolith: MonolithPlan) -> dict[str, Any]:
     }
 
 
-def sizes_of(plan: Plan) -> Sizes:
+def sizes_of(plan: Plan) -> PlannedSizes:
     """Return the sizes that a serve config needs."""
     setting = plan.setting
     seconds = dict.fromkeys(setting.deployments, 0.0)
@@ -108,4 +108,4 @@ def sizes_of(plan: Plan) -> Sizes:
         for key in visits:
             visits[key] = max(visits[key], sum((task.family, task.stage) == key for task in graph.tasks))
     replicas = dict(zip(setting.deployments, plan.replicas, strict=True))
-    return Sizes(replicas, seconds, visits, plan.verdict.outcome.peak)
+    return PlannedSizes(replicas, seconds, visits, plan.verdict.outcome.peak)

@@ -11,8 +11,8 @@ from aiprod_components.pipelines import default_pipeline, fields_of, parse_reque
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.values import InputImage
 
-# Any prompt will do. ONE_STAGE names the pipeline without upsampler and refiner.
-PROMPT, ONE_STAGE = "waves break on black rocks", "ti2vid_one_stage"
+# Any prompt will do. ONE_STAGE_PIPELINE names the pipeline without upsampler and refiner.
+PROMPT, ONE_STAGE_PIPELINE = "waves break on black rocks", "ti2vid_one_stage"
 # Request fields that turn off all guidance.
 UNGUIDED: Mapping[str, Any] = {"guidance_scale": 1.0, "modality_guidance_scale": 1.0, "skip_guidance": None, "audio_guidance": {}}
 
@@ -24,7 +24,7 @@ def default_request(family: Family) -> VideoRequest:
 
 def smallest_request(family: Family) -> VideoRequest:
     """Return the request for the shortest and smallest video, in one stage and without guidance."""
-    pipeline = ONE_STAGE if ONE_STAGE in pipelines_of(family) else default_pipeline(family)
+    pipeline = ONE_STAGE_PIPELINE if ONE_STAGE_PIPELINE in pipelines_of(family) else default_pipeline(family)
     fields = {name: value for name, value in UNGUIDED.items() if name in fields_of(pipeline, family)} | _min_fields(family, pipeline)
     # Parse once at the default size, to ask that request for its valid sides and frame counts. The first of each is the smallest.
     usual = parse_request(fields, family=family)

@@ -12,7 +12,7 @@ from typing import Any
 
 import yaml
 
-from aiprod.capacity.pools import LABEL, Pools
+from aiprod.capacity.pools import POOL_LABEL, Pools
 from aiprod.capacity.simulation.model import UNLIMITED
 from aiprod.capacity.simulation.scenario import Deployment, ReplicaLimits
 from aiprod_components.architectures import family_without_weights
@@ -31,7 +31,7 @@ SLOT_MARGIN = 1.25  # safety factor on the job slots that the simulation used
 
 
 @dataclass(frozen=True)
-class Served:
+class ServedConfig:
     """Holds a serve config, with the model families that it serves."""
 
     config: ServeConfig
@@ -56,7 +56,7 @@ class Served:
 
 
 @dataclass(frozen=True)
-class Sizes:
+class PlannedSizes:
     """Holds the figures of a plan that go into a serve config. The mappings are keyed by (family, stage)."""
 
     replicas: Mapping[tuple[str, str], int]
@@ -65,7 +65,7 @@ class Sizes:
     at_once: int  # the most jobs that were in progress at once
 
 
-def read_served(path: Path) -> Served:
+def read_served(path: Path) -> ServedConfig:
     """Read a serve config; the weights need not exist on this machine. Raises ConfigError when the config is invalid."""
     if not path.is_file():
         raise InvalidRequestError(f"config: {path} cannot be read (no such file); name a serve config", field="config")
@@ -79,7 +79,7 @@ def read_served(path: Path) -> Served:
         if any(notes):
             absent[args.name] = "; ".join(filter(None, notes))
     slots = config.total_slots
-    return Served(config, families, absent, UNLIMITED if math.isinf(slots) else int(slots))
+    return ServedConfig(config, families, absent, UNLIMITED if math.isinf(slots) else int(slots))
 
 
 def _lacking_files(args: FamilyArgs) -> dict[str, str]:
@@ -100,7 +100,7 @@ def _family_of(args: FamilyArgs) -> tuple[Family, str | None]:
         raise ConfigError(f"{args.name}.args.weights is {args.weights!r}, which does not exist; name the folder of its weights") from error
 
 
-def with_sizes(served: Served, sizes: Sizes, pools: Pools) -> dict[str, Any]:
+def with_sizes(served: ServedConfig, sizes: PlannedSizes, pools: Pools) -> dict[str, Any]:
     """Return a copy of the config with the planned replicas, pools, slots and queues.
 
     Raises InvalidRequestError when a planned stage uses several GPUs per replica, or a shared process.
@@ -176,7 +176,7 @@ def _size_stage(deployment: dict[str, Any], replicas: int, stage: str, pools: Po
     if resources.gpus:
         # The pool's label implies the kind of GPU.
         options.pop("accelerator_type", None)
-        options |= {"num_gpus": resources.gpus, "label_selector": {**options.get("label_selector", {}), LABEL: pool.name}}
+        options |= {"num_gpus": resources.gpus, "label_selector": {**options.get("label_selector", {}), POOL_LABEL: pool.name}}
     deployment["ray_actor_options"] = options
 
 

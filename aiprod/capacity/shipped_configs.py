@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from aiprod_components.files.digests import only_planning
-from aiprod_components.hub.repositories import FALLBACK, WEIGHTS, HubName, cache_of
+from aiprod_components.hub.repositories import FALLBACK, SAFETENSORS_SUFFIX, HubName, cache_of
 
 # Each line holds one file's content, and the paths at which each repository has that file.
 FILE = Path(__file__).with_suffix(".jsonl")
@@ -79,7 +79,7 @@ def shipped_configs(warn: Callable[[str], None]) -> Iterator[None]:
 def _write(file: Path, content: Any) -> None:
     """Write a text or JSON. Of a safetensors file the content is the header, and zeros follow."""
     data = (content if isinstance(content, str) else json.dumps(content)).encode()
-    if file.suffix == WEIGHTS:
+    if file.suffix == SAFETENSORS_SUFFIX:
         size = max(tensor["data_offsets"][1] for tensor in json.loads(data).values())
         data = len(data).to_bytes(8, "little") + data + bytes(size)
     file.parent.mkdir(parents=True, exist_ok=True)

@@ -8,9 +8,9 @@ from numpy.typing import NDArray
 
 from aiprod.capacity.timing.times import StageTime
 
-ALIKE = 1.1  # calls whose amounts of work are within this ratio are averaged into one point
-APART = 1.5  # a line's intercept is fitted only if the largest amount of work exceeds the smallest by this ratio
-MINIMUM = 1e-6  # durations and amounts are raised to at least this, so that logarithms and divisions work
+SAME_WORK_RATIO = 1.1  # calls whose amounts of work are within this ratio are averaged into one point
+MIN_RANGE_RATIO = 1.5  # a line's intercept is fitted only if the largest amount of work exceeds the smallest by this ratio
+EPSILON = 1e-6  # durations and amounts are raised to at least this, so that logarithms and divisions work
 ROUNDS = 5  # rounds of reweighted least squares; after these the fit no longer changes
 
 
@@ -22,18 +22,18 @@ class Sample:
     seconds: float
 
 
-def line_through(samples: Sequence[Sample]) -> tuple[float, float]:
+def fit_line(samples: Sequence[Sample]) -> tuple[float, float]:
     """Fit a line with the smallest relative error. Return its intercept in seconds, and its slope in seconds per unit of work."""
     amounts, seconds = _columns(samples)
     # If the amounts are too similar to separate intercept from slope, fit a line through the origin, or a constant if all are 0.
-    if amounts.max() <= APART * amounts.min() or not amounts.min() + amounts.max():
+    if amounts.max() <= MIN_RANGE_RATIO * amounts.min() or not amounts.min() + amounts.max():
         return (0.0, float(seconds.mean() / amounts.mean())) if amounts.max() > 0 else (float(seconds.mean()), 0.0)
     fitted = np.full(len(samples), seconds.mean())
     base = slope = 0.0
     for _ in range(ROUNDS):
         # Errors are relative to the fitted value. Relative to the measured one, short durations would weigh more and pull the line down.
         base, slope = np.linalg.lstsq(np.stack([1 / fitted, amounts / fitted], axis=1), seconds / fitted)[0]
-        fitted = np.maximum(base + slope * amounts, MINIMUM)
+        fitted = np.maximum(base + slope * amounts, EPSILON)
     # A negative intercept or slope is not plausible. Fall back to a line through the origin, or to a constant.
     if base < 0:
         return 0.0, float(seconds.sum() / amounts.sum())
@@ -50,7 +50,7 @@ def stage_time(samples: Sequence[Sample]) -> StageTime:
     """
     groups: list[list[Sample]] = []
     for sample in sorted(samples, key=lambda sample: sample.amount):
-        if not groups or sample.amount > ALIKE * groups[-1][0].amount:
+        if not groups or sample.amount > SAME_WORK_RATIO * groups[-1][0].amount:
             groups.append([])
         groups[-1].append(sample)
     means = [(float(amounts.mean()), float(seconds.mean())) for amounts, seconds in map(_columns, groups)]
@@ -58,13 +58,13 @@ def stage_time(samples: Sequence[Sample]) -> StageTime:
     scatter = [np.log(seconds) - np.log(seconds).mean() for _, seconds in map(_columns, groups)]
     freedom = len(samples) - len(groups)
     spread = float(np.sqrt(np.square(np.concatenate(scatter)).sum() / freedom)) if freedom else 0.0
-    points = tuple((_rounded(max(amount, MINIMUM)), _rounded(seconds)) for amount, seconds in means)
+    points = tuple((_rounded(max(amount, EPSILON)), _rounded(seconds)) for amount, seconds in means)
     return StageTime(points=points, spread=round(min(spread, 3.0), 4))
 
 
 def _columns(samples: Sequence[Sample]) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
     amounts = np.array([sample.amount for sample in samples], dtype=np.float64)
-    return amounts, np.maximum(np.array([sample.seconds for sample in samples]), MINIMUM)
+    return amounts, np.maximum(np.array([sample.seconds for sample in samples]), EPSILON)
 
 
 def _rounded(value: float) -> float:

@@ -18,7 +18,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.local import best_device
 from aiprod_components.models.depth_model import load_depth_model
 from aiprod_components.models.pose_model import load_pose_model
-from aiprod_components.stage_table import WITH_VAE
+from aiprod_components.stage_table import VAE_STAGES
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.stages.base import FinishingStage, Progress, Stage, Unfinished, finish_here
 from aiprod_components.stages.gpu_check import check_gpu
@@ -93,7 +93,7 @@ class DeviceStages:
 
     def _make(self, name: str) -> Stage[Any, Any]:
         family = self._family
-        if name in WITH_VAE and self._gpu.memory is not None:
+        if name in VAE_STAGES and self._gpu.memory is not None:
             process = [(family, stage) for stage in stages_of(family)]
             room = budget_of_replica(family, name, process=process, memory=total_memory(self.device))
             family = replace(family, vae_budget=room)

@@ -24,7 +24,7 @@ from aiprod_components.families.architecture import ACCELERATION_ARGS, EXTRAS, L
 from aiprod_components.families.base import ACCELERATIONS, EXACT, FLOW, HELPERS, REFINING, Family
 from aiprod_components.families.magnitudes import read_tables
 from aiprod_components.families.model_file import MODEL_FILE
-from aiprod_components.hub.catalogue import CATALOGUE, Published, or_default, short_name
+from aiprod_components.hub.catalogue import CATALOGUE, PublishedModel, or_default, short_name
 from aiprod_components.hub.repositories import fetch_headers, fetch_model, find_name, is_named, pinned
 from aiprod_components.media.output.options import ENCODING_ARGS, Encoding
 from aiprod_components.miniature import SHIPPED_WEIGHTS
@@ -156,7 +156,7 @@ def pin_names(name: str, args: Mapping[str, Any]) -> dict[str, Any]:
     return given | {key: pinned(part) for key, part in parts.items() if key not in given}
 
 
-def _published(given: Mapping[str, Any]) -> Published | None:
+def _published(given: Mapping[str, Any]) -> PublishedModel | None:
     """Return the entry of the catalogue whose weights the pinned args name."""
     weights = given.get("weights", "")
     return CATALOGUE.get(short_name(weights) or "") if is_named(weights) else None

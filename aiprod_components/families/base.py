@@ -27,7 +27,7 @@ from aiprod_components.families.fingerprint import files_below, files_of_package
 from aiprod_components.families.limits import Limits as Limits
 from aiprod_components.families.magnitudes import Magnitudes
 from aiprod_components.families.options import IN_FLOAT8, Options
-from aiprod_components.files.file_changes import SeenFiles
+from aiprod_components.files.file_changes import FileSnapshot
 from aiprod_components.hub.repositories import HubName, fetch_model, repository_of
 from aiprod_components.lora.description import COMPONENTS
 from aiprod_components.lora.lookup import LoraLookup
@@ -36,7 +36,7 @@ from aiprod_components.media.output.options import Encoding
 from aiprod_components.models.flow.raft_published import PublishedRAFT
 from aiprod_components.models.text.token_counts import count_tokens
 from aiprod_components.models.tiny_decoder_file import TinyLatents
-from aiprod_components.stage_table import OFFLOADED
+from aiprod_components.stage_table import RESIDENT_FRACTIONS
 from aiprod_components.values import LatentGrid, VideoShape
 
 if TYPE_CHECKING:
@@ -270,7 +270,7 @@ class Family(LoraLookup):
     @property
     def offload_fractions(self) -> Mapping[str, float]:
         """The fraction of each stage's weights that is on the GPU at a time with `offload: group`."""
-        return OFFLOADED
+        return RESIDENT_FRACTIONS
 
     @cached_property
     def precomputed_fraction(self) -> float:
@@ -364,9 +364,9 @@ class Family(LoraLookup):
         return [file for _, file in self._helper_files()]
 
     @cached_property
-    def seen_files(self) -> SeenFiles:
+    def seen_files(self) -> FileSnapshot:
         """The state of the `hashed_files` at the first access of this property."""
-        return SeenFiles(self.hashed_files())
+        return FileSnapshot(self.hashed_files())
 
     def depth_model(self) -> Path:
         """Return the folder of the depth estimation model. Raises InvalidRequestError when the family has none."""

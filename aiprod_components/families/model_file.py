@@ -11,7 +11,7 @@ from pydantic import AfterValidator, Field, FiniteFloat, PositiveInt, Validation
 
 from aiprod_components.diffusion.schedulers import explicit
 from aiprod_components.errors import CheckpointError, InvalidRequestError
-from aiprod_components.files.written_values import Strict, describe
+from aiprod_components.files.written_values import Strict, describe_validation_error
 
 MODEL_FILE = "model.json"
 MAGNITUDES_FILE = "magnitudes.json"  # the table for step skipping (`acceleration: regular`)
@@ -78,7 +78,7 @@ class ModelFile(Strict):
         try:
             return ModelFile.model_validate(content)
         except ValidationError as error:
-            _, fault = describe(content, error.errors()[0], ModelFile)
+            _, fault = describe_validation_error(content, error.errors()[0], ModelFile)
             raise damaged(folder, fault) from error
 
     def write(self, folder: Path) -> None:

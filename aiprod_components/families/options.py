@@ -11,7 +11,7 @@ from typing import Annotated, Any, ClassVar, Self
 from pydantic import Field, ValidationError, ValidatorFunctionWrapHandler, WrapValidator
 
 from aiprod_components.errors import ConfigError
-from aiprod_components.files.written_values import SWITCHES
+from aiprod_components.files.written_values import BOOLEAN_WORDS
 
 # Values of the option `precision`.
 FLOAT8 = "float8"  # weights are stored in float8 with a scale per row, and upcast for each call
@@ -91,7 +91,7 @@ def _reword_switch(given: object, check: ValidatorFunctionWrapHandler) -> float 
     try:
         return check(given)
     except ValidationError as error:
-        if str(given).casefold() in SWITCHES:
+        if str(given).casefold() in BOOLEAN_WORDS:
             raise ValueError("must be a number: write 0 for off, or a threshold such as 0.1") from error
         raise
 

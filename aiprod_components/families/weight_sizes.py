@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import CONDITIONING, FLOAT8, GROUP, PRODUCTS
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 
 BYTES = 2  # bytes per parameter in bfloat16
 
@@ -86,7 +86,7 @@ def added_by_stage(family: Family, stages: Collection[str]) -> dict[str, float]:
 
 def loras_on_gpu(family: Family, stage: str) -> int:
     """Return the max bytes of LoRAs that a stage caches on its GPU between calls."""
-    if stage not in SAMPLING:
+    if stage not in SAMPLING_STAGES:
         return 0
     transformers = len(family.networks_of(stage)) if family.has_two_transformers else 1
     return transformers * min(_lora_file_bytes(family), family.lora_gpu_bytes)

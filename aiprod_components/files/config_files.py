@@ -14,7 +14,7 @@ from typing import Any
 import yaml
 
 from aiprod_components.errors import InvalidRequestError, shown
-from aiprod_components.files.text_files import Refusal, read_text, same_name
+from aiprod_components.files.text_files import ErrorType, read_text, same_name
 
 # Matches no-break spaces before a key or after its colon, which are replaced by the plain spaces that YAML needs.
 # Text pasted from word processors and web pages has them.
@@ -36,7 +36,7 @@ YAML_ADVICE = {
 }
 
 
-def read_json(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> Any:
+def read_json(path: str | Path, *, refuse: ErrorType = InvalidRequestError) -> Any:
     """Return the content of a JSON file."""
     text = _read_nonempty(path, refuse)
     try:
@@ -111,7 +111,7 @@ def _children(node: yaml.Node, part: str) -> Iterator[tuple[int, yaml.Node]]:
                 yield from _children(value, part)
 
 
-def read_yaml(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> YamlFile:
+def read_yaml(path: str | Path, *, refuse: ErrorType = InvalidRequestError) -> YamlFile:
     """Return the content of a YAML file, which has one document."""
     text = WIDE_SPACES.sub(lambda found: " " * len(found[0]), _read_nonempty(path, refuse))
     try:
@@ -145,7 +145,7 @@ def _parse(text: str, loader_type: Any) -> tuple[Any, yaml.Node | None]:
         loader.dispose()
 
 
-def _read_nonempty(path: str | Path, refuse: Refusal) -> str:
+def _read_nonempty(path: str | Path, refuse: ErrorType) -> str:
     text = read_text(path, refuse=refuse)
     if not text.strip():
         raise refuse(f"{path} is empty; write its keys, or copy an example", field=str(path))

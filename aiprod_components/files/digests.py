@@ -27,13 +27,13 @@ from aiprod_components.start_cache import locked, start_cache_folder
 
 log = logging.getLogger(__name__)
 
-LARGE = 16 << 20  # bytes; smaller model files are hashed in each process, which is as fast as a cache lookup
-ANNOUNCED = 10e9  # bytes; hashing a file at least this large is logged
-BLOCK = 1 << 20  # bytes per read
-READERS = 8  # threads that hash files in parallel
+LARGE_FILE_BYTES = 16 << 20  # bytes; smaller model files are hashed in each process, which is as fast as a cache lookup
+LOGGED_FILE_BYTES = 10e9  # bytes; hashing a file at least this large is logged
+READ_BYTES = 1 << 20  # bytes per read
+HASH_THREADS = 8  # threads that hash files in parallel
 # The name of the file of digests that `aiprod pull FOLDER` writes beside large files, for all machines that mount
 # them.
-BESIDE = ".aiprod-digests"
+DIGESTS_FILE_NAME = ".aiprod-digests"
 SHA256 = re.compile(r"[0-9a-f]{64}")
 DOWNLOAD_SECONDS = 1.0  # max delay between a download's last write and its metadata file, for that digest to be trusted
 TICK_SECONDS = 0.02  # resolution of a file system's timestamps
@@ -59,7 +59,7 @@ class Stamp(NamedTuple):
         return cls(file.name, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
 
 
-class Note(NamedTuple):
+class DownloadMetadata(NamedTuple):
     """The metadata that `hf download --local-dir ROOT` recorded for the file at `path`."""
 
     root: Path
@@ -96,8 +96,8 @@ class Digests:
 
     def of_all(self, files: Sequence[Path]) -> list[str]:
         """Return the digests of files. The large ones are read in parallel, first those that no other process is reading."""
-        large = sorted({file for file in files if file.stat().st_size >= LARGE}, key=lambda file: -file.stat().st_size)
-        with ThreadPoolExecutor(READERS) as readers:
+        large = sorted({file for file in files if file.stat().st_size >= LARGE_FILE_BYTES}, key=lambda file: -file.stat().st_size)
+        with ThreadPoolExecutor(HASH_THREADS) as readers:
             list(readers.map(self._take_if_free, large))
             list(readers.map(self.of, large))
         return [self.of(file) for file in files]
@@ -118,7 +118,7 @@ class Digests:
             return _hash(file, stamp)
         if known := self._find(file, stamp):
             return known
-        if stamp.size < LARGE:
+        if stamp.size < LARGE_FILE_BYTES:
             return self._add(file, stamp, _hash(file, stamp))
         with self._hashing_lock(file, waits=waits) as show_life:
             return self._find(file, stamp, reads_anew=True) or self._add(file, stamp, _hash(file, stamp, show_life))
@@ -126,7 +126,7 @@ class Digests:
     def _find(self, file: Path, stamp: Stamp, *, reads_anew: bool = False) -> str | None:
         with self._lock:
             if reads_anew or file.parent not in self._lists:
-                lists = [file.with_name(BESIDE), *(_list_in(folder, file) for folder in self._caches)]
+                lists = [file.with_name(DIGESTS_FILE_NAME), *(_list_in(folder, file) for folder in self._caches)]
                 self._lists[file.parent] = dict(entry for listed in lists for entry in _read(listed))
             return self._lists[file.parent].get(stamp)
 
@@ -174,7 +174,9 @@ def digests_of_files(files: Sequence[Path]) -> list[str]:
     """Return the SHA-256 of each of a model's files. Raises OSError."""
     if not is_planning():
         return _of_models().of_all(files)
-    return [_name_of(file.resolve(), Stamp.of(file)) if file.stat().st_size >= LARGE else _of_models().of(file) for file in files]
+    return [
+        _name_of(file.resolve(), Stamp.of(file)) if file.stat().st_size >= LARGE_FILE_BYTES else _of_models().of(file) for file in files
+    ]
 
 
 def checked_digests(files: Sequence[Path]) -> list[str]:
@@ -193,10 +195,10 @@ def store_beside(files: Iterable[Path]) -> None:
     """Store the digests of large files in the files' own folders, for machines that share the files but no cache.
     Raises OSError.
     """
-    stamps = {file.resolve(): Stamp.of(file.resolve()) for file in files if file.stat().st_size >= LARGE}
+    stamps = {file.resolve(): Stamp.of(file.resolve()) for file in files if file.stat().st_size >= LARGE_FILE_BYTES}
     for (file, stamp), digest in zip(stamps.items(), digests_of_files(list(stamps)), strict=True):
-        if Stamp.of(file) == stamp and stamp not in dict(_read(file.with_name(BESIDE))):
-            _append(file.with_name(BESIDE), stamp, digest)
+        if Stamp.of(file) == stamp and stamp not in dict(_read(file.with_name(DIGESTS_FILE_NAME))):
+            _append(file.with_name(DIGESTS_FILE_NAME), stamp, digest)
 
 
 @contextmanager
@@ -220,14 +222,14 @@ def is_as_downloaded(link: Path) -> bool:
     return link.is_symlink() and link.readlink().parent.name == "blobs" and link.stat().st_ctime_ns <= link.lstat().st_mtime_ns
 
 
-def read_note(file: Path) -> Note | None:
+def read_note(file: Path) -> DownloadMetadata | None:
     """Return the metadata of a file's download, or None."""
     file = file.absolute()
     for root in file.parents:
         path = file.relative_to(root).as_posix()
         with suppress(OSError, ValueError):
             commit, digest, noted = (root / ".cache/huggingface/download" / f"{path}.metadata").read_text().split()
-            return Note(root, path, commit, digest, float(noted))
+            return DownloadMetadata(root, path, commit, digest, float(noted))
     return None
 
 
@@ -246,7 +248,7 @@ def _digests_in(folder: Path, trusts_downloads: bool) -> Digests:
     nearest = next((each for each in (caches[0], *caches[0].absolute().parents) if os.path.lexists(each)), folder)
     if not os.access(nearest, os.W_OK | os.X_OK) or not nearest.is_dir():
         caches += _temporary_cache()
-    return Digests(*caches, min_bytes=LARGE, trusts_downloads=trusts_downloads)
+    return Digests(*caches, min_bytes=LARGE_FILE_BYTES, trusts_downloads=trusts_downloads)
 
 
 def _temporary_cache() -> list[Path]:
@@ -262,7 +264,7 @@ def _temporary_cache() -> list[Path]:
 
 def _find_downloaded(file: Path, stamp: Stamp) -> str | None:
     """Return the hub's SHA-256 of a large file that has not changed since `hf download` fetched it."""
-    if stamp.size < LARGE:
+    if stamp.size < LARGE_FILE_BYTES:
         return None
     if is_as_downloaded(file) and SHA256.fullmatch(blob := file.readlink().name):
         return blob
@@ -278,10 +280,10 @@ def _hash(file: Path, stamp: Stamp, show_life: Callable[[], None] = lambda: None
     tick = TICK_SECONDS if stamp.changed % 10**9 else SLOW_TICK_SECONDS
     if 0 <= (age := time.time() - stamp.changed / 1e9) < tick:
         time.sleep(tick - age)
-    if stamp.size >= ANNOUNCED:
+    if stamp.size >= LOGGED_FILE_BYTES:
         log.info("hashing %.0f GB of %s, once", stamp.size / 1e9, file)
     digest = hashlib.sha256()
-    block = memoryview(bytearray(min(BLOCK, stamp.size + 1)))
+    block = memoryview(bytearray(min(READ_BYTES, stamp.size + 1)))
     shown_at = time.monotonic()
     with file.open("rb", buffering=0) as content:
         while count := content.readinto(block):
@@ -294,7 +296,7 @@ def _hash(file: Path, stamp: Stamp, show_life: Callable[[], None] = lambda: None
 
 
 def _count_block() -> None:
-    _progress["bytes"] += BLOCK
+    _progress["bytes"] += READ_BYTES
 
 
 def _touch(descriptor: int) -> None:

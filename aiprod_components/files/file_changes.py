@@ -10,7 +10,7 @@ from aiprod_components.errors import CheckpointError, FileChangingError
 COPY_SECONDS = 60.0  # a file that has not been written for this long counts as completely copied
 
 
-class SeenFiles:
+class FileSnapshot:
     """A snapshot of some files' state, for detecting later changes."""
 
     def __init__(self, files: Iterable[Path]) -> None:
@@ -36,7 +36,7 @@ class SeenFiles:
         self.check()
 
 
-def cut_off_error(file: Path, problem: str, *, way_out: str) -> CheckpointError:
+def truncated_file_error(file: Path, problem: str, *, way_out: str) -> CheckpointError:
     """Return the error for a truncated file, with `way_out` as its hint.
 
     If the file was written recently, it may still be being copied, so the error is the transient FileChangingError.

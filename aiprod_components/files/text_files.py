@@ -6,7 +6,7 @@ from pathlib import Path
 
 from aiprod_components.errors import AiprodError, EncodingError, InvalidRequestError, shown
 
-Refusal = type[AiprodError]  # the type of the error to raise for a bad file, which the caller chooses
+ErrorType = type[AiprodError]  # the type of the error to raise for a bad file, which the caller chooses
 # UTF-32 comes first, because its little-endian mark begins with that of UTF-16.
 BYTE_ORDER_MARKS = {
     codecs.BOM_UTF32_LE: "utf-32",
@@ -20,7 +20,7 @@ BINARY_FORMATS = {b"PK\3\4": "a spreadsheet or an archive", b"\xd0\xcf\x11\xe0":
 SAVE_AS_UTF8 = "save it as UTF-8"
 
 
-def read_text(path: str | Path, *, refuse: Refusal = InvalidRequestError) -> str:
+def read_text(path: str | Path, *, refuse: ErrorType = InvalidRequestError) -> str:
     """Return the text of a file for which no `--encoding` exists, such as a config. Raises `refuse`."""
     data = _read_bytes(path, refuse)
     try:
@@ -78,7 +78,7 @@ def bare_name(name: str) -> str:
     return re.sub(r"[\W_]+", "", name).casefold()
 
 
-def _read_bytes(path: str | Path, refuse: Refusal) -> bytes:
+def _read_bytes(path: str | Path, refuse: ErrorType) -> bytes:
     try:
         return Path(path).read_bytes()
     except OSError as error:

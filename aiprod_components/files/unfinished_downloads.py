@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from aiprod_components.errors import CheckpointError
-from aiprod_components.files.file_changes import cut_off_error
+from aiprod_components.files.file_changes import truncated_file_error
 
 # These downloaders write out of order under the final name. Until they finish, a control file with this suffix lies
 # beside the file.
@@ -23,7 +23,7 @@ def check_download(file: Path) -> None:
         for control in dict.fromkeys((f"{file}{ending}", f"{os.path.realpath(file)}{ending}")):
             if os.path.lexists(control):
                 way_out = f"run {program} again to finish it, or delete {Path(control).name} if you have fetched the file in another way"
-                raise cut_off_error(file, f"{file} is an unfinished download of {program}", way_out=way_out)
+                raise truncated_file_error(file, f"{file} is an unfinished download of {program}", way_out=way_out)
     with suppress(OSError), file.open("rb", buffering=0) as content:
         begin = content.read(32)
         if begin.startswith(LFS_POINTER):

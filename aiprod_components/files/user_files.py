@@ -23,12 +23,12 @@ from typing import BinaryIO
 from aiprod_components.errors import InvalidRequestError
 
 # The name of the temporary file that `replacing` renames when it is complete.
-PARTIAL = re.compile(r"\..*\.[0-9a-f]{8}\.partial", re.DOTALL)
-DESCRIPTOR = re.compile(r"/dev/std(out|err)|(/dev|/proc/[^/]+)/fd/\d+")  # paths that name an open file descriptor
+PARTIAL_FILE_NAME = re.compile(r"\..*\.[0-9a-f]{8}\.partial", re.DOTALL)
+DESCRIPTOR_PATH = re.compile(r"/dev/std(out|err)|(/dev|/proc/[^/]+)/fd/\d+")  # paths that name an open file descriptor
 # The text of the last line that `write_editable` appends to a file. The hash of the rest of the file follows it.
-CHECKSUM = "AIPROD replaces this file only while it is unedited. Checksum: "
+CHECKSUM_PREFIX = "AIPROD replaces this file only while it is unedited. Checksum: "
 MAX_TEXT_BYTES = 20_000_000  # a larger file cannot be one of our text files, and is not read
-MOVE_IT = "move it away, or name another file"  # the default hint in errors about a file that would be replaced
+OVERWRITE_HINT = "move it away, or name another file"  # the default hint in errors about a file that would be replaced
 COMMENTS = {".md": "<!-- {} -->", ".html": "<!-- {} -->"}  # comment syntax by file suffix; other files use `#`
 
 
@@ -47,7 +47,7 @@ def check_output(path: Path, *, inputs: Iterable[Path | None] = (), field: str =
         raise InvalidRequestError(f"{path} cannot be written: it or its folder is read-only; name another file", field=field)
 
 
-def check_unedited(path: Path, *, way_out: str = MOVE_IT, field: str = "output") -> None:
+def check_unedited(path: Path, *, way_out: str = OVERWRITE_HINT, field: str = "output") -> None:
     """Raise InvalidRequestError if `write_editable` would replace what somebody else wrote."""
     if is_foreign(path):
         raise InvalidRequestError(f"{path} has been edited, or was not written by AIPROD, and would be replaced; {way_out}", field=field)
@@ -91,10 +91,10 @@ def with_checksum(text: str, path: Path) -> str:
     """Return the text with a last line that shows who wrote it. Unlike a record elsewhere, it survives copying and git."""
     body = re.sub(r"\r\n?", "\n", text).rstrip("\n")
     digest = hashlib.sha256(body.encode()).hexdigest()[:16]
-    return f"{body}\n{COMMENTS.get(path.suffix.lower(), '# {}').format(CHECKSUM + digest)}\n"
+    return f"{body}\n{COMMENTS.get(path.suffix.lower(), '# {}').format(CHECKSUM_PREFIX + digest)}\n"
 
 
-def write_editable(path: Path, text: str, *, way_out: str = MOVE_IT) -> None:
+def write_editable(path: Path, text: str, *, way_out: str = OVERWRITE_HINT) -> None:
     """Write a text that people may edit. Raises InvalidRequestError instead of replacing their edits."""
     is_there = path.is_file() and path.stat().st_size == len(text.encode()) and path.read_bytes() == text.encode()
     if not is_there:
@@ -173,7 +173,7 @@ def replacing(path: Path) -> Iterator[Path]:
 def remove_partials(folder: Path) -> None:
     """Remove what killed processes have left half written in a folder. Nobody else may be writing there."""
     for path in folder.glob(".*.partial"):
-        if PARTIAL.fullmatch(path.name):
+        if PARTIAL_FILE_NAME.fullmatch(path.name):
             _remove(path)
 
 
@@ -203,7 +203,7 @@ def _reserve(path: Path) -> bool:
 
 
 def _is_stream(path: Path) -> bool:
-    return bool(DESCRIPTOR.fullmatch(str(path))) or (path.exists() and not path.is_file() and not path.is_dir())
+    return bool(DESCRIPTOR_PATH.fullmatch(str(path))) or (path.exists() and not path.is_file() and not path.is_dir())
 
 
 def _partial_of(path: Path) -> Path:

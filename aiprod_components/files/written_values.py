@@ -15,14 +15,14 @@ from pydantic_core import ErrorDetails
 
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.config_files import YamlFile, read_yaml
-from aiprod_components.files.text_files import Refusal, check_encoding, same_name
+from aiprod_components.files.text_files import ErrorType, check_encoding, same_name
 
 M = TypeVar("M", bound=BaseModel)
 STRIPPED_CHARACTERS = " \t\n\u00a0\u202f'\"“”„‘’«»"  # whitespace and quotes that are stripped from a value
 NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?", re.IGNORECASE)
 DECIMAL_COMMA = re.compile(r"[+-]?(0|\d+),(\d+)")
 # The words that are accepted for a boolean.
-SWITCHES = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
+BOOLEAN_WORDS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
 EncodingName = Annotated[str, AfterValidator(check_encoding)]
 
@@ -35,20 +35,20 @@ class Strict(BaseModel):
 
 def read_model(path: str | Path, model: type[M]) -> M:
     """Read a YAML file into a model. Errors name the file, line, field, value and fix."""
-    return fit(read_yaml(path), model)
+    return validate_file(read_yaml(path), model)
 
 
-def fit(file: YamlFile, model: type[M], *, refuse: Refusal = InvalidRequestError) -> M:
+def validate_file(file: YamlFile, model: type[M], *, refuse: ErrorType = InvalidRequestError) -> M:
     """Validate a file's content as this model, after correcting unambiguous slips."""
     if not isinstance(file.content, Mapping):
         raise refuse(f"{file.path} must have the fields {', '.join(model.model_fields)}, got {shown(file.content)}", field=file.path)
-    if errors := correct(file.content, model):
-        field, message = describe(file.content, errors[0], model)
+    if errors := correct_slips(file.content, model):
+        field, message = describe_validation_error(file.content, errors[0], model)
         raise refuse(f"{file.path}: line {file.line_of(errors[0]['loc'])}: {message}", field=field)
     return model.model_validate(file.content)
 
 
-def correct(content: Any, model: type[BaseModel], *, strict: bool = False) -> list[ErrorDetails]:
+def correct_slips(content: Any, model: type[BaseModel], *, strict: bool = False) -> list[ErrorDetails]:
     """Correct unambiguous slips in place, and return the errors that remain."""
     while True:
         try:
@@ -76,7 +76,7 @@ def matching(pattern: str, *, words: str) -> AfterValidator:
     return AfterValidator(check)
 
 
-def describe(content: Any, error: ErrorDetails, model: type[BaseModel], *, at: str = "") -> tuple[str, str]:
+def describe_validation_error(content: Any, error: ErrorDetails, model: type[BaseModel], *, at: str = "") -> tuple[str, str]:
     """Return the invalid field, and one line that says what is wrong and what to do. `at` is the location of the
     content itself.
     """
@@ -182,7 +182,7 @@ def _meant(text: str, kind: str, *, choices: list[str]) -> Any:
     """Return the choice, number or switch that a text means, None if it is unclear."""
     text = text.strip(STRIPPED_CHARACTERS)
     if kind.startswith("bool"):
-        return SWITCHES.get(text.casefold())
+        return BOOLEAN_WORDS.get(text.casefold())
     if kind.startswith(("float", "int")):
         return _number(text, whole=kind.startswith("int"))
     return named(text, choices)

@@ -23,7 +23,7 @@ OWN_REFS = "aiprod"  # the folder below `refs/` that holds the pins
 TENSOR_ENDINGS = (".safetensors", ".bin", ".gguf", ".pth")
 
 
-class Listed(NamedTuple):
+class ListedFile(NamedTuple):
     """The Hub's metadata of a file: its size in bytes, and git's hash of its content (for a file in LFS, of its pointer)."""
 
     size: int
@@ -37,7 +37,7 @@ def cache_of(repository: str) -> Path:
     return Path(HF_HUB_CACHE).expanduser() / f"models--{repository.replace('/', '--')}"
 
 
-def cached_list(repository: str, commit: str, *, local_dir: Path | None = None) -> dict[str, Listed]:
+def cached_listing(repository: str, commit: str, *, local_dir: Path | None = None) -> dict[str, ListedFile]:
     """Return the files of a commit by path, from the cached listing.
 
     The result is empty if the cache has no listing, as after a download by an older huggingface_hub.
@@ -46,7 +46,7 @@ def cached_list(repository: str, commit: str, *, local_dir: Path | None = None) 
 
     with suppress(errors.CachedRepoTreeNotFoundError, errors.HFValidationError):
         tree = get_cached_repo_tree(repository, revision=commit, local_dir=local_dir)
-        return {file.path: Listed(file.size, file.blob_id) for file in tree}
+        return {file.path: ListedFile(file.size, file.blob_id) for file in tree}
     return {}
 
 
@@ -57,7 +57,7 @@ def pinned_commit(cache: Path, path: str, revision: str) -> str | None:
     return _fetched_by_others(cache, path, revision)
 
 
-def brought_commit(repository: str, path: str, revision: str, *, pinned: str) -> str | None:
+def externally_downloaded_commit(repository: str, path: str, revision: str, *, pinned: str) -> str | None:
     """Return a commit other than `pinned` that another program has downloaded for a name, or None.
 
     The commit counts only if it has all the files that have been downloaded for the pinned commit.
@@ -65,7 +65,7 @@ def brought_commit(repository: str, path: str, revision: str, *, pinned: str) ->
     cache = cache_of(repository)
     if (theirs := _fetched_by_others(cache, path, revision)) is None or theirs == pinned:
         return None
-    listed = cached_list(repository, theirs)
+    listed = cached_listing(repository, theirs)
     used = (file.relative_to(cache / "snapshots" / pinned).as_posix() for file in files_in_snapshot(cache, pinned, path))
     is_whole = all((cache / "snapshots" / theirs / file).is_file() for file in used if file in listed or not listed)
     return theirs if is_whole else None
@@ -107,11 +107,11 @@ def files_in_snapshot(cache: Path, commit: str, path: str) -> list[Path]:
     return [file for file in (local_path, *local_path.rglob("*")) if os.path.isfile(file)]  # noqa: PTH113  # Path raises for a forbidden folder
 
 
-def link_unchanged(repository: str, commit: str, listed: Mapping[str, Listed]) -> None:
+def link_unchanged(repository: str, commit: str, listed: Mapping[str, ListedFile]) -> None:
     """Give a snapshot those of these files that another snapshot has with the same content."""
     snapshots = cache_of(repository) / "snapshots"
     for other in snapshots.glob("*"):
-        theirs = cached_list(repository, other.name) if COMMIT.fullmatch(other.name) else {}
+        theirs = cached_listing(repository, other.name) if COMMIT.fullmatch(other.name) else {}
         for path, entry in listed.items():
             twin, link = other / path, snapshots / commit / path
             with suppress(OSError):  # it is fetched instead
@@ -123,7 +123,7 @@ def link_unchanged(repository: str, commit: str, listed: Mapping[str, Listed]) -
                     os.utime(link, ns=(linked_at, linked_at), follow_symlinks=False)
 
 
-def find_wrong(root: Path, paths: Iterable[str], listed: Mapping[str, Listed], *, reads_all: bool) -> list[str]:
+def find_wrong(root: Path, paths: Iterable[str], listed: Mapping[str, ListedFile], *, reads_all: bool) -> list[str]:
     """Return the files of a snapshot that differ from the Hub's. Without `reads_all`, only files that have changed are
     read.
     """
@@ -138,13 +138,13 @@ def are_of_two_versions(shards: Iterable[Path]) -> bool:
     notes = [note for file in shards if (note := read_note(file)) is not None]
     if len(commits := {note.commit for note in notes}) < 2:
         return False
-    lists = [cached_list("any/name", commit, local_dir=notes[0].root) for commit in commits]
+    lists = [cached_listing("any/name", commit, local_dir=notes[0].root) for commit in commits]
     return all(
         listed and not all(each.path in listed and _is_blob_of(each.digest, listed[each.path]) for each in notes) for listed in lists
     )
 
 
-def _is_right(file: Path, digest: str, entry: Listed | None) -> bool:
+def _is_right(file: Path, digest: str, entry: ListedFile | None) -> bool:
     """Compare a file with the name of its blob, or else with the hub's list. A mirror may name blobs in a way that tells nothing."""
     blob = file.readlink() if file.is_symlink() else file
     if blob.parent.name == "blobs" and SHA256.fullmatch(blob.name):
@@ -157,7 +157,7 @@ def _is_right(file: Path, digest: str, entry: Listed | None) -> bool:
         return hashlib.file_digest(content, lambda: hashlib.sha1(b"blob %d\0" % entry.size)).hexdigest() == entry.git_id
 
 
-def _is_blob_of(name: str, entry: Listed) -> bool:
+def _is_blob_of(name: str, entry: ListedFile) -> bool:
     """Return whether the name of a blob, which is a hash, is that of a listed file."""
     pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{name}\nsize {entry.size}\n".encode()
     return entry.git_id in (name, hashlib.sha1(b"blob %d\0" % len(pointer) + pointer).hexdigest())

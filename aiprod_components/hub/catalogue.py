@@ -29,7 +29,7 @@ DISTILLED_23 = "Lightricks/LTX-2.3/ltx-2.3-22b-distilled-lora-384-1.1.safetensor
 
 
 @dataclass(frozen=True)
-class Published:
+class PublishedModel:
     """A model on the Hugging Face Hub.
 
     `gigabytes` is the size of its weights in the precision in which they are served, computed from the model's dimensions.
@@ -44,43 +44,45 @@ class Published:
 
 
 CATALOGUE = {
-    "wan2.2-5b": Published("Wan-AI/Wan2.2-TI2V-5B-Diffusers", 24, APACHE),
-    "wan2.2-t2v": Published("Wan-AI/Wan2.2-T2V-A14B-Diffusers", 69, APACHE),
-    "wan2.2-i2v": Published("Wan-AI/Wan2.2-I2V-A14B-Diffusers", 69, APACHE),
-    "wan2.1-1.3b": Published("Wan-AI/Wan2.1-T2V-1.3B-Diffusers", 15, APACHE),
-    "wan2.1-14b": Published("Wan-AI/Wan2.1-T2V-14B-Diffusers", 41, APACHE),
-    "wan2.1-i2v-480p": Published("Wan-AI/Wan2.1-I2V-14B-480P-Diffusers", 46, APACHE),
-    "wan2.1-i2v-720p": Published("Wan-AI/Wan2.1-I2V-14B-720P-Diffusers", 46, APACHE),
-    "wan2.1-flf2v": Published("Wan-AI/Wan2.1-FLF2V-14B-720P-diffusers", 46, APACHE),
-    "wan2.1-vace-1.3b": Published("Wan-AI/Wan2.1-VACE-1.3B-diffusers", 16, APACHE),
-    "wan2.1-vace-14b": Published("Wan-AI/Wan2.1-VACE-14B-diffusers", 47, APACHE),
-    "fastwan2.2-5b": Published("FastVideo/FastWan2.2-TI2V-5B-FullAttn-Diffusers", 24, APACHE),
+    "wan2.2-5b": PublishedModel("Wan-AI/Wan2.2-TI2V-5B-Diffusers", 24, APACHE),
+    "wan2.2-t2v": PublishedModel("Wan-AI/Wan2.2-T2V-A14B-Diffusers", 69, APACHE),
+    "wan2.2-i2v": PublishedModel("Wan-AI/Wan2.2-I2V-A14B-Diffusers", 69, APACHE),
+    "wan2.1-1.3b": PublishedModel("Wan-AI/Wan2.1-T2V-1.3B-Diffusers", 15, APACHE),
+    "wan2.1-14b": PublishedModel("Wan-AI/Wan2.1-T2V-14B-Diffusers", 41, APACHE),
+    "wan2.1-i2v-480p": PublishedModel("Wan-AI/Wan2.1-I2V-14B-480P-Diffusers", 46, APACHE),
+    "wan2.1-i2v-720p": PublishedModel("Wan-AI/Wan2.1-I2V-14B-720P-Diffusers", 46, APACHE),
+    "wan2.1-flf2v": PublishedModel("Wan-AI/Wan2.1-FLF2V-14B-720P-diffusers", 46, APACHE),
+    "wan2.1-vace-1.3b": PublishedModel("Wan-AI/Wan2.1-VACE-1.3B-diffusers", 16, APACHE),
+    "wan2.1-vace-14b": PublishedModel("Wan-AI/Wan2.1-VACE-14B-diffusers", 47, APACHE),
+    "fastwan2.2-5b": PublishedModel("FastVideo/FastWan2.2-TI2V-5B-FullAttn-Diffusers", 24, APACHE),
     # These short names equal the names that `aiprod serve ORG/NAME` derives from the repositories. TurboWan's authors
     # publish only pickle files, so the TurboWan entries are the conversions that SGLang serves.
-    "fastwan2.1-t2v-1.3b": Published("FastVideo/FastWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
-    "fastwan2.1-t2v-14b": Published("FastVideo/FastWan2.1-T2V-14B-Diffusers", 43, APACHE),
-    "turbowan2.1-t2v-1.3b": Published("IPostYellow/TurboWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
-    "turbowan2.1-t2v-14b": Published("IPostYellow/TurboWan2.1-T2V-14B-Diffusers", 41, APACHE),
-    "turbowan2.2-i2v-a14b": Published("IPostYellow/TurboWan2.2-I2V-A14B-Diffusers", 69, APACHE),
-    "ltx2.0": Published("Lightricks/LTX-2", 68, LTX_20, "ltx2", {"distilled_lora": DISTILLED_20}),
-    "ltx2.3": Published("diffusers/LTX-2.3-Diffusers", 71, LTX_23, "ltx2", {"upsampler": UPSAMPLER_23, "distilled_lora": DISTILLED_23}),
-    "ltx2.3-distilled": Published("diffusers/LTX-2.3-Distilled-Diffusers", 71, LTX_23, "ltx2", {"upsampler": UPSAMPLER_23}),
-    "ltx2.5": Published("Lightricks/LTX-2.5-Diffusers", 71, LTX_25, "ltx2"),
-    "minimax-h3": Published("MiniMaxAI/MiniMax-H3", 125, MINIMAX_H3, "modular"),
-    "joyai-echo": Published("jdopensource/JoyAI-Echo", 70, JOYAI_ECHO, "modular", {"text_model": "google/gemma-3-12b-it"}),
-    "hunyuan1.5-480p": Published("hunyuanvideo-community/HunyuanVideo-1.5-Diffusers-480p_t2v", 34, TENCENT),
-    "hunyuan1.5-720p": Published("hunyuanvideo-community/HunyuanVideo-1.5-Diffusers-720p_t2v", 34, TENCENT),
-    "ltx-video": Published("Lightricks/LTX-Video", 14, LTX_VIDEO),
-    "skyreels-v2": Published("Skywork/SkyReels-V2-T2V-14B-540P-Diffusers", 41, SKYWORK),
-    "cogvideox-5b": Published("zai-org/CogVideoX-5b", 21, COGVIDEOX),
-    "mochi": Published("genmo/mochi-1-preview", 31, APACHE),
-    "kandinsky5-lite": Published("kandinskylab/Kandinsky-5.0-T2V-Lite-sft-5s-Diffusers", 21, MIT),
-    "qwen-image": Published("Qwen/Qwen-Image", 58, APACHE),
-    "z-image-turbo": Published("Tongyi-MAI/Z-Image-Turbo", 21, APACHE),
-    "flux.1-schnell": Published("black-forest-labs/FLUX.1-schnell", 34, APACHE),
-    "flux.1-dev": Published("black-forest-labs/FLUX.1-dev", 34, FLUX_1),
-    "flux.2-klein-4b": Published("black-forest-labs/FLUX.2-klein-4B", 16, APACHE),
-    "flux.2-dev": Published("black-forest-labs/FLUX.2-dev", 113, FLUX_2),
+    "fastwan2.1-t2v-1.3b": PublishedModel("FastVideo/FastWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
+    "fastwan2.1-t2v-14b": PublishedModel("FastVideo/FastWan2.1-T2V-14B-Diffusers", 43, APACHE),
+    "turbowan2.1-t2v-1.3b": PublishedModel("IPostYellow/TurboWan2.1-T2V-1.3B-Diffusers", 15, APACHE),
+    "turbowan2.1-t2v-14b": PublishedModel("IPostYellow/TurboWan2.1-T2V-14B-Diffusers", 41, APACHE),
+    "turbowan2.2-i2v-a14b": PublishedModel("IPostYellow/TurboWan2.2-I2V-A14B-Diffusers", 69, APACHE),
+    "ltx2.0": PublishedModel("Lightricks/LTX-2", 68, LTX_20, "ltx2", {"distilled_lora": DISTILLED_20}),
+    "ltx2.3": PublishedModel(
+        "diffusers/LTX-2.3-Diffusers", 71, LTX_23, "ltx2", {"upsampler": UPSAMPLER_23, "distilled_lora": DISTILLED_23}
+    ),
+    "ltx2.3-distilled": PublishedModel("diffusers/LTX-2.3-Distilled-Diffusers", 71, LTX_23, "ltx2", {"upsampler": UPSAMPLER_23}),
+    "ltx2.5": PublishedModel("Lightricks/LTX-2.5-Diffusers", 71, LTX_25, "ltx2"),
+    "minimax-h3": PublishedModel("MiniMaxAI/MiniMax-H3", 125, MINIMAX_H3, "modular"),
+    "joyai-echo": PublishedModel("jdopensource/JoyAI-Echo", 70, JOYAI_ECHO, "modular", {"text_model": "google/gemma-3-12b-it"}),
+    "hunyuan1.5-480p": PublishedModel("hunyuanvideo-community/HunyuanVideo-1.5-Diffusers-480p_t2v", 34, TENCENT),
+    "hunyuan1.5-720p": PublishedModel("hunyuanvideo-community/HunyuanVideo-1.5-Diffusers-720p_t2v", 34, TENCENT),
+    "ltx-video": PublishedModel("Lightricks/LTX-Video", 14, LTX_VIDEO),
+    "skyreels-v2": PublishedModel("Skywork/SkyReels-V2-T2V-14B-540P-Diffusers", 41, SKYWORK),
+    "cogvideox-5b": PublishedModel("zai-org/CogVideoX-5b", 21, COGVIDEOX),
+    "mochi": PublishedModel("genmo/mochi-1-preview", 31, APACHE),
+    "kandinsky5-lite": PublishedModel("kandinskylab/Kandinsky-5.0-T2V-Lite-sft-5s-Diffusers", 21, MIT),
+    "qwen-image": PublishedModel("Qwen/Qwen-Image", 58, APACHE),
+    "z-image-turbo": PublishedModel("Tongyi-MAI/Z-Image-Turbo", 21, APACHE),
+    "flux.1-schnell": PublishedModel("black-forest-labs/FLUX.1-schnell", 34, APACHE),
+    "flux.1-dev": PublishedModel("black-forest-labs/FLUX.1-dev", 34, FLUX_1),
+    "flux.2-klein-4b": PublishedModel("black-forest-labs/FLUX.2-klein-4B", 16, APACHE),
+    "flux.2-dev": PublishedModel("black-forest-labs/FLUX.2-dev", 113, FLUX_2),
 }
 
 # Download sizes in GB, summed from the published lists of tensors. Many tensors are stored in float32.

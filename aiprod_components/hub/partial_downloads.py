@@ -10,13 +10,13 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from aiprod_components.files.file_changes import SeenFiles
+from aiprod_components.files.file_changes import FileSnapshot
 
 QUIET_SECONDS = 20.0  # min time without a write before deletion; twice huggingface_hub's timeout for a silent connection
 POLL_SECONDS = 0.2  # interval between two checks of a partial file
 
 
-def clear_parts(repository: Path) -> int:
+def delete_partial_downloads(repository: Path) -> int:
     """Delete the partial files of dead downloads. Return the bytes that running downloads of this repository have written.
 
     `repository` is its folder in the cache. After a download has just been killed, this waits up to `QUIET_SECONDS`.
@@ -25,7 +25,7 @@ def clear_parts(repository: Path) -> int:
     # Other repositories are cleaned too, but only of files with a random part in their names. The others come from
     # older versions of huggingface_hub, which resume them.
     others = repository.parent.glob("models--*/blobs/*.????????.incomplete")
-    parts = {part: SeenFiles([part]) for part in (*repository.glob("blobs/*.incomplete"), *others)}
+    parts = {part: FileSnapshot([part]) for part in (*repository.glob("blobs/*.incomplete"), *others)}
     for part, seen in parts.items():
         with suppress(OSError):  # already deleted, or another user's
             quiet_at = min(part.stat().st_mtime, began) + QUIET_SECONDS

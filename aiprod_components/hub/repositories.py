@@ -28,9 +28,9 @@ from aiprod_components.files.digests import is_planning
 from aiprod_components.hub.cache import COMMIT as COMMIT
 from aiprod_components.hub.cache import (
     MAIN,
-    Listed,
-    brought_commit,
-    cached_list,
+    ListedFile,
+    cached_listing,
+    externally_downloaded_commit,
     files_in_snapshot,
     find_wrong,
     fullest_commit,
@@ -41,8 +41,8 @@ from aiprod_components.hub.cache import (
 )
 from aiprod_components.hub.cache import cache_of as cache_of
 from aiprod_components.hub.catalogue import CATALOGUE, short_name
-from aiprod_components.hub.partial_downloads import clear_parts
-from aiprod_components.hub.timeouts import is_silent, limit_requests
+from aiprod_components.hub.partial_downloads import delete_partial_downloads
+from aiprod_components.hub.timeouts import has_timed_out_recently, install_timeouts
 
 log = logging.getLogger(__name__)
 
@@ -57,7 +57,7 @@ LARGE_BYTES = 1e9  # downloads of at least this size are announced
 FREE_SPACE_HINT = "free some with `hf cache rm`, or set HF_HOME to a folder on a larger disk"
 # The suffixes of weight files. Older models, such as mT5, have only pickles, from which nothing but tensors is
 # loaded.
-WEIGHTS, PICKLES = ".safetensors", ".bin"
+SAFETENSORS_SUFFIX, PICKLE_SUFFIX = ".safetensors", ".bin"
 # The files that `transformers` needs: configs, tokenizers, and the weights in one format only.
 MODEL_FILES = ("*.json", "*.safetensors", "*.model", "*.txt", "*.jinja")
 
@@ -100,22 +100,22 @@ class HubName:
         return {path: each.size for path, each in self._listed.items()} or self.sizes_here()
 
     @cached_property
-    def _listed(self) -> Mapping[str, Listed]:
+    def _listed(self) -> Mapping[str, ListedFile]:
         """The Hub's listing of all files, by path.
 
         It is empty if the Hub cannot be reached and the cache was filled by an older huggingface_hub, which stored no listing.
         """
         from huggingface_hub import RepoFile, list_repo_tree
 
-        if listed := cached_list(self.repository, self.commit):
+        if listed := cached_listing(self.repository, self.commit):
             return listed
         is_cached = self.root.is_dir()
-        if is_cached and is_silent():
+        if is_cached and has_timed_out_recently():
             return {}
         try:
             with _errors(self.repository):
                 tree = list_repo_tree(self.repository, revision=self.commit, recursive=True)
-                return {file.path: Listed(file.size, file.blob_id) for file in tree if isinstance(file, RepoFile)}
+                return {file.path: ListedFile(file.size, file.blob_id) for file in tree if isinstance(file, RepoFile)}
         except CheckpointError as error:
             if not is_cached:
                 raise
@@ -128,8 +128,8 @@ class HubName:
 
     def weight_hashes(self, folder: str) -> dict[str, str]:
         """Return the hub's hash of each file of weights in a folder; nothing where the cache has no list."""
-        listed = cached_list(self.repository, self.commit)
-        hashes = {PurePosixPath(path): each.git_id for path, each in listed.items() if path.endswith(WEIGHTS)}
+        listed = cached_listing(self.repository, self.commit)
+        hashes = {PurePosixPath(path): each.git_id for path, each in listed.items() if path.endswith(SAFETENSORS_SUFFIX)}
         return {path.name: each for path, each in hashes.items() if path.parent == PurePosixPath(self.path, folder)}
 
     def fetch(self, files: Collection[str]) -> Path:
@@ -154,7 +154,7 @@ class HubName:
         """Download those of these files that exist, such as the model card. Nothing depends on them, so the download
         may fail.
         """
-        if not is_silent() and (wanted := [file for file in files if file in self.sizes]):
+        if not has_timed_out_recently() and (wanted := [file for file in files if file in self.sizes]):
             with suppress(CheckpointError):
                 self.fetch(wanted)
 
@@ -165,13 +165,13 @@ class HubName:
 
     def _find_wrong(self, paths: Collection[str]) -> list[str]:
         is_pulled = _PULL.get() is not None
-        listed = self._listed if is_pulled else cached_list(self.repository, self.commit)
+        listed = self._listed if is_pulled else cached_listing(self.repository, self.commit)
         with checkpoint_errors(self.root):
             return find_wrong(self.root, [path for path in paths if (self.root / path).is_file()], listed, reads_all=is_pulled)
 
     def _fetch_missing(self, paths: Collection[str]) -> None:
         link_unchanged(self.repository, self.commit, {path: self._listed[path] for path in paths if path in self._listed})
-        has_list = bool(cached_list(self.repository, self.commit))  # the library stores it with any download
+        has_list = bool(cached_listing(self.repository, self.commit))  # the library stores it with any download
         if not has_list or not all((self.root / path).is_file() for path in paths):
             self._download(paths)
 
@@ -181,7 +181,7 @@ class HubName:
         _warn_of_licence(self.root)
         size = sum(self._listed[path].size for path in paths if path in self._listed and (replaces or not (self.root / path).is_file()))
         with _errors(self.repository):
-            under_way = clear_parts(cache_of(self.repository))  # files that another process is downloading
+            under_way = delete_partial_downloads(cache_of(self.repository))  # files that another process is downloading
             _check_free_space(self, size - under_way)
             if size >= LARGE_BYTES:
                 CHECK_DOWNLOAD.get()(self.repository, size)
@@ -291,12 +291,12 @@ def _resolve(repository: str, revision: str, path: str) -> HubName:
     fallback = FALLBACK.get() if revision == MAIN else None
 
     def find_here() -> HubName | None:
-        if pull is not None and previous and (brought := brought_commit(repository, path, revision, pinned=previous)):
+        if pull is not None and previous and (brought := externally_downloaded_commit(repository, path, revision, pinned=previous)):
             return pull.note(HubName(repository, brought, path), revision, previous=previous)  # as on a machine without a network
         commit = previous or fullest_commit(cache, path, revision)
         return None if commit is None else HubName(repository, commit, path)
 
-    if is_silent() or (fallback and fallback.is_used):
+    if has_timed_out_recently() or (fallback and fallback.is_used):
         if here := find_here():
             return here
         if fallback and (found := fallback.find(repository, path)):
@@ -366,9 +366,9 @@ def fetch_folder(text: str, *, with_weights: bool = True) -> Path:
 
 def fetch_model(name: HubName, *, with_weights: bool = True) -> Path:
     """Fetch a model of `transformers`, or only its configs and its tokenizer. Returns its folder."""
-    has_safetensors = any(file.endswith(WEIGHTS) and "/" not in file for file in name.sizes)
-    folder, files = _list_files(name, MODEL_FILES if has_safetensors else (*MODEL_FILES, f"pytorch_model*{PICKLES}"))
-    return folder.fetch([file for file in files if with_weights or not file.endswith((WEIGHTS, PICKLES))])
+    has_safetensors = any(file.endswith(SAFETENSORS_SUFFIX) and "/" not in file for file in name.sizes)
+    folder, files = _list_files(name, MODEL_FILES if has_safetensors else (*MODEL_FILES, f"pytorch_model*{PICKLE_SUFFIX}"))
+    return folder.fetch([file for file in files if with_weights or not file.endswith((SAFETENSORS_SUFFIX, PICKLE_SUFFIX))])
 
 
 def fetch_headers(name: HubName) -> tuple[Path, dict[Path, HubName]]:
@@ -378,8 +378,8 @@ def fetch_headers(name: HubName) -> tuple[Path, dict[Path, HubName]]:
     """
     from huggingface_hub import cached_assets_path, constants
 
-    source, files = _list_files(name, (f"*{WEIGHTS}", "*.json"))
-    configs = [file for file in files if not file.endswith(WEIGHTS)]
+    source, files = _list_files(name, (f"*{SAFETENSORS_SUFFIX}", "*.json"))
+    configs = [file for file in files if not file.endswith(SAFETENSORS_SUFFIX)]
     named = {file: replace(source, path=str(PurePosixPath(source.path, file))) for file in files if file not in configs}
     folder = source.fetch(configs)
     if not all(each.local_path.is_file() for each in named.values()):
@@ -416,7 +416,7 @@ def _list_files(name: HubName, patterns: Collection[str]) -> tuple[HubName, list
         return folder, [each for each in dict.fromkeys((file.name, f"{file.stem}.json", "adapter_config.json")) if each in folder.sizes]
     files = [file for file in name.sizes if "/" not in file and any(fnmatch(file, pattern) for pattern in patterns)]
     if not files:
-        folders = sorted({file.rpartition("/")[0] for file in name.sizes if file.endswith(WEIGHTS)})
+        folders = sorted({file.rpartition("/")[0] for file in name.sizes if file.endswith(SAFETENSORS_SUFFIX)})
         way_out = f"name one of its folders, such as {PurePosixPath(name.repository, name.path, folders[0])}" if folders else "name another"
         raise CheckpointError(f"{PurePosixPath(name.repository, name.path)} has no {' or '.join(patterns)}; {way_out}")
     return name, files
@@ -428,7 +428,7 @@ def _write_header(name: HubName, file: Path) -> None:
     """
     from huggingface_hub import errors, parse_safetensors_file_metadata
 
-    limit_requests()
+    install_timeouts()
     try:
         found = parse_safetensors_file_metadata(name.repository, name.path, revision=name.commit)
     except errors.SafetensorsParsingError:  # it is listed as damaged, and the others are served
@@ -470,7 +470,7 @@ def _errors(repository: str, *, asks: bool = True) -> Iterator[None]:
 
     try:
         if asks and not constants.HF_HUB_OFFLINE:
-            limit_requests()
+            install_timeouts()
         yield
     except AiprodError:
         raise

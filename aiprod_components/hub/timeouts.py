@@ -11,13 +11,13 @@ if TYPE_CHECKING:
     from httpx2 import Request
 
 WRITE_SECONDS = 120.0  # timeout for uploads: the Hub checks all files of a commit before it responds
-SILENT_SECONDS = 60.0  # after a timeout, only the cache is used for this long
+SKIP_HUB_SECONDS = 60.0  # after a timeout, only the cache is used for this long
 
-_installing = Lock()  # held while `limit_requests` changes the HTTP client
+_installing = Lock()  # held while `install_timeouts` changes the HTTP client
 _timed_out_at: dict[str, float] = {}  # time of the last timeout, by the Hub's URL
 
 
-def limit_requests() -> None:
+def install_timeouts() -> None:
     """Add the timeouts to huggingface_hub's HTTP client, which may be one that the user's program has set."""
     from huggingface_hub import get_session, set_client_factory
 
@@ -40,10 +40,10 @@ def _add_timeouts(request: "Request") -> None:
         seconds = max(constants.HF_HUB_DOWNLOAD_TIMEOUT, WRITE_SECONDS)
     given = request.extensions.get("timeout", {})
     limits = {phase: given.get(phase) or seconds for phase in ("connect", "read", "write")}
-    request.extensions = {"trace": _note_silence, **request.extensions, "timeout": given | limits}
+    request.extensions = {"trace": _record_timeouts, **request.extensions, "timeout": given | limits}
 
 
-def _note_silence(event: str, info: Mapping[str, Any]) -> None:
+def _record_timeouts(event: str, info: Mapping[str, Any]) -> None:
     """Record when a request times out, and forget that at the next response.
 
     This trace hook is needed because huggingface_hub hides a timeout when it can fall back on its cache.
@@ -56,10 +56,10 @@ def _note_silence(event: str, info: Mapping[str, Any]) -> None:
         _timed_out_at.pop(constants.ENDPOINT, None)
 
 
-def is_silent() -> bool:
-    """Return whether the Hub has timed out within `SILENT_SECONDS`. Callers then skip it, instead of waiting again
+def has_timed_out_recently() -> bool:
+    """Return whether the Hub has timed out within `SKIP_HUB_SECONDS`. Callers then skip it, instead of waiting again
     for each model.
     """
     from huggingface_hub import constants
 
-    return time.monotonic() - _timed_out_at.get(constants.ENDPOINT, -math.inf) < SILENT_SECONDS
+    return time.monotonic() - _timed_out_at.get(constants.ENDPOINT, -math.inf) < SKIP_HUB_SECONDS

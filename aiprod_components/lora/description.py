@@ -25,7 +25,7 @@ from aiprod_components.hub.repositories import HubName
 from aiprod_components.lora.headers import Layout, Shapes, misfit, names_beside, read_beside, read_metadata
 from aiprod_components.lora.layers import SECOND
 from aiprod_components.lora.names import find_halves, stage_1_kind, steps_in_name
-from aiprod_components.media.controls import KNOWN
+from aiprod_components.media.controls import CONTROL_NAMES
 
 DISTILLED = "distilled"  # name of the LoRA for few-step sampling
 REFERENCE_FACTOR = "reference_downscale_factor"  # the header field in which LTX-2's in-context LoRAs state `downscale`
@@ -246,8 +246,8 @@ def _error(metadata: Mapping[str, str], *, family: str, components: Mapping[str,
         return f"its refines is {metadata['refines'][:40]}; write true or false"
     if (made_for := metadata.get("family", family)) != family:
         return f"it was made for family {made_for}"
-    if control is not None and (unknown := [name for name in control.split(SEVERAL) if name not in KNOWN]):
-        return f"its control is {unknown[0]}; the controls are {', '.join(KNOWN)}"
+    if control is not None and (unknown := [name for name in control.split(SEVERAL) if name not in CONTROL_NAMES]):
+        return f"its control is {unknown[0]}; the controls are {', '.join(CONTROL_NAMES)}"
     if control is not None and component != "denoiser":
         return f"it takes a reference video, and changes {component}; only stage 1 looks at one"
     if metadata.get("camera", "static") not in MOVES:

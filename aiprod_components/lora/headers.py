@@ -15,7 +15,7 @@ from typing import Any
 
 from aiprod_components.errors import CheckpointError
 from aiprod_components.files.config_files import read_json
-from aiprod_components.files.file_changes import cut_off_error
+from aiprod_components.files.file_changes import truncated_file_error
 from aiprod_components.lora.layers import LayerNames, Shape, Shapes, is_of_other_part
 from aiprod_components.models.tensor_file import TensorFile
 
@@ -209,7 +209,7 @@ def read_beside(path: Path) -> dict[str, Any]:
     """Read the fields of the JSON files beside a LoRA."""
     files = [file for file in map(path.with_name, names_beside(path.stem)) if file.is_file()]
     if empty := next((file for file in files if not file.stat().st_size), None):
-        raise cut_off_error(empty, f"{empty.name} is empty", way_out="write its fields, or delete it")
+        raise truncated_file_error(empty, f"{empty.name} is empty", way_out="write its fields, or delete it")
     read = [read_json(file, refuse=CheckpointError) for file in files]
     return {key: value for fields in read if isinstance(fields, dict) for key, value in fields.items()}
 

@@ -12,9 +12,9 @@ from typing import NamedTuple
 import numpy as np
 from jaxtyping import Float, UInt8
 
-from aiprod_components.media.audio import Block, cut_audio, receive_block
+from aiprod_components.media.audio import AudioBlock, cut_audio, receive_block
 from aiprod_components.media.films import MAX_SIDE, SAMPLE_RATE, reading
-from aiprod_components.media.sandbox.client import Answers, Task, unreadable
+from aiprod_components.media.sandbox.client import Answers, Task, unreadable_file_error
 
 MAX_PADDING = 256  # max bytes of padding after each row of a plane
 
@@ -29,14 +29,14 @@ class Frame(NamedTuple):
     at: float
 
 
-class Trouble(NamedTuple):
+class DamageReport(NamedTuple):
     """A report that the `video` or `sound` track is damaged at this point of the file. Video damage lasts until the next frame."""
 
     track: str
     reason: str
 
 
-class Archive:
+class ArchiveReader:
     """An open video file, which yields what the sandbox decodes. `side` is the max shorter side of its frames, in pixels.
 
     `tick` is the seconds per unit of the timestamps, and `stated_rate` the frames per second. Both come from the
@@ -52,7 +52,7 @@ class Archive:
         self._size = (0, 0)  # width and height of the planes that the sandbox sends; 0 until it has reported them
         self._matrix = (1, 0, 0, 1)  # the 2x2 display matrix, which says how to rotate or flip the frames
 
-    def __iter__(self) -> Iterator[Frame | Block | Trouble]:
+    def __iter__(self) -> Iterator[Frame | AudioBlock | DamageReport]:
         """Yield frames, blocks of audio and reports of damage, in file order.
 
         Raises InvalidMediaError if the file has no frame, or if the decoder dies.
@@ -66,7 +66,7 @@ class Archive:
                 case {"shown": float(at), "strides": [int(y), int(u), int(v)]} if isfinite(at) and self._size != (0, 0):
                     yield Frame((self._plane(y, shrink=1), self._plane(u, shrink=2), self._plane(v, shrink=2)), at)
                 case {"trouble": "video" | "sound" as track, "reason": str(reason)}:
-                    yield Trouble(track, reason)
+                    yield DamageReport(track, reason)
                 case {"size": [int(width), int(height)], "matrix": [[int(a), int(b)], [int(c), int(d)]]} if self._fits(width, height):
                     self._size = (width, height)
                     self._matrix = (a, b, c, d)
@@ -74,7 +74,7 @@ class Archive:
                 case _:
                     yield receive_block(self._task, self._answers, header)
 
-    def cut_audio(self, blocks: list[Block], *, start: float, seconds: float) -> Float[np.ndarray, "2 N"]:
+    def cut_audio(self, blocks: list[AudioBlock], *, start: float, seconds: float) -> Float[np.ndarray, "2 N"]:
         """Return `seconds` of stereo samples at SAMPLE_RATE. Raises InvalidMediaError if the blocks differ in channels or rate."""
         samples = cut_audio(blocks, sample_rate=SAMPLE_RATE, start=start, seconds=seconds, task=self._task)
         return samples / np.abs(samples).max(initial=1.0)  # surround channels can add up to more than full scale
@@ -88,7 +88,7 @@ class Archive:
         """Receive one plane, whose sides are the frame's divided by `shrink`, and turn it upright."""
         width, height = (side // shrink for side in self._size)
         if not width <= stride <= width + MAX_PADDING:
-            raise unreadable(self._task, "it reported an impossible shape")
+            raise unreadable_file_error(self._task, "it reported an impossible shape")
         padded = np.empty((height, stride), np.uint8)
         self._answers.fill(self._task, padded.reshape(-1).data)
         a, b, c, d = self._matrix
@@ -97,10 +97,10 @@ class Archive:
 
 
 @contextmanager
-def open_archive(path: Path, *, side: int) -> Iterator[Archive]:
+def open_archive(path: Path, *, side: int) -> Iterator[ArchiveReader]:
     """Open a film whose frames' shorter side will have at most `side` pixels. Raises InvalidMediaError."""
     with reading(path, "read_archive", side=side) as (task, answers):
-        yield Archive(task, answers, side=side)
+        yield ArchiveReader(task, answers, side=side)
 
 
 def _number(value: object) -> float:

@@ -13,18 +13,18 @@ import numpy as np
 from jaxtyping import Float
 
 from aiprod_components.errors import InvalidMediaError
-from aiprod_components.media.footage import FIELD as FOOTAGE_FIELD
+from aiprod_components.media.footage import DEFAULT_FIELD as FOOTAGE_FIELD
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.media.readers.audio_probe import MAX_CHANNELS, MAX_SAMPLE_RATE, MAX_SAMPLES
-from aiprod_components.media.sandbox.client import CHECKING, READING, Answers, Task, read_in_sandbox, unreadable
+from aiprod_components.media.sandbox.client import CHECK_LIMITS, READ_LIMITS, Answers, Task, read_in_sandbox, unreadable_file_error
 from aiprod_components.values import Footage, InputAudio
 
-FIELD = "sound"  # the request field that errors name when the caller gives none
-REMEDY = "make it shorter, or save it again as wav"  # the hint in errors about a file that cannot be read
+DEFAULT_FIELD = "sound"  # the request field that errors name when the caller gives none
+UNREADABLE_HINT = "make it shorter, or save it again as wav"  # the hint in errors about a file that cannot be read
 STEREO = 2  # number of channels
-PLAYED_RATE = 48_000  # sample rate of uploaded audio in a finished video
+OUTPUT_SAMPLE_RATE = 48_000  # sample rate of uploaded audio in a finished video
 # A gap between two blocks that is longer than this many seconds is silence; shorter gaps come from coarse timestamps.
-PAUSE = 0.05
+MIN_PAUSE_SECONDS = 0.05
 MARGIN_SECONDS = 1.0  # seconds that are read beyond those asked for, since resampling looks ahead
 # For each sample format: the NumPy type, the value of silence, and the distance from silence to full scale.
 SAMPLE_FORMATS: dict[str, tuple[type, float, float]] = {
@@ -37,7 +37,7 @@ SAMPLE_FORMATS: dict[str, tuple[type, float, float]] = {
 Samples = Float[np.ndarray, "_ _"]
 
 
-class Block(NamedTuple):
+class AudioBlock(NamedTuple):
     """Consecutive decoded samples (channels x samples), with FFmpeg's channel layout, the sample rate, and the start in seconds."""
 
     samples: Samples
@@ -53,13 +53,13 @@ class Block(NamedTuple):
 def check_audio(data: bytes, *, field: str) -> InputAudio:
     """Check uploaded audio and decode its beginning. Raises InvalidMediaError naming the field and the way out."""
     task = audio_task(data, field=field)
-    with read_in_sandbox([task], limits=CHECKING) as answers:
+    with read_in_sandbox([task], limits=CHECK_LIMITS) as answers:
         return audio_from_answer(task, answers)
 
 
 def audio_task(data: bytes, *, field: str) -> Task:
     """Return the sandbox task that checks uploaded audio."""
-    return Task("check_audio", field, data, REMEDY, {})
+    return Task("check_audio", field, data, UNREADABLE_HINT, {})
 
 
 def audio_from_answer(task: Task, answers: Answers) -> InputAudio:
@@ -68,14 +68,14 @@ def audio_from_answer(task: Task, answers: Answers) -> InputAudio:
         case {"seconds": float(seconds), "tracks": int(tracks)} if isfinite(seconds) and seconds > 0:
             return InputAudio(task.data, seconds, tracks)
         case _:
-            raise unreadable(task, "it reported an impossible length")
+            raise unreadable_file_error(task, "it reported an impossible length")
 
 
 def probe_audio(audio: InputAudio | Footage) -> float:
     """Return the seconds of audio, 0 for none. Audio that was not checked yet is checked here."""
     if isinstance(audio, Footage):
         return probe_footage(audio).sound_seconds
-    return cast(float, check_audio(audio.data, field=FIELD).seconds) if audio.seconds is None else audio.seconds
+    return cast(float, check_audio(audio.data, field=DEFAULT_FIELD).seconds) if audio.seconds is None else audio.seconds
 
 
 def read_audio(
@@ -91,16 +91,16 @@ def read_audio(
 
     Raises InvalidMediaError when the file is damaged. `watch` is called at every block; what it raises stops the work.
     """
-    field = field or (FOOTAGE_FIELD if isinstance(audio, Footage) else FIELD)
-    task = Task("read_audio", field, audio.data, REMEDY, {})
-    with read_in_sandbox([task], limits=READING) as answers:
+    field = field or (FOOTAGE_FIELD if isinstance(audio, Footage) else DEFAULT_FIELD)
+    task = Task("read_audio", field, audio.data, UNREADABLE_HINT, {})
+    with read_in_sandbox([task], limits=READ_LIMITS) as answers:
         blocks = list(_take_until(receive_blocks(task, answers, watch=watch), start + seconds + MARGIN_SECONDS))
     samples = cut_audio(blocks, sample_rate=sample_rate, start=start, seconds=seconds, task=task)
     is_surround = any(len(block.samples) > STEREO for block in blocks)
     return samples / np.abs(samples).max(initial=1.0) if is_surround else samples  # its channels can add up to more than full scale
 
 
-def _take_until(blocks: Iterator[Block], seconds: float) -> Iterator[Block]:
+def _take_until(blocks: Iterator[AudioBlock], seconds: float) -> Iterator[AudioBlock]:
     """Yield blocks until one ends after the given time. Blocks that overlap are played in turn."""
     end = -inf
     for block in blocks:
@@ -110,12 +110,12 @@ def _take_until(blocks: Iterator[Block], seconds: float) -> Iterator[Block]:
             return
 
 
-def _place(block: Block, *, after: float) -> float:
+def _place(block: AudioBlock, *, after: float) -> float:
     """Return when a block is played, if the one before it ends at second `after`."""
-    return block.start if block.start > after + PAUSE else after
+    return block.start if block.start > after + MIN_PAUSE_SECONDS else after
 
 
-def cut_audio(blocks: list[Block], *, sample_rate: int, start: float, seconds: float, task: Task) -> Float[np.ndarray, "2 N"]:
+def cut_audio(blocks: list[AudioBlock], *, sample_rate: int, start: float, seconds: float, task: Task) -> Float[np.ndarray, "2 N"]:
     """Do what `read_audio` does with decoded blocks."""
     _check_uniform(blocks, task=task)
     cut = np.zeros((STEREO, round(seconds * sample_rate)), np.float32)
@@ -131,7 +131,9 @@ def _copy_into(cut: Samples, audio: Samples, *, first: int) -> None:
         cut[:, begin:end] = audio[:, begin - first : end - first]
 
 
-def receive_blocks(task: Task, answers: Answers, *, watch: Callable[[], None] = lambda: None, any_length: bool = False) -> Iterator[Block]:
+def receive_blocks(
+    task: Task, answers: Answers, *, watch: Callable[[], None] = lambda: None, any_length: bool = False
+) -> Iterator[AudioBlock]:
     """Yield the blocks that the sandbox decodes. With `any_length` the limit of samples holds for each block, not for their sum."""
     left = MAX_SAMPLES
     while (header := answers.header(task)).get("samples") != 0:
@@ -141,7 +143,7 @@ def receive_blocks(task: Task, answers: Answers, *, watch: Callable[[], None] = 
         watch()
 
 
-def receive_block(task: Task, answers: Answers, header: Mapping[str, Any], *, max_samples: int = MAX_SAMPLES) -> Block:
+def receive_block(task: Task, answers: Answers, header: Mapping[str, Any], *, max_samples: int = MAX_SAMPLES) -> AudioBlock:
     """Read the block that a header announces, of at most `max_samples` samples."""
     match header:
         case {
@@ -156,9 +158,9 @@ def receive_block(task: Task, answers: Answers, header: Mapping[str, Any], *, ma
             kind in SAMPLE_FORMATS and 0 < channels <= MAX_CHANNELS and 0 < rate <= MAX_SAMPLE_RATE and 0 < count * channels <= max_samples
         ):
             values = _receive_samples(task, answers, kind=kind, shape=(channels, count) if planar else (count, channels))
-            return Block(values if planar else values.T, layout, rate, at)
+            return AudioBlock(values if planar else values.T, layout, rate, at)
         case _:
-            raise unreadable(task, "it sent impossible samples")
+            raise unreadable_file_error(task, "it sent impossible samples")
 
 
 def _receive_samples(task: Task, answers: Answers, *, kind: str, shape: tuple[int, int]) -> Samples:
@@ -169,15 +171,15 @@ def _receive_samples(task: Task, answers: Answers, *, kind: str, shape: tuple[in
     return np.nan_to_num((raw.astype(np.float64) - silence) / loudest).clip(-1, 1).astype(np.float32)
 
 
-def _check_uniform(blocks: list[Block], *, task: Task) -> None:
+def _check_uniform(blocks: list[AudioBlock], *, task: Task) -> None:
     kinds = {(block.layout, block.rate, len(block.samples)) for block in blocks}
     if len(kinds) > 1:
-        raise InvalidMediaError.about(task.field, "changes its channels or its sample rate midway", hint=REMEDY)
+        raise InvalidMediaError.about(task.field, "changes its channels or its sample rate midway", hint=UNREADABLE_HINT)
 
 
-def _group_continuous(blocks: list[Block]) -> list[list[Block]]:
+def _group_continuous(blocks: list[AudioBlock]) -> list[list[AudioBlock]]:
     """Group blocks that follow each other without a pause."""
-    runs: list[list[Block]] = []
+    runs: list[list[AudioBlock]] = []
     end = -inf
     for block in blocks:
         start = _place(block, after=end)
@@ -189,15 +191,15 @@ def _group_continuous(blocks: list[Block]) -> list[list[Block]]:
 
 
 def to_played(samples: Samples, *, rate: int, count: int) -> Float[np.ndarray, "2 N"]:
-    """Return mono or stereo samples as `count` stereo samples at `PLAYED_RATE`, with silence after their end."""
+    """Return mono or stereo samples as `count` stereo samples at `OUTPUT_SAMPLE_RATE`, with silence after their end."""
     stereo = np.ascontiguousarray(np.broadcast_to(samples, (STEREO, samples.shape[1])))
     played = np.zeros((STEREO, count), np.float32)
     frame = av.AudioFrame.from_ndarray(stereo, format="fltp", layout="stereo")
-    _copy_into(played, _as_stereo(frame, rate=rate, sample_rate=PLAYED_RATE), first=0)
+    _copy_into(played, _as_stereo(frame, rate=rate, sample_rate=OUTPUT_SAMPLE_RATE), first=0)
     return played
 
 
-def _resample(run: list[Block], *, sample_rate: int, task: Task) -> Samples:
+def _resample(run: list[AudioBlock], *, sample_rate: int, task: Task) -> Samples:
     """Join the blocks and convert them to stereo at `sample_rate`."""
     layout, rate = run[0].layout, run[0].rate
     whole = np.concatenate([block.samples for block in run], axis=1)
@@ -207,7 +209,7 @@ def _resample(run: list[Block], *, sample_rate: int, task: Task) -> Samples:
         # Interleaved, since PyAV accepts at most seven planar channels.
         frame = av.AudioFrame.from_ndarray(np.ascontiguousarray(whole.T).reshape(1, -1), format="flt", layout=layout)
     except ValueError as error:
-        raise unreadable(task, "it reported an impossible channel layout") from error
+        raise unreadable_file_error(task, "it reported an impossible channel layout") from error
     return _as_stereo(frame, rate=rate, sample_rate=sample_rate)
 
 

@@ -16,14 +16,14 @@ from jaxtyping import Bool, Float, UInt8
 from scipy import ndimage
 from torch import Tensor
 
-from aiprod_components.media.frames import HOST_PIXELS, split_frames
+from aiprod_components.media.frames import PIXELS_PER_CPU_CHUNK, split_frames
 
 BLUR_SIGMA = 1.0  # standard deviation of the Gaussian, in pixels
 BLUR_RADIUS = 3  # of the Gaussian's kernel, in pixels
 # Gradient magnitudes are rounded to 1/64 level per pixel, so that the two sides of an ideal step tie on every machine.
-FINENESS = 64
+STEPS_PER_LEVEL = 64
 # For each gradient direction (0, 45, 90 and 135 degrees), the offset (down, right) of the neighbour in that direction.
-AHEAD = ((0, 1), (1, 1), (1, 0), (1, -1))
+NEIGHBOUR_OFFSETS = ((0, 1), (1, 1), (1, 0), (1, -1))
 NEIGHBOURS = np.pad(np.ones((1, 3, 3), bool), ((1, 1), (0, 0), (0, 0)))  # a pixel's eight neighbours, within its own frame
 
 
@@ -33,7 +33,7 @@ def canny_edges(frames: UInt8[Tensor, "B T H W 3"], *, low: float = 5.0, high: f
     `low` and `high` are the gradients of weak and strong edges, in brightness levels (of 255) per pixel, after the blur.
     For scale: a sharp step of 100 levels has a gradient of 32.
     """
-    pieces = split_frames(rearrange(frames.cpu(), "b t h w c -> (b t) h w c"), pixels=HOST_PIXELS)
+    pieces = split_frames(rearrange(frames.cpu(), "b t h w c -> (b t) h w c"), pixels=PIXELS_PER_CPU_CHUNK)
     edges = torch.cat([_edges(piece, low=low, high=high) for piece in pieces]).to(frames.device)
     return rearrange(edges.float(), "(b t) h w -> b t h w", b=frames.shape[0])
 
@@ -55,7 +55,7 @@ def edge_f1(ours: Float[Tensor, "B T H W"], truth: Float[Tensor, "B T H W"], *, 
 
 def _edges(pixels: UInt8[Tensor, "N H W 3"], *, low: float, high: float) -> Bool[Tensor, "N H W"]:
     down, right = _steepest_gradient(pixels)
-    strength = down.hypot(right).mul_(FINENESS).round_().div_(FINENESS)
+    strength = down.hypot(right).mul_(STEPS_PER_LEVEL).round_().div_(STEPS_PER_LEVEL)
     ridges = _find_ridges(strength, down=down, right=right, low=low)
     return _keep_connected(ridges & (strength >= high), among=ridges)
 
@@ -104,7 +104,7 @@ def _find_ridges(strength: Float[Tensor, "N H W"], *, down: Tensor, right: Tenso
     """
     frame, row, column = places = (strength >= low).nonzero(as_tuple=True)
     eighth = (torch.atan2(down[places], right[places]) / (torch.pi / 4)).round().long() % 4
-    y, x = torch.tensor(AHEAD).index_select(0, eighth).unbind(dim=1)
+    y, x = torch.tensor(NEIGHBOUR_OFFSETS).index_select(0, eighth).unbind(dim=1)
     padded = F.pad(strength, (1, 1, 1, 1))
     ahead = padded[frame, row + 1 + y, column + 1 + x]
     behind = padded[frame, row + 1 - y, column + 1 - x]

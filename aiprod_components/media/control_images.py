@@ -21,20 +21,20 @@ from aiprod_components.values import Track, VideoShape
 # Each track gets the next colour; the list repeats.
 TRACK_COLOURS = ((255, 64, 64), (64, 255, 64), (64, 128, 255), (255, 255, 64), (255, 64, 255), (64, 255, 255))
 # Radii of the disc at a track's current position and of the line behind it, as fractions of the frame height.
-HEAD, TRAIL = 0.045, 0.012
-REACH = 0.2  # how far a tracked object extends from its centre, in frame heights
-FAINT = 32.0  # a pixel that differs from the background by this many levels belongs fully to an object
-SHRINK = 4  # downscaling factor of the `detail` control
-PATTERNED = 52  # max levels by which a background's pattern differs from its base colour
+DISC_RADIUS, TRAIL_RADIUS = 0.045, 0.012
+OBJECT_RADIUS = 0.2  # how far a tracked object extends from its centre, in frame heights
+OBJECT_CONTRAST = 32.0  # a pixel that differs from the background by this many levels belongs fully to an object
+DETAIL_DOWNSCALE = 4  # downscaling factor of the `detail` control
+MAX_PATTERN_CONTRAST = 52  # max levels by which a background's pattern differs from its base colour
 # The rotation of a shape is measured for these numbers of corners. A shape whose moments (see `draw_pose_of`) are all
-# below `ROUND` counts as round, and has no rotation.
-CORNERS, ROUND = (3, 4, 5), 0.15
+# below `MAX_ROUND_MOMENT` counts as round, and has no rotation.
+CORNER_COUNTS, MAX_ROUND_MOMENT = (3, 4, 5), 0.15
 # OpenPose's 18 joints, each as the midpoint of two of COCO's 17 keypoints. The order sets the colours, which pose
 # LoRAs have learned.
 JOINTS = ((0, 0), (5, 6), *((joint, joint) for joint in (6, 8, 10, 5, 7, 9, 12, 14, 16, 11, 13, 15, 2, 1, 4, 3)))
 # Sequences of indices into `JOINTS`; each two neighbours are the ends of a limb.
-CHAINS = ((1, 2), (1, 5), (2, 3, 4), (5, 6, 7), (1, 8, 9, 10), (1, 11, 12, 13), (1, 0, 14, 16), (0, 15, 17))
-LIMB, LIMB_BRIGHTNESS = 0.008, 0.6  # a limb's radius as a fraction of the frame height, and its brightness relative to the joints
+LIMB_CHAINS = ((1, 2), (1, 5), (2, 3, 4), (5, 6, 7), (1, 8, 9, 10), (1, 11, 12, 13), (1, 0, 14, 16), (0, 15, 17))
+LIMB_RADIUS, LIMB_BRIGHTNESS = 0.008, 0.6  # a limb's radius as a fraction of the frame height, and its brightness relative to the joints
 
 
 def position_at(track: Track, frame: int) -> tuple[float, float]:
@@ -52,17 +52,17 @@ def draw_tracks(tracks: Sequence[Track], *, video: VideoShape, watch: Callable[[
     width = video.width
     images = torch.empty(video.num_frames, height, width, 3, dtype=torch.uint8)
     trails = torch.zeros(len(tracks), height, width)
-    regions = [_around([(x, y) for _, x, y in track], HEAD * height) for track in tracks]
+    regions = [_bounding_region([(x, y) for _, x, y in track], DISC_RADIUS * height) for track in tracks]
     first = min((int(min(track)[0]) for track in tracks), default=0)  # a track may have begun before the video
     for frame in range(min(first, 0), video.num_frames):
         watch()
         image = torch.zeros(height, width, 3)
         for track, trail, region, colour in zip(tracks, trails, regions, cycle(TRACK_COLOURS), strict=False):
             now = position_at(track, frame)
-            _cover(trail, position_at(track, frame - 1), now, radius=TRAIL * height)
+            _draw_segment(trail, position_at(track, frame - 1), now, radius=TRAIL_RADIUS * height)
             if frame >= 0:
                 drawn = trail.clone()
-                _cover(drawn, now, now, radius=HEAD * height)
+                _draw_segment(drawn, now, now, radius=DISC_RADIUS * height)
                 image[region].lerp_(torch.tensor(colour).float(), drawn[region][..., None])
         if frame >= 0:
             images[frame] = image.round_()
@@ -75,8 +75,8 @@ def draw_poses(middles: Float[Tensor, "T O 2"], tips: Float[Tensor, "T O 2"], *,
     for image, places, ends in zip(images, middles.tolist(), tips.tolist(), strict=True):
         for (x, y), (tip_x, tip_y), colour in zip(places, ends, cycle(TRACK_COLOURS), strict=False):
             drawn = torch.zeros(height, width)
-            _cover(drawn, (x, y), (x, y), radius=HEAD * height)
-            _cover(drawn, (x, y), (tip_x, tip_y), radius=HEAD * height / 2)
+            _draw_segment(drawn, (x, y), (x, y), radius=DISC_RADIUS * height)
+            _draw_segment(drawn, (x, y), (tip_x, tip_y), radius=DISC_RADIUS * height / 2)
             image.lerp_(torch.tensor(colour).float(), drawn[..., None])
     return images.round().to(torch.uint8)[None]
 
@@ -96,10 +96,10 @@ def draw_pose_of(thing: Bool[Tensor, "T H W"]) -> UInt8[Tensor, "1 T H W 3"]:
     around = ((places - middles[:, None, None]) * cover).flatten(start_dim=1)
     # By the area, which flickers less than the farthest pixel.
     radii = areas.sqrt() * ((around.abs().amax(dim=1) + 0.5) / areas.sqrt()).median()
-    moments = {k: (around**k).sum(dim=1) / (around.abs() ** k).sum(dim=1).clamp(min=1) for k in CORNERS}
-    corners = max(CORNERS, key=lambda k: moments[k].abs().median().item())
+    moments = {k: (around**k).sum(dim=1) / (around.abs() ** k).sum(dim=1).clamp(min=1) for k in CORNER_COUNTS}
+    corners = max(CORNER_COUNTS, key=lambda k: moments[k].abs().median().item())
     phases = torch.from_numpy(np.unwrap(moments[corners].angle().numpy())).float()
-    angles = (phases - phases[0]) / corners * (moments[corners].abs().median() >= ROUND)
+    angles = (phases - phases[0]) / corners * (moments[corners].abs().median() >= MAX_ROUND_MOMENT)
     ends = (torch.view_as_real(end)[:, None] for end in (middles, middles + torch.polar(radii, angles)))
     images[:, is_seen] = draw_poses(*ends, height=height, width=width)
     return images
@@ -107,35 +107,35 @@ def draw_pose_of(thing: Bool[Tensor, "T H W"]) -> UInt8[Tensor, "1 T H W 3"]:
 
 def draw_skeletons(joints: Float[Tensor, "T 17 2"], *, height: int, width: int) -> UInt8[Tensor, "1 T H W 3"]:
     """Draw COCO's joints of a person on black, in OpenPose's colours. Those that are nan or outside of the frame are left out."""
-    limbs = [(limb, hue, LIMB_BRIGHTNESS) for hue, limb in enumerate(limb for chain in CHAINS for limb in pairwise(chain))]
+    limbs = [(limb, hue, LIMB_BRIGHTNESS) for hue, limb in enumerate(limb for chain in LIMB_CHAINS for limb in pairwise(chain))]
     lines = [*limbs, *(((joint, joint), joint, 1.0) for joint in range(len(JOINTS)))]
     images = torch.empty(len(joints), height, width, 3, dtype=torch.uint8)
     drawn = torch.empty(height, width)
-    radius = LIMB * height
+    radius = LIMB_RADIUS * height
     for frame, places in enumerate(joints[:, torch.tensor(JOINTS)].mean(dim=2).tolist()):
         image = torch.zeros(height, width, 3)
         for (first, last), hue, brightness in lines:
             ends = tuple(places[first]), tuple(places[last])
             if all(0 <= x <= width and 0 <= y <= height for x, y in ends):
-                region = _around(ends, radius)
+                region = _bounding_region(ends, radius)
                 drawn[region] = 0
-                _cover(drawn, *ends, radius=radius)
+                _draw_segment(drawn, *ends, radius=radius)
                 image[region].lerp_(torch.tensor(colorsys.hsv_to_rgb(hue / len(JOINTS), 1, 255 * brightness)), drawn[region][..., None])
         images[frame] = image.round_()
     return images[None]
 
 
-def _around(places: Sequence[tuple[float, float]], radius: float) -> tuple[slice, slice]:
+def _bounding_region(places: Sequence[tuple[float, float]], radius: float) -> tuple[slice, slice]:
     """Return the rows and columns in which discs of this radius around all places lie, with their soft borders."""
     xs, ys = zip(*places, strict=True)
     rows, columns = (slice(max(math.floor(min(each) - radius) - 1, 0), math.ceil(max(each) + radius) + 1) for each in (ys, xs))
     return rows, columns
 
 
-def _cover(drawn: Float[Tensor, "H W"], begin: tuple[float, float], end: tuple[float, float], *, radius: float) -> None:
+def _draw_segment(drawn: Float[Tensor, "H W"], begin: tuple[float, float], end: tuple[float, float], *, radius: float) -> None:
     """Draw a line: 1 where it covers a pixel, less at its border."""
     radius = max(radius, 0.5)
-    rows, columns = _around([begin, end], radius)
+    rows, columns = _bounding_region([begin, end], radius)
     part = drawn[rows, columns]
     x, y = torch.arange(part.shape[1]) + (columns.start + 0.5), torch.arange(part.shape[0])[:, None] + (rows.start + 0.5)
     right, down = end[0] - begin[0], end[1] - begin[1]
@@ -152,13 +152,13 @@ def move_things(image: UInt8[Tensor, "H W 3"], tracks: Sequence[Track], *, frame
     Whatever differs from the surrounding background counts as the object. Its old position is filled with that background.
     """
     height, width, _ = image.shape
-    moved, reach, lifted = image.float(), round(REACH * height), list[tuple[Tensor, Tensor, int, int]]()
+    moved, reach, lifted = image.float(), round(OBJECT_RADIUS * height), list[tuple[Tensor, Tensor, int, int]]()
     for track in tracks:
         (x, y), (new_x, new_y) = position_at(track, min(track)[0]), position_at(track, frame)
         top, left = max(round(y) - reach, 0), max(round(x) - reach, 0)
         old = moved[top : round(y) + reach, left : round(x) + reach]
         ground = _ground_of(old)
-        thing = (old - ground).abs().amax(dim=-1, keepdim=True).div(FAINT).clamp(0, 1)
+        thing = (old - ground).abs().amax(dim=-1, keepdim=True).div(OBJECT_CONTRAST).clamp(0, 1)
         lifted.append((old.clone(), thing, top + round(new_y - y), left + round(new_x - x)))
         old.copy_(ground)
     for pixels, thing, top, left in lifted:
@@ -181,7 +181,7 @@ def find_things(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "1 T H W"]:
     ground = frames.flatten(end_dim=-2).median(dim=0).values
     apart = (frames.float() - ground).abs().amax(dim=-1)
     highest = F.max_pool2d(apart, 5, stride=1, padding=2)
-    return (highest > PATTERNED) & (apart > highest / 2)
+    return (highest > MAX_PATTERN_CONTRAST) & (apart > highest / 2)
 
 
 def find_main_thing(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "T H W"]:
@@ -190,9 +190,9 @@ def find_main_thing(frames: UInt8[Tensor, "1 T H W 3"]) -> Bool[Tensor, "T H W"]
     if not things.any():
         return things
     colours = frames[0][things].float()
-    kinds = ((colours / FAINT).floor() @ torch.tensor([1.0, 8.0, 64.0])).long()
+    kinds = ((colours / OBJECT_CONTRAST).floor() @ torch.tensor([1.0, 8.0, 64.0])).long()
     colour = colours[kinds == kinds.mode().values].mean(dim=0)
-    inner = (frames[0] - colour).abs().amax(dim=-1) < FAINT
+    inner = (frames[0] - colour).abs().amax(dim=-1) < OBJECT_CONTRAST
     return things & (F.max_pool2d(inner.float(), 7, stride=1, padding=3) > 0)
 
 
@@ -204,9 +204,9 @@ def draw_nearness(nearness: Float[Tensor, "B T H W"]) -> UInt8[Tensor, "B T H W 
 
 
 def without_detail(frames: UInt8[Tensor, "B T H W 3"]) -> UInt8[Tensor, "B T H W 3"]:
-    """Make frames `SHRINK` times smaller, and as large as before again."""
+    """Make frames `DETAIL_DOWNSCALE` times smaller, and as large as before again."""
     batch, _, height, width, _ = frames.shape
     flat = rearrange(frames, "b t h w c -> (b t) c h w").float()
-    small = F.interpolate(flat, size=(max(height // SHRINK, 1), max(width // SHRINK, 1)), mode="area")
+    small = F.interpolate(flat, size=(max(height // DETAIL_DOWNSCALE, 1), max(width // DETAIL_DOWNSCALE, 1)), mode="area")
     large = F.interpolate(small, size=(height, width), mode="bilinear")
     return rearrange(large.round().to(torch.uint8), "(b t) c h w -> b t h w c", b=batch)

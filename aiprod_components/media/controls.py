@@ -31,4 +31,4 @@ CONTROLS: "dict[str, Callable[[UInt8[Tensor, 'B T H W 3']], UInt8[Tensor, 'B T H
     "detail": _lazily("control_images", "without_detail"),
     "video": lambda frames: frames,
 }
-KNOWN = (*CONTROLS, "tracks", "depth", "pose")  # all controls that a LoRA file's header can name
+CONTROL_NAMES = (*CONTROLS, "tracks", "depth", "pose")  # all controls that a LoRA file's header can name

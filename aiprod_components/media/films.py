@@ -21,34 +21,36 @@ from jaxtyping import Float, UInt8
 
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import DecoderKilledError, InvalidMediaError
-from aiprod_components.media.audio import Block, cut_audio, receive_blocks
+from aiprod_components.media.audio import AudioBlock, cut_audio, receive_blocks
 from aiprod_components.media.footage import receive_frames
 from aiprod_components.media.images import read_image
 from aiprod_components.media.masks import Mask, mask_arguments, read_mask, receive_mask
-from aiprod_components.media.sandbox.client import Answers, Limits, Task, read_in_sandbox, unreadable
+from aiprod_components.media.sandbox.client import Answers, Limits, Task, read_in_sandbox, unreadable_file_error
 from aiprod_components.values import InputImage, VideoShape, exact_rate
 
-REMEDY = "save it again as mp4"  # the hint in errors about a file that cannot be read
-DAY = 24 * 3600  # seconds
-PATIENT = Limits(cpu_seconds=DAY, wall_seconds=float(DAY))  # the sandbox's time limits; a local file may be hours long
+UNREADABLE_HINT = "save it again as mp4"  # the hint in errors about a file that cannot be read
+DAY_SECONDS = 24 * 3600  # seconds
+LOCAL_FILE_LIMITS = Limits(
+    cpu_seconds=DAY_SECONDS, wall_seconds=float(DAY_SECONDS)
+)  # the sandbox's time limits; a local file may be hours long
 MAX_SIDE = 65_536  # max width or height accepted from the sandbox
 IMAGE_ENDINGS = (".png", ".jpg", ".jpeg", ".webp", ".avif", ".heic", ".heif")
 # Patterns of the first bytes of an image, and of a film (mp4 or Matroska). HEIC and AVIF images begin with an `ftyp`
 # box like mp4, and differ in the brand that follows.
-IMAGE_START = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF.{4}WEBP|.{4}ftyp(?:he[iv][cxms]|m[is]f1|avi[fs])", re.DOTALL)
-FILM_START = re.compile(rb".{4}ftyp|\x1aE\xdf\xa3", re.DOTALL)
+IMAGE_SIGNATURE = re.compile(rb"\x89PNG|\xff\xd8\xff|RIFF.{4}WEBP|.{4}ftyp(?:he[iv][cxms]|m[is]f1|avi[fs])", re.DOTALL)
+VIDEO_SIGNATURE = re.compile(rb".{4}ftyp|\x1aE\xdf\xa3", re.DOTALL)
 SIGNATURE_BYTES = 16  # bytes that are read to recognize a file's type
-UNEVEN = 1.9  # the frame rate is variable if some frames last this many times longer than others
+VARIABLE_RATE_RATIO = 1.9  # the frame rate is variable if some frames last this many times longer than others
 SAMPLE_RATE = 48_000  # audio samples per second
-MAX_TOGETHER = 256  # max files that one sandbox process reads
+MAX_FILES_PER_PROCESS = 256  # max files that one sandbox process reads
 
 T = TypeVar("T")
 # A callback that gets each frame's time in seconds and a thumbnail of the frame.
-See = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
+FrameCallback = Callable[[float, UInt8[np.ndarray, "h w 3"]], None]
 
 
 @dataclass(frozen=True)
-class Film:
+class VideoFileInfo:
     """A file's properties, measured from its frames and not its header: displayed size, duration, and mean frame rate.
 
     An image lasts 0 seconds. `misstated_seconds` is the duration that the header claims, if that is wrong; else None.
@@ -68,7 +70,7 @@ class Film:
     is_animated: bool = False  # set for an animated image, of which only the first frame is read
 
 
-def watch_film(path: Path, *, side: int, see: See = lambda at, image: None) -> Film:
+def scan_video_file(path: Path, *, side: int, see: FrameCallback = lambda at, image: None) -> VideoFileInfo:
     """Decode every frame, and call `see` with its time in seconds and a small image of it, whose longer side is `side`.
 
     Raises InvalidMediaError, whose `field` is the file's name, when the file is damaged, truncated or not a video.
@@ -77,12 +79,12 @@ def watch_film(path: Path, *, side: int, see: See = lambda at, image: None) -> F
         return _receive_film(task, answers, side=side, see=see)
 
 
-def watch_films(
-    paths: Sequence[Path], *, side: int, look: Callable[[Path, Callable[[See], Film]], T], watch: Callable[[], None]
+def scan_video_files(
+    paths: Sequence[Path], *, side: int, look: Callable[[Path, Callable[[FrameCallback], VideoFileInfo]], T], watch: Callable[[], None]
 ) -> list[T | InvalidMediaError]:
-    """Decode many files as `watch_film` does, in few processes. Return for each file the result of `look`, or the error.
+    """Decode many files as `scan_video_file` does, in few processes. Return for each file the result of `look`, or the error.
 
-    `look(path, decode)` is called for each file, and `decode(see)` does what `watch_film` does. `watch` is called
+    `look(path, decode)` is called for each file, and `decode(see)` does what `scan_video_file` does. `watch` is called
     after each file. Both run in several threads.
     """
 
@@ -96,7 +98,7 @@ def _watching(path: Path) -> str:
     return "watch_image" if _holds_image(path) else "watch_film"
 
 
-def _receive_film(task: Task, answers: Answers, *, side: int, see: See) -> Film:
+def _receive_film(task: Task, answers: Answers, *, side: int, see: FrameCallback) -> VideoFileInfo:
     facts = answers.header(task)
     match facts:
         case {"small": [int(across), int(down)], "width": int(width), "height": int(height)} if (
@@ -104,7 +106,7 @@ def _receive_film(task: Task, answers: Answers, *, side: int, see: See) -> Film:
         ):
             pass
         case _:
-            raise unreadable(task, "it reported an impossible shape")
+            raise unreadable_file_error(task, "it reported an impossible shape")
     times = list[float]()
     while isinstance(at := (answer := answers.header(task)).get("at"), float) and isfinite(at):
         image = np.empty((down, across, 3), np.uint8)
@@ -113,13 +115,13 @@ def _receive_film(task: Task, answers: Answers, *, side: int, see: See) -> Film:
         see(at - times[0], image)
     end = answer.get("end")
     if not times or not isinstance(end, float) or not isfinite(end):
-        raise unreadable(task, "it reported an impossible length")
+        raise unreadable_file_error(task, "it reported an impossible length")
     if task.kind == "watch_image":
-        return Film(width, height, 0.0, 1, is_animated=bool(facts.get("is_animated")))
+        return VideoFileInfo(width, height, 0.0, 1, is_animated=bool(facts.get("is_animated")))
     seconds, has_even_rate = _length_of(times, end)
     traits = {name: bool(facts.get(name)) for name in ("is_turned", "is_hdr", "is_interlaced", "has_sound")}
     misstated = stated if isinstance(stated := answer.get("misstated"), float) and isfinite(stated) else None
-    return Film(width, height, seconds, len(times), len(times) / seconds, has_even_rate, **traits, misstated_seconds=misstated)
+    return VideoFileInfo(width, height, seconds, len(times), len(times) / seconds, has_even_rate, **traits, misstated_seconds=misstated)
 
 
 def _length_of(times: list[float], end: float) -> tuple[float, bool]:
@@ -129,7 +131,7 @@ def _length_of(times: list[float], end: float) -> tuple[float, bool]:
     gaps = np.diff(times)
     shortest, usual, longest = np.percentile(gaps, (5, 50, 95))
     last = end - times[-1] if end > times[-1] else usual
-    return max(float(times[-1] + last - times[0]), 0.001), bool(longest < UNEVEN * shortest)
+    return max(float(times[-1] + last - times[0]), 0.001), bool(longest < VARIABLE_RATE_RATIO * shortest)
 
 
 def is_image(path: Path) -> bool:
@@ -140,7 +142,7 @@ def is_image(path: Path) -> bool:
 def _holds_image(path: Path) -> bool:
     """Return whether a file is read as an image: by its first bytes, and by its name where they do not tell."""
     beginning = _beginning_of(path)
-    return bool(IMAGE_START.match(beginning)) or (is_image(path) and not FILM_START.match(beginning))
+    return bool(IMAGE_SIGNATURE.match(beginning)) or (is_image(path) and not VIDEO_SIGNATURE.match(beginning))
 
 
 def _beginning_of(path: Path) -> bytes:
@@ -196,7 +198,7 @@ def read_film_audio(path: Path, *, seconds: float) -> Float[np.ndarray, "2 N"]:
 def stream_film_audio(path: Path, spans: Iterable[tuple[float, float]]) -> Iterator[Float[np.ndarray, "2 N"]]:
     """Yield what `read_film_audio` returns for each span of seconds, in rising order. One span is in memory at a time."""
     with reading(path, "read_film_audio") as (task, answers):
-        coming, held = receive_blocks(task, answers, any_length=True), list[Block]()
+        coming, held = receive_blocks(task, answers, any_length=True), list[AudioBlock]()
         for begin, end in spans:
             while (not held or held[-1].start < end) and (block := next(coming, None)) is not None:
                 held.append(block)
@@ -231,7 +233,7 @@ def _read_many(orders: Sequence[_Order[T]], *, watch: Callable[[], None]) -> lis
     """Divide the files among as many threads as there are processors. A confined process opens nothing, so all its files are open."""
     threads, is_over = usable_cores(), Event()
     open_files = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2 // threads
-    size = max(min(ceil(len(orders) / threads), open_files, MAX_TOGETHER), 1)
+    size = max(min(ceil(len(orders) / threads), open_files, MAX_FILES_PER_PROCESS), 1)
 
     def read(first: int) -> list[T | InvalidMediaError]:
         batch, results = orders[first : first + size], list[T | InvalidMediaError]()
@@ -260,7 +262,7 @@ def _read_together(orders: Sequence[_Order[T]]) -> Generator[T | InvalidMediaErr
             except OSError as error:
                 tasks.append(_unopened(order.path, error))
         sent = [task for task in tasks if isinstance(task, Task)]
-        answers = stack.enter_context(read_in_sandbox(sent, limits=PATIENT, descriptors=descriptors))
+        answers = stack.enter_context(read_in_sandbox(sent, limits=LOCAL_FILE_LIMITS, descriptors=descriptors))
         for order, task in zip(orders, tasks, strict=True):
             try:
                 yield order.receive(task, answers) if isinstance(task, Task) else task
@@ -277,7 +279,7 @@ def _read_together(orders: Sequence[_Order[T]]) -> Generator[T | InvalidMediaErr
 
 def _task(path: Path, kind: str, arguments: dict[str, object]) -> Task:
     """An image's first bytes tell the sandbox whether to load HEIC's decoder."""
-    return Task(kind, path.name, _beginning_of(path) if kind == "watch_image" else b"", REMEDY, arguments)
+    return Task(kind, path.name, _beginning_of(path) if kind == "watch_image" else b"", UNREADABLE_HINT, arguments)
 
 
 def _open(path: Path) -> InputImage:
@@ -296,7 +298,7 @@ def reading(path: Path, kind: str, **arguments: object) -> Iterator[tuple[Task, 
         raise _unopened(path, error) from error
     with file:
         task = _task(path, kind, {"descriptor": file.fileno(), **arguments})
-        with read_in_sandbox([task], limits=PATIENT, descriptors=[file.fileno()]) as answers:
+        with read_in_sandbox([task], limits=LOCAL_FILE_LIMITS, descriptors=[file.fileno()]) as answers:
             yield task, answers
 
 

@@ -7,7 +7,7 @@ from tokenize import TokenError
 import numpy as np
 from jaxtyping import Float
 
-LONGEST = 400_000  # max characters, since the text is stored with its job; enough for 32 x 32 x 32 vectors in float32
+MAX_FLOW_CHARACTERS = 400_000  # max characters, since the text is stored with its job; enough for 32 x 32 x 32 vectors in float32
 MAX_DISPLACEMENT = 10_000  # max displacement in pixels
 
 

@@ -11,7 +11,7 @@ from torch.nn.functional import interpolate
 from aiprod_components.values import VideoShape
 
 FULL_SPEED = 2.0  # the speed, in frame heights per second, from which on flow is drawn at full brightness
-GAIN = 2.5  # max factor by which `brighten` scales colours
+MAX_GAIN = 2.5  # max factor by which `brighten` scales colours
 HUES = (0, 4, 2)  # where red, green and blue are on the circle of hues, in sixths of a turn
 
 
@@ -47,7 +47,7 @@ def draw_grids(grids: Float[Tensor, "F h w 2"], *, start: int, video: VideoShape
 
 
 def brighten(images: UInt8[Tensor, "B T H W 3"]) -> UInt8[Tensor, "B T H W 3"]:
-    """Make images of flow up to `GAIN` times brighter, in the same hues, because a VAE turns dark colours into black."""
+    """Make images of flow up to `MAX_GAIN` times brighter, in the same hues, because a VAE turns dark colours into black."""
     brightest = images.amax(dim=-1, keepdim=True).float()
-    gain = (255 / brightest.clamp(min=1)).clamp(max=GAIN)
+    gain = (255 / brightest.clamp(min=1)).clamp(max=MAX_GAIN)
     return (images * gain).round().to(torch.uint8)

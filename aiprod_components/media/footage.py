@@ -12,26 +12,26 @@ import numpy as np
 from jaxtyping import UInt8
 
 from aiprod_components.errors import InvalidMediaError
-from aiprod_components.media.readers.video_probe import MAX_DECODED
-from aiprod_components.media.sandbox.client import CHECKING, READING, Answers, Limits, Task, read_in_sandbox, unreadable
+from aiprod_components.media.readers.video_probe import MAX_DECODED_PIXELS
+from aiprod_components.media.sandbox.client import CHECK_LIMITS, READ_LIMITS, Answers, Limits, Task, read_in_sandbox, unreadable_file_error
 from aiprod_components.values import Footage, FootageShape, VideoShape, exact_rate
 
-FIELD = "reference_video"  # the request field that errors name when the caller gives none
-REMEDY = "make it smaller or shorter, or save it again as mp4"  # the hint in errors about a file that cannot be read
-# The sandbox gets the time limits of `READING` once for every this many pixels, which is several times what it needs.
-READ_PIXELS = 5e9
+DEFAULT_FIELD = "reference_video"  # the request field that errors name when the caller gives none
+UNREADABLE_HINT = "make it smaller or shorter, or save it again as mp4"  # the hint in errors about a file that cannot be read
+# The sandbox gets the time limits of `READ_LIMITS` once for every this many pixels, which is several times what it needs.
+PIXELS_PER_TIME_LIMIT = 5e9
 
 
 def check_footage(data: bytes, *, field: str) -> Footage:
     """Check an uploaded video: read all packets, decode the first frame. Raises InvalidMediaError naming the field and the way out."""
     task = footage_task(data, field=field)
-    with read_in_sandbox([task], limits=CHECKING) as answers:
+    with read_in_sandbox([task], limits=CHECK_LIMITS) as answers:
         return footage_from_answer(task, answers)
 
 
 def footage_task(data: bytes, *, field: str) -> Task:
     """Return the sandbox task that checks an uploaded video."""
-    return Task("check_footage", field, data, REMEDY, {})
+    return Task("check_footage", field, data, UNREADABLE_HINT, {})
 
 
 def footage_from_answer(task: Task, answers: Answers) -> Footage:
@@ -51,14 +51,14 @@ def footage_from_answer(task: Task, answers: Answers) -> Footage:
                 return Footage(task.data, FootageShape(width, height, seconds, rate, heard, tracks, channels, crowded))
         case _:
             pass
-    raise unreadable(task, "it reported an impossible shape")
+    raise unreadable_file_error(task, "it reported an impossible shape")
 
 
 def probe_footage(footage: Footage) -> FootageShape:
     """Return the footage's size, duration and rate, measured from its packets, not its header. Unchecked footage is
     checked first.
     """
-    return footage.shape or cast(FootageShape, check_footage(footage.data, field=FIELD).shape)
+    return footage.shape or cast(FootageShape, check_footage(footage.data, field=DEFAULT_FIELD).shape)
 
 
 def check_length(shape: FootageShape, *, num_frames: int, frame_rate: float, field: str) -> None:
@@ -81,7 +81,7 @@ def read_footage(
     frame_rate: float,
     start: int = 0,
     watch: Callable[[], None] = lambda: None,
-    field: str = FIELD,
+    field: str = DEFAULT_FIELD,
     holds_last: bool = False,
 ) -> UInt8[np.ndarray, "1 T H W 3"]:
     """Return frames at `frame_rate`, upright, cropped to the middle and resized: for each time the frame that is nearest to it.
@@ -95,7 +95,7 @@ def read_footage(
         check_length(shape, num_frames=end, frame_rate=frame_rate, field=field)
     arguments = {"num_frames": end, "start": start, "height": height, "width": width}
     period = str(1 / exact_rate(frame_rate))
-    task = Task("read_footage", field, footage.data, REMEDY, {**arguments, "period": period})
+    task = Task("read_footage", field, footage.data, UNREADABLE_HINT, {**arguments, "period": period})
     limits = reading_limits(shape, VideoShape(num_frames, height, width, frame_rate), start=start)
     clip = np.empty((num_frames, height, width, 3), np.uint8)
     with read_in_sandbox([task], limits=limits) as answers:
@@ -111,9 +111,9 @@ def read_footage(
 def reading_limits(shape: FootageShape, video: VideoShape, *, start: int = 0) -> Limits:
     """Return the limits of a child that decodes footage, and sends the frames of `video` from frame `start` on."""
     seconds = (start + video.num_frames) / video.frame_rate
-    decoded = min(seconds * shape.frame_rate * shape.height * shape.width, MAX_DECODED)
-    times = ceil((decoded + video.pixels) / READ_PIXELS)
-    return replace(READING, cpu_seconds=times * READING.cpu_seconds, wall_seconds=times * READING.wall_seconds)
+    decoded = min(seconds * shape.frame_rate * shape.height * shape.width, MAX_DECODED_PIXELS)
+    times = ceil((decoded + video.pixels) / PIXELS_PER_TIME_LIMIT)
+    return replace(READ_LIMITS, cpu_seconds=times * READ_LIMITS.cpu_seconds, wall_seconds=times * READ_LIMITS.wall_seconds)
 
 
 def receive_frames(
@@ -132,6 +132,6 @@ def _receive_spans(task: Task, answers: Answers, *, num_frames: int) -> Iterator
     while done < num_frames:
         times = answers.header(task).get("times")
         if not isinstance(times, int) or not 0 < times <= num_frames - done:
-            raise unreadable(task, "it sent more frames than requested")
+            raise unreadable_file_error(task, "it sent more frames than requested")
         yield range(done, done + times)
         done += times

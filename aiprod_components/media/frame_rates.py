@@ -10,10 +10,10 @@ from statistics import fmean
 
 from aiprod_components.values import NTSC, exact_rate
 
-ROUNDING = 0.002  # max seconds by which containers round a timestamp
-JITTER = 1 / 3  # a gap between two frames may be off by this fraction of a frame period
-REGULAR = 0.9  # frames have a regular rate if at least this fraction of their gaps are whole numbers of periods
-DRIFT = 0.005  # relative error allowed for the clock of a phone or a browser
+MAX_ROUNDING_SECONDS = 0.002  # max seconds by which containers round a timestamp
+MAX_JITTER = 1 / 3  # a gap between two frames may be off by this fraction of a frame period
+MIN_REGULAR_FRACTION = 0.9  # frames have a regular rate if at least this fraction of their gaps are whole numbers of periods
+MAX_CLOCK_DRIFT = 0.005  # relative error allowed for the clock of a phone or a browser
 
 
 def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction | None:
@@ -21,19 +21,19 @@ def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction 
 
     `times` are the rising timestamps in seconds, `tick` is their resolution, and `stated` is the rate in the header.
     """
-    gaps = [time - before for before, time in pairwise(_shown(times))]
+    gaps = [time - before for before, time in pairwise(_displayed_times(times))]
     if not gaps:
         return None
     # `span` is the seconds from the first frame to the last, `steps` the frame periods in each gap, and `periods`
     # their sum.
     span, steps = sum(gaps), _count_periods(gaps)
-    periods, rounding = sum(steps), min(tick, ROUNDING) + 1e-9
+    periods, rounding = sum(steps), min(tick, MAX_ROUNDING_SECONDS) + 1e-9
     # The frames are even if nothing but the rounding of timestamps moves them off a constant rate.
     is_even = all(abs(gap - step * span / periods) <= rounding for gap, step in zip(gaps, steps, strict=True))
     # A candidate rate predicts the span. Errors up to `unnoticed` seconds count as equal, and up to `allowed` the
     # rate fits.
     unnoticed = rounding if is_even else span / periods / 2
-    allowed = unnoticed if is_even else max(unnoticed, DRIFT * span)
+    allowed = unnoticed if is_even else max(unnoticed, MAX_CLOCK_DRIFT * span)
 
     def miss(rate: float) -> float:
         return max(abs(periods / rate - span), unnoticed)
@@ -45,23 +45,23 @@ def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction 
     return exact_rate(min(fitting, key=miss, default=periods / span))
 
 
-def count_crowded(times: list[float], rate: float) -> int:
+def count_dropped_frames(times: list[float], rate: float) -> int:
     """Return how many frames fall into the same time slot as another at this rate, and so are dropped."""
-    shown = _shown(times)
+    shown = _displayed_times(times)
     return len(shown) - len({round((time - shown[0]) * rate) for time in shown})
 
 
-def _shown(times: list[float]) -> list[float]:
+def _displayed_times(times: list[float]) -> list[float]:
     """Drop the packets of VP8 that are never shown, which have the time of a neighbour."""
-    return [times[0], *(time for before, time in pairwise(times) if time - before > ROUNDING)]
+    return [times[0], *(time for before, time in pairwise(times) if time - before > MAX_ROUNDING_SECONDS)]
 
 
 def _count_periods(gaps: list[float]) -> list[int]:
     """Return how many periods each gap lasts: more than one where frames were dropped."""
     for short in (sorted(gaps)[len(gaps) // 4], min(gaps)):  # the second is the period where most frames were dropped
-        period = fmean(gap for gap in gaps if abs(gap / short - 1) <= JITTER)
+        period = fmean(gap for gap in gaps if abs(gap / short - 1) <= MAX_JITTER)
         steps = [round(gap / period) for gap in gaps]
-        regular = sum(step > 0 and abs(gap / period - step) <= JITTER for gap, step in zip(gaps, steps, strict=True))
-        if regular >= REGULAR * len(gaps):
+        regular = sum(step > 0 and abs(gap / period - step) <= MAX_JITTER for gap, step in zip(gaps, steps, strict=True))
+        if regular >= MIN_REGULAR_FRACTION * len(gaps):
             return steps
     return [1] * len(gaps)

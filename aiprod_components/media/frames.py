@@ -10,8 +10,8 @@ from torch import Tensor
 
 from aiprod_components.tensors import Frames
 
-SENT_PIXELS = 2**23  # pixels copied to a device at a time: four frames of 1080p
-HOST_PIXELS = 2**19  # pixels that the CPU processes at a time, few enough to fit its caches
+PIXELS_PER_COPY = 2**23  # pixels copied to a device at a time: four frames of 1080p
+PIXELS_PER_CPU_CHUNK = 2**19  # pixels that the CPU processes at a time, few enough to fit its caches
 
 
 def split_frames(frames: UInt8[Tensor, "T H W C"], *, pixels: int) -> tuple[Tensor, ...]:
@@ -19,7 +19,7 @@ def split_frames(frames: UInt8[Tensor, "T H W C"], *, pixels: int) -> tuple[Tens
     return frames.split(max(pixels // (frames.shape[1] * frames.shape[2]), 1))
 
 
-def widen(pieces: Iterable[Tensor], *, into: Float[Tensor, "T H W C"]) -> None:
+def write_normalized(pieces: Iterable[Tensor], *, into: Float[Tensor, "T H W C"]) -> None:
     """Write pieces of frames into the tensor `into`, converted from bytes to floats from -1 to 1.
 
     Each piece is copied to the device as bytes, and converted there.

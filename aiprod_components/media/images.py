@@ -9,12 +9,12 @@ import numpy as np
 from jaxtyping import UInt8
 
 from aiprod_components.media.readers.image_decoder import MAX_PIXELS, MAX_SIDE
-from aiprod_components.media.sandbox.client import CHECKING, Answers, Task, read_in_sandbox, unreadable
+from aiprod_components.media.sandbox.client import CHECK_LIMITS, Answers, Task, read_in_sandbox, unreadable_file_error
 from aiprod_components.plan import Input
 from aiprod_components.values import InputImage, Video
 
-FIELD = "image"  # the request field that errors name when the caller gives none
-REMEDY = "make it smaller, or save it again as PNG or JPEG"  # the hint in errors about a file that cannot be read
+DEFAULT_FIELD = "image"  # the request field that errors name when the caller gives none
+UNREADABLE_HINT = "make it smaller, or save it again as PNG or JPEG"  # the hint in errors about a file that cannot be read
 PIXELS_PER_BYTE = 4  # rough compression ratio of a photo
 
 
@@ -32,13 +32,13 @@ def guess_pixels(given: InputImage | Input[Video]) -> int:
 def check_image(data: bytes, *, field: str) -> InputImage:
     """Check an uploaded image by decoding it. Raises InvalidMediaError naming the field and the way out."""
     task = image_task(data, field=field)
-    with read_in_sandbox([task], limits=CHECKING) as answers:
+    with read_in_sandbox([task], limits=CHECK_LIMITS) as answers:
         return image_from_answer(task, answers)
 
 
 def image_task(data: bytes, *, field: str) -> Task:
     """Return the sandbox task that checks an uploaded image."""
-    return Task("check_image", field, data, REMEDY, {})
+    return Task("check_image", field, data, UNREADABLE_HINT, {})
 
 
 def image_from_answer(task: Task, answers: Answers) -> InputImage:
@@ -47,27 +47,27 @@ def image_from_answer(task: Task, answers: Answers) -> InputImage:
         case {"width": int(width), "height": int(height)} as facts if 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE:
             return InputImage(task.data, width / height, facts.get("is_animated") is True)
         case _:
-            raise unreadable(task, "it reported an impossible size")
+            raise unreadable_file_error(task, "it reported an impossible size")
 
 
-def read_image(image: InputImage, *, height: int, width: int, field: str = FIELD) -> UInt8[np.ndarray, "1 1 H W 3"]:
+def read_image(image: InputImage, *, height: int, width: int, field: str = DEFAULT_FIELD) -> UInt8[np.ndarray, "1 1 H W 3"]:
     """Return the image upright, cropped to its middle and resized, with transparency on white."""
-    task = Task("read_image", field, image.data, REMEDY, {"height": height, "width": width})
+    task = Task("read_image", field, image.data, UNREADABLE_HINT, {"height": height, "width": width})
     pixels = np.empty((height, width, 3), np.uint8)
-    with read_in_sandbox([task], limits=CHECKING) as answers:
+    with read_in_sandbox([task], limits=CHECK_LIMITS) as answers:
         answers.header(task)
         answers.fill(task, pixels.reshape(-1).data)
     return pixels[None, None]
 
 
-def read_whole_image(image: InputImage, *, field: str = FIELD) -> UInt8[np.ndarray, "h w 3"]:
+def read_whole_image(image: InputImage, *, field: str = DEFAULT_FIELD) -> UInt8[np.ndarray, "h w 3"]:
     """Return the image upright in its own size, or half of one beyond 8K, with transparency on white."""
-    task = Task("read_whole_image", field, image.data, REMEDY, {})
-    with read_in_sandbox([task], limits=CHECKING) as answers:
+    task = Task("read_whole_image", field, image.data, UNREADABLE_HINT, {})
+    with read_in_sandbox([task], limits=CHECK_LIMITS) as answers:
         header = answers.header(task)
         height, width = int(header["height"]), int(header["width"])
         if not 0 < height * width <= MAX_PIXELS:
-            raise unreadable(task, "it reported an impossible size")
+            raise unreadable_file_error(task, "it reported an impossible size")
         pixels = np.empty((height, width, 3), np.uint8)
         answers.fill(task, pixels.reshape(-1).data)
     return pixels

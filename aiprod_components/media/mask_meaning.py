@@ -11,11 +11,11 @@ import numpy as np
 from jaxtyping import Int, UInt8
 
 LEVELS = np.arange(256)
-HALF = 128  # a pixel with at least this weight counts as selected
+MIN_SELECTED_WEIGHT = 128  # a pixel with at least this weight counts as selected
 DARK, BRIGHT = 32, 224  # levels below DARK count as black and from BRIGHT on as white, which allows for compression noise
 FEW_LEVELS = 8  # a drawing has at most this many levels, unlike a photo
-NOISE = 10  # levels by which compression changes a flat colour
-PLAIN = "to be sure, send white on black, without transparency"  # the advice at the end of a warning
+NOISE_LEVELS = 10  # levels by which compression changes a flat colour
+PLAIN_MASK_HINT = "to be sure, send white on black, without transparency"  # the advice at the end of a warning
 
 Counts = Int[np.ndarray, "256 256"]  # the number of pixels, by alpha and level
 Histogram = Int[np.ndarray, "256"]
@@ -23,7 +23,7 @@ Weights = UInt8[np.ndarray, "256 256"]  # by alpha and level
 
 
 @dataclass(frozen=True)
-class Meaning:
+class MaskInterpretation:
     """A mask's interpretation: a weight from 0 to 255 for each alpha and level.
 
     `doubt` is a warning without its subject, such as "selects nothing ..."; the caller puts the field's name before it.
@@ -35,66 +35,68 @@ class Meaning:
     is_empty: bool = False
 
 
-def find_meaning(counts: Counts) -> Meaning:
+def interpret_mask(counts: Counts) -> MaskInterpretation:
     """Choose a mask's interpretation from its histogram."""
     # The min and max alpha. A mask whose alpha varies is read by its transparency, and any other by its levels.
-    lowest, highest = _ends(counts.sum(axis=1))
+    lowest, highest = _value_range(counts.sum(axis=1))
     if highest - lowest >= DARK:
         meaning = _by_transparency(counts, lowest=lowest, highest=highest)
     elif highest < DARK:
-        return Meaning(_table(np.zeros(256)), f"is transparent everywhere, so it selects nothing; {PLAIN}", is_empty=True)
+        return MaskInterpretation(
+            _weight_table(np.zeros(256)), f"is transparent everywhere, so it selects nothing; {PLAIN_MASK_HINT}", is_empty=True
+        )
     else:
         meaning = _by_levels(counts.sum(axis=0))
-    selected = counts[meaning.weights >= HALF].sum()
+    selected = counts[meaning.weights >= MIN_SELECTED_WEIGHT].sum()
     if selected in (0, counts.sum()):
         what = "everything" if selected else "nothing"
         doubt = f"selects {what} in the part that the video shows; draw the selection in white on black"
-        return Meaning(meaning.weights, doubt, is_empty=not selected)
+        return MaskInterpretation(meaning.weights, doubt, is_empty=not selected)
     return meaning
 
 
-def _by_levels(levels: Histogram) -> Meaning:
+def _by_levels(levels: Histogram) -> MaskInterpretation:
     """Interpret an opaque mask: bright pixels are selected."""
-    darkest, brightest = _ends(levels)
+    darkest, brightest = _value_range(levels)
     if darkest == 0 < brightest < DARK:  # labels, as programs for segmentation save them
-        doubt = None if brightest == 1 else f"is almost black, and all of it above 0 is selected; {PLAIN}"
-        return Meaning(_table(255 * (LEVELS > 0)), doubt)
+        doubt = None if brightest == 1 else f"is almost black, and all of it above 0 is selected; {PLAIN_MASK_HINT}"
+        return MaskInterpretation(_weight_table(255 * (LEVELS > 0)), doubt)
     white = brightest if darkest < DARK <= brightest - darkest else 255
     weights = np.minimum(255 * LEVELS / white, 255)
     greys = levels[(weights >= DARK) & (weights < BRIGHT)].sum()
-    edges = 0 if np.count_nonzero(levels) <= FEW_LEVELS else levels[weights >= HALF].sum() / 2  # that may be soft
-    doubt = f"has greys or colours, and only those above half brightness are selected; {PLAIN}"
-    return Meaning(_table(weights), doubt if greys > edges else None)
+    edges = 0 if np.count_nonzero(levels) <= FEW_LEVELS else levels[weights >= MIN_SELECTED_WEIGHT].sum() / 2  # that may be soft
+    doubt = f"has greys or colours, and only those above half brightness are selected; {PLAIN_MASK_HINT}"
+    return MaskInterpretation(_weight_table(weights), doubt if greys > edges else None)
 
 
-def _by_transparency(counts: Counts, *, lowest: int, highest: int) -> Meaning:
+def _by_transparency(counts: Counts, *, lowest: int, highest: int) -> MaskInterpretation:
     """Interpret a mask with transparency: decide whether its opaque part or its transparent part is the selection."""
     opacity = np.clip((LEVELS[:, None] - lowest) / (highest - lowest), 0, 1)
-    strokes, hole = _table(255 * opacity), _table(255 * (1 - opacity))
-    is_small = counts[strokes >= HALF].sum() < counts.sum() / 2
+    strokes, hole = _weight_table(255 * opacity), _weight_table(255 * (1 - opacity))
+    is_small = counts[strokes >= MIN_SELECTED_WEIGHT].sum() < counts.sum() / 2
     solid = counts[opacity[:, 0] > 0.9].sum(axis=0)  # the colours of soft edges are unreliable
     fractions = solid / solid.sum()
     black, white = fractions[:DARK].sum(), fractions[BRIGHT:].sum()
-    is_flat = np.convolve(fractions, np.ones(2 * NOISE + 1)).max() > 0.75 or np.sort(fractions)[-FEW_LEVELS:].sum() > 0.95
+    is_flat = np.convolve(fractions, np.ones(2 * NOISE_LEVELS + 1)).max() > 0.75 or np.sort(fractions)[-FEW_LEVELS:].sum() > 0.95
 
-    def guess(weights: Weights, part: str) -> Meaning:
-        fraction = counts[weights >= HALF].sum() / counts.sum()
-        return Meaning(weights, f"can be read in two ways, and its {part} part is selected ({fraction:.0%}); {PLAIN}")
+    def guess(weights: Weights, part: str) -> MaskInterpretation:
+        fraction = counts[weights >= MIN_SELECTED_WEIGHT].sum() / counts.sum()
+        return MaskInterpretation(weights, f"can be read in two ways, and its {part} part is selected ({fraction:.0%}); {PLAIN_MASK_HINT}")
 
     if black > 0.5 and white > 0 and black + white > 0.98 and not is_small:  # a mask of its own, with transparent margins
-        return guess(_table(opacity * LEVELS), "white")
+        return guess(_weight_table(opacity * LEVELS), "white")
     if not is_flat:  # a photo
-        return guess(hole, "transparent") if is_small else Meaning(hole)
+        return guess(hole, "transparent") if is_small else MaskInterpretation(hole)
     if is_small:
-        return guess(strokes, "opaque") if black > 0.02 else Meaning(strokes)
+        return guess(strokes, "opaque") if black > 0.02 else MaskInterpretation(strokes)
     return guess(strokes, "opaque") if white > 0.9 else guess(hole, "transparent")
 
 
-def _ends(histogram: Histogram) -> tuple[int, int]:
+def _value_range(histogram: Histogram) -> tuple[int, int]:
     present = np.flatnonzero(histogram)
     return int(present[0]), int(present[-1])
 
 
-def _table(weights: np.ndarray) -> Weights:
+def _weight_table(weights: np.ndarray) -> Weights:
     """Spread weights by level, a row, or by alpha, a column, over both."""
     return np.broadcast_to(weights, (256, 256)).round().astype(np.uint8)

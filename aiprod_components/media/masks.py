@@ -12,14 +12,14 @@ import numpy as np
 from jaxtyping import UInt8, UInt16
 
 from aiprod_components.media import footage, images
-from aiprod_components.media.mask_meaning import Counts, Meaning, find_meaning
-from aiprod_components.media.sandbox.client import CHECKING, Answers, Limits, Task, read_in_sandbox
+from aiprod_components.media.mask_meaning import Counts, MaskInterpretation, interpret_mask
+from aiprod_components.media.sandbox.client import CHECK_LIMITS, Answers, Limits, Task, read_in_sandbox
 from aiprod_components.values import Footage, InputImage, Loss, VideoShape, exact_rate
 
-JUDGING = Limits(cpu_seconds=60, wall_seconds=180.0)  # limits for validating a mask video while its client waits
+VALIDATION_LIMITS = Limits(cpu_seconds=60, wall_seconds=180.0)  # limits for validating a mask video while its client waits
 
-Layers = UInt16[np.ndarray, "H W"]  # a frame with both values packed into one number per pixel: 256 * alpha + level
-Shown = tuple[Layers, int]  # a frame, and the number of consecutive output frames that repeat it
+PackedFrame = UInt16[np.ndarray, "H W"]  # a frame with both values packed into one number per pixel: 256 * alpha + level
+RepeatedFrame = tuple[PackedFrame, int]  # a frame, and the number of consecutive output frames that repeat it
 
 
 @dataclass(frozen=True)
@@ -42,13 +42,13 @@ def read_mask(mask: InputImage | Footage, video: VideoShape, *, field: str, watc
         return receive_mask(task, answers, video, watch=watch)
 
 
-def judge_mask(mask: InputImage | Footage, video: VideoShape, *, field: str) -> list[str]:
+def validate_mask(mask: InputImage | Footage, video: VideoShape, *, field: str) -> list[str]:
     """Return the warnings of `read_mask`, with one frame in memory at a time. Raises InvalidMediaError."""
     if isinstance(mask, InputImage):
         return _read_still(mask, video, field=field).warnings
     task = _video_task(mask, video, field=field)
-    with read_in_sandbox([task], limits=JUDGING) as answers:
-        return _as_warnings(find_meaning(_count(_receive(task, answers, video))), field=field)
+    with read_in_sandbox([task], limits=VALIDATION_LIMITS) as answers:
+        return _as_warnings(interpret_mask(_count(_receive(task, answers, video))), field=field)
 
 
 def mask_arguments(video: VideoShape) -> dict[str, Any]:
@@ -62,13 +62,13 @@ def receive_mask(task: Task, answers: Answers, video: VideoShape, *, watch: Call
 
 
 def _video_task(mask: Footage, video: VideoShape, *, field: str) -> Task:
-    return Task("read_mask_video", field, mask.data, footage.REMEDY, mask_arguments(video))
+    return Task("read_mask_video", field, mask.data, footage.UNREADABLE_HINT, mask_arguments(video))
 
 
 def _read_still(mask: InputImage, video: VideoShape, *, field: str) -> Mask:
-    task = Task("read_mask", field, mask.data, images.REMEDY, {"height": video.height, "width": video.width})
+    task = Task("read_mask", field, mask.data, images.UNREADABLE_HINT, {"height": video.height, "width": video.width})
     pixels = np.empty((video.height, video.width, 2), np.uint8)
-    with read_in_sandbox([task], limits=CHECKING) as answers:
+    with read_in_sandbox([task], limits=CHECK_LIMITS) as answers:
         is_animated = answers.header(task).get("is_animated")
         answers.fill(task, pixels.reshape(-1).data)
     read = _interpret([(_as_layers(pixels), video.num_frames)], field=field)
@@ -76,32 +76,32 @@ def _read_still(mask: InputImage, video: VideoShape, *, field: str) -> Mask:
     return Mask(read.frames, [*read.warnings, unused]) if is_animated else read
 
 
-def _receive(task: Task, answers: Answers, video: VideoShape, *, watch: Callable[[], None] = lambda: None) -> Iterator[Shown]:
+def _receive(task: Task, answers: Answers, video: VideoShape, *, watch: Callable[[], None] = lambda: None) -> Iterator[RepeatedFrame]:
     coming = footage.receive_frames(task, answers, num_frames=video.num_frames, height=video.height, width=video.width, channels=2)
     for pixels, times in coming:
         watch()
         yield _as_layers(pixels), times
 
 
-def _as_layers(pixels: UInt8[np.ndarray, "H W 2"]) -> Layers:
+def _as_layers(pixels: UInt8[np.ndarray, "H W 2"]) -> PackedFrame:
     return pixels.view("<u2")[..., 0]
 
 
-def _count(shown: Iterable[Shown]) -> Counts:
+def _count(shown: Iterable[RepeatedFrame]) -> Counts:
     counts = np.zeros(256 * 256, np.int64)
     for layers, times in shown:
         counts += times * np.bincount(layers.reshape(-1), minlength=len(counts))
     return counts.reshape(256, 256)
 
 
-def _interpret(shown: list[Shown], *, field: str) -> Mask:
-    meaning = find_meaning(_count(shown))
+def _interpret(shown: list[RepeatedFrame], *, field: str) -> Mask:
+    meaning = interpret_mask(_count(shown))
     weights = meaning.weights.reshape(-1)
     frames = [frame for layers, times in shown for frame in [weights[layers]] * times]
     return Mask(frames, _as_warnings(meaning, field=field))
 
 
-def _as_warnings(meaning: Meaning, *, field: str) -> list[str]:
+def _as_warnings(meaning: MaskInterpretation, *, field: str) -> list[str]:
     if meaning.doubt is None:
         return []
     warning = f"{field} {meaning.doubt}"

@@ -13,7 +13,7 @@ from aiprod_components.media.images import read_whole_image
 from aiprod_components.media.readers.colours import as_rgb
 from aiprod_components.values import Footage, InputImage
 
-SIDE = 512  # max width and height of a sampled frame
+MAX_SAMPLE_SIDE = 512  # max width and height of a sampled frame
 
 T = TypeVar("T")
 Sampled = Iterator[tuple[float, Image.Image]]  # images, each with its time in seconds
@@ -29,29 +29,29 @@ def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: f
     # is one less than the number of samples.
     span = max(min(seconds, shape.seconds - 1 / shape.frame_rate), 0.0)
     gaps = ceil(span * min(per_second, shape.frame_rate))
-    rate, scale = gaps / span if gaps else 1.0, min(SIDE / max(shape.height, shape.width), 1.0)
+    rate, scale = gaps / span if gaps else 1.0, min(MAX_SAMPLE_SIDE / max(shape.height, shape.width), 1.0)
     height, width = (max(round(side * scale), 1) for side in (shape.height, shape.width))
     for number, frame in enumerate(read_footage(upload, num_frames=gaps + 1, height=height, width=width, frame_rate=rate)[0]):
         yield number / rate, Image.fromarray(frame)
 
 
-def sample_made(data: bytes, media_type: str, *, per_second: float) -> Sampled:
+def sample_generated(data: bytes, media_type: str, *, per_second: float) -> Sampled:
     """Sample a generated video, image or animated preview. Never use this for uploads: it decodes outside the sandbox."""
     if media_type != "video/mp4":
-        yield from ((at, _shrink(image)) for at, image in _spaced(_images(data), per_second))
+        yield from ((at, _shrink(image)) for at, image in _subsample(_images(data), per_second))
         return
-    for at, frame in _spaced(_decode_for(data, per_second), per_second):
+    for at, frame in _subsample(_decode_for_sampling(data, per_second), per_second):
         yield at, _shrink(Image.fromarray(as_rgb(frame).to_ndarray()))
 
 
-def _decode_for(data: bytes, per_second: float) -> Iterator[tuple[float, av.VideoFrame]]:
+def _decode_for_sampling(data: bytes, per_second: float) -> Iterator[tuple[float, av.VideoFrame]]:
     """Yield a video's frames with their times. For H.264, frames are not decoded if they are neither sampled nor referenced."""
     with av.open(io.BytesIO(data), "r") as container:
         stream = container.streams.video[0]
         packets = list(container.demux(stream))
         shown = sorted(each.pts for each in packets if each.pts is not None and not each.is_discard)
         times = ((float(pts * (stream.time_base or 0)), pts) for pts in shown)
-        unwanted = set(shown) - {pts for _, pts in _spaced(times, per_second)}
+        unwanted = set(shown) - {pts for _, pts in _subsample(times, per_second)}
         for packet in packets:
             may_skip = stream.codec_context.name == "h264" and packet.pts in unwanted
             stream.codec_context.skip_frame = "NONREF" if may_skip else "DEFAULT"
@@ -66,7 +66,7 @@ def _images(data: bytes) -> Sampled:
         at += frame.info.get("duration", 0) / 1000
 
 
-def _spaced(frames: Iterable[tuple[float, T]], per_second: float) -> Iterator[tuple[float, T]]:
+def _subsample(frames: Iterable[tuple[float, T]], per_second: float) -> Iterator[tuple[float, T]]:
     """Yield the first frame of each period, and the last frame of all."""
     period, left_out = None, None
     for at, frame in frames:
@@ -80,5 +80,5 @@ def _spaced(frames: Iterable[tuple[float, T]], per_second: float) -> Iterator[tu
 
 
 def _shrink(image: Image.Image) -> Image.Image:
-    image.thumbnail((SIDE, SIDE))
+    image.thumbnail((MAX_SAMPLE_SIDE, MAX_SAMPLE_SIDE))
     return image

@@ -8,7 +8,7 @@ from typing import Protocol, runtime_checkable
 from aiprod_components.media.audio import audio_from_answer, audio_task
 from aiprod_components.media.footage import footage_from_answer, footage_task
 from aiprod_components.media.images import image_from_answer, image_task
-from aiprod_components.media.sandbox.client import CHECKING, Task, read_in_sandbox
+from aiprod_components.media.sandbox.client import CHECK_LIMITS, Task, read_in_sandbox
 from aiprod_components.values import Footage, InputAudio, InputImage
 
 
@@ -38,7 +38,7 @@ def check_media(
     image_tasks, video_tasks, audio_tasks = _tasks(pictures, image_task), _tasks(footage, footage_task), _tasks(sounds, audio_task)
     if not image_tasks and not video_tasks and not audio_tasks:
         return Media({}, {}, {})
-    with read_in_sandbox([*image_tasks.values(), *video_tasks.values(), *audio_tasks.values()], limits=CHECKING) as answers:
+    with read_in_sandbox([*image_tasks.values(), *video_tasks.values(), *audio_tasks.values()], limits=CHECK_LIMITS) as answers:
         checked_images = {data: image_from_answer(task, answers) for data, task in image_tasks.items()}
         checked_videos = {data: footage_from_answer(task, answers) for data, task in video_tasks.items()}
         checked_audio = {data: audio_from_answer(task, answers) for data, task in audio_tasks.items()}

@@ -9,7 +9,7 @@ from typing import Any
 from safetensors import SafetensorError
 
 from aiprod_components.errors import CheckpointError
-from aiprod_components.files.file_changes import SeenFiles
+from aiprod_components.files.file_changes import FileSnapshot
 from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.models.tensor_file import TensorFile
 
@@ -72,7 +72,7 @@ def load_unmapped(network: Any, folder: Path, **options: Any) -> tuple[Any, Any]
     files = _list_weights(folder)
     for file in files:
         check_download(file)
-    with SeenFiles(files).reading():
+    with FileSnapshot(files).reading():
         if not files or (folder / "adapter_config.json").is_file():
             return network.from_pretrained(folder, disable_mmap=True, **options)  # this holds each file in RAM twice for a moment
         config = AutoConfig.from_pretrained(folder, **LOCAL)

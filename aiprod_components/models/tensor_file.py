@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from pydantic import BaseModel, Field, NonNegativeInt, ValidationError
 
 from aiprod_components.errors import CheckpointError, FileChangingError, repair_hint
-from aiprod_components.files.file_changes import SeenFiles, cut_off_error
+from aiprod_components.files.file_changes import FileSnapshot, truncated_file_error
 from aiprod_components.files.unfinished_downloads import check_download
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ class TensorFile:
     def __init__(self, path: Path, *, fault: str = "is not a whole safetensors file") -> None:
         self.path = path
         self._error = fault
-        self._seen = SeenFiles([path])
+        self._seen = FileSnapshot([path])
         self._followed: set[str] = set()  # the all-zero tensors that `_check_zeros` has already accepted
         check_download(path)
         with self._reading():
@@ -201,7 +201,7 @@ class TensorFile:
         return CheckpointError(f"{self.path} {self._error} ({reason})", hint=repair_hint(self.path))
 
     def _cut_off(self, reason: str) -> CheckpointError:
-        return cut_off_error(self.path, f"{self.path} {self._error} ({reason})", way_out=repair_hint(self.path))
+        return truncated_file_error(self.path, f"{self.path} {self._error} ({reason})", way_out=repair_hint(self.path))
 
 
 def _is_matrix(entry: Entry) -> bool:

@@ -21,7 +21,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.media.footage import probe_footage
-from aiprod_components.media.masks import judge_mask
+from aiprod_components.media.masks import validate_mask
 from aiprod_components.pipelines.request.field_types import AudioField, FootageField, ImageField, OneOf, Reference
 from aiprod_components.pipelines.request.mixins import FromImage, Prompted, WithCamera, WithDraft, WithFormat
 from aiprod_components.pipelines.request.source_clip import audio_warnings, check_covers, has_readable_audio, longest_for
@@ -177,7 +177,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         if self.reference_video is None:
             return warnings
         for field, mask in (("mask", self.mask), ("mask_video", self.mask_video)):
-            warnings += [] if mask is None else judge_mask(mask, self.video, field=field)
+            warnings += [] if mask is None else validate_mask(mask, self.video, field=field)
         footage = self.reference_video.footage
         return warnings + self._mask_rate_warnings(footage) + (audio_warnings(footage) if self.has_audio_track else [])
 

@@ -10,7 +10,7 @@ from torch import Tensor
 
 from aiprod_components.calls import AUDIO_BYTES, EncodeAudio, ReadAudio
 from aiprod_components.families.base import Family
-from aiprod_components.media.audio import PLAYED_RATE, read_audio
+from aiprod_components.media.audio import OUTPUT_SAMPLE_RATE, read_audio
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import AudioLatents, Waveform
@@ -41,7 +41,7 @@ class BaseAudioEncoder:
         """Decode the upload on the CPU, and pad it with silence if it is too short. Cancellation is checked after each block."""
         read = partial(read_audio, call.sound, watch=lambda: progress.advance(0, 1))
         if isinstance(call, ReadAudio):
-            samples = read(sample_rate=PLAYED_RATE, start=0.0, seconds=call.video.seconds)
+            samples = read(sample_rate=OUTPUT_SAMPLE_RATE, start=0.0, seconds=call.video.seconds)
         else:
             samples = read(sample_rate=self._rate, start=call.start, seconds=self._seconds_of(call.video))
         return PreparedAudio(call, torch.from_numpy(samples))
@@ -51,7 +51,7 @@ class BaseAudioEncoder:
         """Return the latents for `EncodeAudio`, or the samples themselves for `ReadAudio`."""
         audio = call if isinstance(call, PreparedAudio) else self.prepare(call, progress)
         if isinstance(audio.call, ReadAudio):
-            made = Waveform(audio.samples[None], PLAYED_RATE)
+            made = Waveform(audio.samples[None], OUTPUT_SAMPLE_RATE)
         else:
             made = AudioLatents(self._encode(audio.samples.to(self._device), audio.call.video))
         progress.advance(1, 1)

@@ -5,7 +5,7 @@ import torch
 from aiprod_components.devices.detection import lacks_bfloat16
 from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.families.base import Family
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 
 
 def check_gpu(family: Family, stage: str, device: torch.device) -> None:
@@ -14,7 +14,7 @@ def check_gpu(family: Family, stage: str, device: torch.device) -> None:
     Such a stage would pass its warm-up, but attention over a real video would then need tens of gigabytes. The other stages
     attend over few tokens, so such GPUs can serve them.
     """
-    if stage not in SAMPLING or not lacks_bfloat16(device):
+    if stage not in SAMPLING_STAGES or not lacks_bfloat16(device):
         return
     if error := family.options.error_without_bfloat16(torch.cuda.get_device_name(device)):
         raise UnsupportedOptionError(f"{family.name}: {error}")

@@ -9,9 +9,9 @@ from jaxtyping import UInt8
 from torch import Tensor
 
 from aiprod_components.calls.preserved import PreservedAudio, PreservedFrames
-from aiprod_components.media.audio import PLAYED_RATE, read_audio, to_played
+from aiprod_components.media.audio import OUTPUT_SAMPLE_RATE, read_audio, to_played
 from aiprod_components.media.footage import read_footage
-from aiprod_components.media.mask_meaning import HALF
+from aiprod_components.media.mask_meaning import MIN_SELECTED_WEIGHT
 from aiprod_components.media.masks import read_mask
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import InputImage, VideoShape
@@ -40,7 +40,9 @@ def with_preserved_frames(
         shown = chunk.clone() if copied else chunk  # other steps may read the same decoded clip
         for number in copied:
             frame, source = shown[0, number - start], next(sources)
-            frame.copy_(source if masks is None else torch.where(torch.from_numpy(masks[number] >= HALF)[..., None], frame, source))
+            frame.copy_(
+                source if masks is None else torch.where(torch.from_numpy(masks[number] >= MIN_SELECTED_WEIGHT)[..., None], frame, source)
+            )
         yield shown
         start = numbers.stop
 
@@ -62,9 +64,9 @@ def with_preserved_audio(made: Waveform, preserved: PreservedAudio, *, start: fl
 
     `made` is the generated audio, and begins at `start`.
     """
-    source = read_audio(preserved.source, sample_rate=PLAYED_RATE, start=start, seconds=end - start)
+    source = read_audio(preserved.source, sample_rate=OUTPUT_SAMPLE_RATE, start=start, seconds=end - start)
     generated = to_played(made.samples[0].float().numpy(), rate=made.sample_rate, count=source.shape[1])
-    times = start + np.arange(source.shape[1]) / PLAYED_RATE
+    times = start + np.arange(source.shape[1]) / OUTPUT_SAMPLE_RATE
     weights = [np.interp(times, (first - FADE_SECONDS, first, last, last + FADE_SECONDS), (0, 1, 1, 0)) for first, last in preserved.spans]
     weight = np.max(weights, axis=0).astype(np.float32)
-    return Waveform(torch.from_numpy(weight * source + (1 - weight) * generated)[None], PLAYED_RATE)
+    return Waveform(torch.from_numpy(weight * source + (1 - weight) * generated)[None], OUTPUT_SAMPLE_RATE)

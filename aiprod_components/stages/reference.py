@@ -27,7 +27,7 @@ from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.flow_files import read_flow
 from aiprod_components.media.flow_images import draw_grids
 from aiprod_components.media.footage import read_footage
-from aiprod_components.media.frames import HOST_PIXELS, split_frames
+from aiprod_components.media.frames import PIXELS_PER_CPU_CHUNK, split_frames
 from aiprod_components.media.images import as_image, read_image
 from aiprod_components.models.depth_model import load_depth_model
 from aiprod_components.models.pose_model import load_pose_model
@@ -97,7 +97,7 @@ def _apply_on_host(control: str, frames: Pixels, progress: Progress) -> Pixels:
         return draw_pose_of(find_main_thing(frames))
     if control == "depth":
         return draw_nearness(find_things(frames).float())
-    for piece in split_frames(frames[0], pixels=HOST_PIXELS):
+    for piece in split_frames(frames[0], pixels=PIXELS_PER_CPU_CHUNK):
         progress.advance(0, 1)
         piece.copy_(CONTROLS[control](piece[None])[0])
     return frames

@@ -7,7 +7,7 @@ import torch
 from aiprod_components.devices.vae_memory import MemoryBudget, budget_in_pool, budget_in_shared_process, exchange_bytes, total_bytes
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import added_fractions, resident_bytes
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages import stages_of, stages_on_ranks
 
 DRY_RUN_MEMORY = 80e9  # GPU memory in bytes that is assumed for a run on the meta device, unless a GPU is named
@@ -78,5 +78,5 @@ def budget_of_replica(
     """
     if len(process) > 1 or share >= 1:
         return budget_in_shared_process(min(share, 1) * memory, weights=_weights_of(process), own=resident_bytes(family, stage))
-    beside = [other for other in stages_of(family) if gpus <= 1 or other not in SAMPLING]
+    beside = [other for other in stages_of(family) if gpus <= 1 or other not in SAMPLING_STAGES]
     return budget_among_pools(family, stage, memory=memory, share=share, beside=beside)

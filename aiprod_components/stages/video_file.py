@@ -10,7 +10,7 @@ from torch import Tensor
 
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
-from aiprod_components.media.audio import PLAYED_RATE, read_audio
+from aiprod_components.media.audio import OUTPUT_SAMPLE_RATE, read_audio
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.media.output.encode import STILL_TYPES, encode_chunks, encode_still
 from aiprod_components.media.output.encoders import Encoder
@@ -129,8 +129,8 @@ def _audio_of(call: DecodeVideo, *, seconds: float, start: float = 0.0) -> Wavef
         return with_preserved_audio(cast(Waveform, call.sound), call.kept_audio, start=start, end=seconds)
     if not isinstance(call.sound, Footage):
         return cast(Waveform | None, call.sound)
-    samples = read_audio(call.sound, sample_rate=PLAYED_RATE, start=0.0, seconds=seconds)
-    return Waveform(torch.from_numpy(samples)[None], PLAYED_RATE)
+    samples = read_audio(call.sound, sample_rate=OUTPUT_SAMPLE_RATE, start=0.0, seconds=seconds)
+    return Waveform(torch.from_numpy(samples)[None], OUTPUT_SAMPLE_RATE)
 
 
 def _encode(chunks: Iterator[Pixels], call: DecodeVideo, encoder: Encoder, *, sound: Waveform | None) -> bytes:

@@ -4,7 +4,13 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
-from aiprod.capacity.layouts.control_plane import BUSY, DISPATCHER_REPORT, INGRESS_POLL, count_polls, count_reports
+from aiprod.capacity.layouts.control_plane import (
+    DISPATCHER_REPORT_SECONDS,
+    INGRESS_POLL_SECONDS,
+    TARGET_UTILIZATION,
+    count_polls,
+    count_reports,
+)
 from benchmarks.measuring import measured, read, table
 
 COSTS = "Medians of {repeats} rounds of {jobs}. {measured}\n\n"
@@ -35,7 +41,7 @@ FLOODS = {
     "flood of wrong keys": "the same with wrong keys",
     "pollers": "polls of 1,000 clients",
 }
-GPU_SECONDS = 30  # of a video; the page's text states this, and BUSY
+GPU_SECONDS = 30  # of a video; the page's text states this, and TARGET_UTILIZATION
 
 
 def parts() -> dict[str, str]:
@@ -149,15 +155,15 @@ def _overload(result: Mapping[str, Any]) -> str:
 def _needs(costs: Mapping[str, Any], queue: Mapping[str, Any]) -> str:
     job, (*_, longest) = costs["cases"]["postgresql"]["server"], queue["milliseconds"]["postgresql"].values()
     seconds = {
-        "ingress": job["cpu ingress"] / 1000 + INGRESS_POLL * count_polls(GPU_SECONDS),
-        "dispatcher": job["cpu dispatcher"] / 1000 + DISPATCHER_REPORT * count_reports(GPU_SECONDS),
+        "ingress": job["cpu ingress"] / 1000 + INGRESS_POLL_SECONDS * count_polls(GPU_SECONDS),
+        "dispatcher": job["cpu dispatcher"] / 1000 + DISPATCHER_REPORT_SECONDS * count_reports(GPU_SECONDS),
     }
     rows = [
         (
             f"{gpus:,}",
             f"{(rate := gpus / GPU_SECONDS):.0f}",
-            *(math.ceil(rate * each / BUSY) for each in seconds.values()),
-            math.ceil(rate * job["cpu postgres"] / 1000 / BUSY),
+            *(math.ceil(rate * each / TARGET_UTILIZATION) for each in seconds.values()),
+            math.ceil(rate * job["cpu postgres"] / 1000 / TARGET_UTILIZATION),
             f"{rate * job['transactions']:,.0f}",
         )
         for gpus in (100, 1000, 10_000)

@@ -13,7 +13,7 @@ import psutil
 from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.layouts.variants import estimate_costs
 from aiprod.cli.serving.generated_config import make_config
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 from benchmarks.idle_gpus.workloads import FILES, Model
 from benchmarks.simulated_server import simulated_server
 from testbed.simulated_gpu.timeline import Timeline
@@ -72,7 +72,7 @@ def _replace_gpus(config: dict[str, Any], folder: Path) -> dict[str, Timeline]:
     for deployment in config["applications"][0]["deployments"]:
         options = deployment.get("ray_actor_options", {})
         if gpus := options.pop("num_gpus", 0):
-            name = deployment["name"] if gpus == 1 or deployment["name"] in SAMPLING else OTHERS
+            name = deployment["name"] if gpus == 1 or deployment["name"] in SAMPLING_STAGES else OTHERS
             cards[name] = Timeline(folder / name.replace(" ", "_"))
             cards[name].reset(stretch=0)
             variables = {"AIPROD_ARCHITECTURE": RECORD, "SIMULATED_CARD": str(cards[name].folder), "AIPROD_START_CACHE_GB": "0"}

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from aiprod.capacity.layouts.applications import NO_DELAYS, cluster_applications
 from aiprod.capacity.layouts.calls import ENCODING_CORES
 from aiprod.capacity.layouts.costs import StageCost
-from aiprod.capacity.layouts.layout import Deployment, Form, Layout, StageId
+from aiprod.capacity.layouts.layout import Deployment, Layout, LayoutForm, StageId
 from aiprod.capacity.layouts.planner import plan_groups, plan_layout
 from aiprod.capacity.simulation.graph import graphs_of
 from aiprod_components.stage_table import STAGES
@@ -94,7 +94,7 @@ def _a_place_of(application: Options, deployment: str) -> StageId:
     return StageId(args["families"][0]["name"], args.get("stages", ["denoiser"])[0])
 
 
-def planned(workload: Workload, form: Form) -> Layout:
+def planned(workload: Workload, form: LayoutForm) -> Layout:
     return plan_layout(workload.costs(), workload.pools(), form=form).layout
 
 

@@ -16,7 +16,7 @@ import psutil
 
 from aiprod_components.architectures import ARCHITECTURES
 from aiprod_components.families.base import Family
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 from benchmarks.layouts.on_gpus import Decoder, OnGPU, Sampler
 from benchmarks.layouts.seats import GPUS, SEAT, Seat
 from deployments.replica import weight_swap
@@ -27,7 +27,7 @@ _seat = Seat.model_validate_json(os.environ[SEAT])
 
 
 def _make_stage(name: str, family: Family, **_: Any) -> OnGPU:
-    kind = Sampler if name in SAMPLING else Decoder if name == "vae_decoder" else OnGPU
+    kind = Sampler if name in SAMPLING_STAGES else Decoder if name == "vae_decoder" else OnGPU
     return kind(_seat.timings.get(f"{family.name}.{name}"), _start())
 
 

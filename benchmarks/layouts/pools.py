@@ -25,7 +25,7 @@ from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.pools import Pools
 from aiprod.capacity.report import throughput_of
 from aiprod.capacity.simulation.graph import plans_of
-from aiprod.capacity.simulation.scenario import ReplicaLimits, Setting, work_of
+from aiprod.capacity.simulation.scenario import ReplicaLimits, Scenario, work_of
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.timing.times import Hop, StageTime, Times
 from aiprod.capacity.traffic import Bursts, Traffic
@@ -123,7 +123,7 @@ class Bench:
             {"name": stage, "accelerator": each.card, "price_per_hour": PRICES[each.card], "stages": {stage: {"gpus": each.gpus}}}
             for stage, each in POOLS.items()
         ]
-        self._setting = Setting(
+        self._setting = Scenario(
             _shortened(read_model(TRAFFIC, Traffic), faster=faster, seconds=seconds),
             {NAME: make_family(**self._args)},
             times_on({stage: each.card for stage, each in POOLS.items()}, faster=faster),

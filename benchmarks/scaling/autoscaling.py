@@ -20,7 +20,7 @@ from ray.serve.config import AutoscalingConfig, AutoscalingContext
 
 from aiprod.capacity.pools import Pools
 from aiprod.capacity.simulation.model import Outcome
-from aiprod.capacity.simulation.scenario import Setting
+from aiprod.capacity.simulation.scenario import Scenario
 from aiprod.capacity.timing.times import Times
 from aiprod.capacity.traffic import Traffic
 from aiprod_components.architectures.ltx2.family import ltx2_without_weights
@@ -66,8 +66,8 @@ def main() -> None:
     sys.stdout.write(json.dumps(figures, indent=2) + "\n")
 
 
-def burst_setting() -> Setting:
-    return Setting(
+def burst_setting() -> Scenario:
+    return Scenario(
         read_model(TRACE, Traffic),
         {"ltx2": ltx2_without_weights("2.3", "distilled")},
         read_model(EXAMPLES / "times.yaml", Times),
@@ -118,7 +118,7 @@ def ours(horizon: float, *, least: int) -> Policy:
     return Policy(AutoscalingConfig(min_replicas=least, **TIMERS), decide, lambda run: records.append(run.live_work()))
 
 
-def play(setting: Setting, policy: Policy | None) -> dict[str, Any]:
+def play(setting: Scenario, policy: Policy | None) -> dict[str, Any]:
     """Simulate the trace with a policy, or with all replicas all the time."""
     ready = MAXIMUM if policy is None else dict.fromkeys(MAXIMUM, policy.config.min_replicas)
     lines = [Line(stage, cold_start(setting, stage), ready[stage]) for _, stage in setting.deployments]
@@ -127,7 +127,7 @@ def play(setting: Setting, policy: Policy | None) -> dict[str, Any]:
         return summary(setting, run, run.run())
 
 
-def cold_start(setting: Setting, stage: str) -> float:
+def cold_start(setting: Scenario, stage: str) -> float:
     return PROCESS_SECONDS + setting.pools.resources_of(stage).memory_gb / GIGABYTES_A_SECOND
 
 
@@ -161,7 +161,7 @@ def context(run: Elastic, line: Line, config: AutoscalingConfig) -> AutoscalingC
     )
 
 
-def summary(setting: Setting, run: Elastic, outcome: Outcome) -> dict[str, Any]:
+def summary(setting: Scenario, run: Elastic, outcome: Outcome) -> dict[str, Any]:
     latency = outcome.latency
     share = {line.stage: setting.pools.resources_of(line.stage).gpus for line in run.lines}
     price = {line.stage: setting.pools.of(line.stage).price for line in run.lines}

@@ -23,9 +23,9 @@ from aiprod.capacity.calibration import calibrate_from_result, write_times
 from aiprod.capacity.plan import Search, make_plan
 from aiprod.capacity.pools import Pools
 from aiprod.capacity.report import latency_of, report_of, throughput_of
-from aiprod.capacity.serve_config import Served, read_served
+from aiprod.capacity.serve_config import ServedConfig, read_served
 from aiprod.capacity.simulation.model import Outcome
-from aiprod.capacity.simulation.scenario import Setting
+from aiprod.capacity.simulation.scenario import Scenario
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import parse_slo
 from aiprod.capacity.timing.times import Times
@@ -99,7 +99,7 @@ def scale() -> dict[str, Any]:
     }
 
 
-def _filling(setting: Setting, bound: tuple[int, ...]) -> tuple[int, ...]:
+def _filling(setting: Scenario, bound: tuple[int, ...]) -> tuple[int, ...]:
     """Scale the replicas of all stages equally, until all GPUs are used."""
     low, high = 1.0, 2 * GPUS / sum(bound)
     for _ in range(20):
@@ -109,16 +109,16 @@ def _filling(setting: Setting, bound: tuple[int, ...]) -> tuple[int, ...]:
     return tuple(int(count * low) for count in bound)
 
 
-def _gpus(setting: Setting, replicas: tuple[int, ...]) -> int:
+def _gpus(setting: Scenario, replicas: tuple[int, ...]) -> int:
     counts = {stage: count for (_, stage), count in zip(setting.deployments, replicas, strict=True)}
     return sum(pool.units({stage: counts.get(stage, 0) for stage in pool.stages}) for pool in setting.pools.pools)
 
 
-def _ltx2(kind: str, traffic: Traffic) -> Setting:
+def _ltx2(kind: str, traffic: Traffic) -> Scenario:
     served = read_served(ROOT / {"guided": "examples/ltx2/eight-h100.yaml", "distilled": "examples/ltx2/l4-h100.yaml"}[kind])
     folder = EXAMPLES / "ltx2"
     pools = read_model(folder / {"guided": "pools-guided.yaml", "distilled": "pools.yaml"}[kind], Pools)
-    return Setting(traffic, served.families, read_model(folder / "times.yaml", Times), pools, served.slots, served.limits)
+    return Scenario(traffic, served.families, read_model(folder / "times.yaml", Times), pools, served.slots, served.limits)
 
 
 def monolith() -> dict[str, Any]:
@@ -133,7 +133,7 @@ def monolith() -> dict[str, Any]:
             traffic = traffic.model_copy(update={"classes": guided})
         setting = _ltx2(kind, traffic)
         for slo in ("p95=1min", "p95=2min") if kind == "distilled" else ("p95=2min", "p95=5min"):
-            report = report_of(make_plan(setting, parse_slo(slo)), Served(ServeConfig({"applications": []}), {}, {}, 0))
+            report = report_of(make_plan(setting, parse_slo(slo)), ServedConfig(ServeConfig({"applications": []}), {}, {}, 0))
             kept = ("slo", "holds", "latency_seconds", "stages", "pools", "cost_per_1000_videos", "breaks_first", "monolith")
             compared.append({"variant": kind, **{name: report[name] for name in kept}})
     return {"source": "examples/capacity/ltx2: computed stage times and prices of an example", "compared": compared}
@@ -160,7 +160,7 @@ def validate(*, seconds: float | None, repeats: int) -> dict[str, Any]:
     )
     judged = {
         name: _judge(
-            Setting(traffics[name], served.families, found.times, pools, served.slots, served.limits), [played[name] for played in plays]
+            Scenario(traffics[name], served.families, found.times, pools, served.slots, served.limits), [played[name] for played in plays]
         )
         for name in JUDGED_BY
     }
@@ -196,7 +196,7 @@ def _concatenate(results: list[dict[str, Any]]) -> dict[str, Any]:
     return {"rows": [{**row, "at": row["at"] + apart * place} for place, result in enumerate(results) for row in result["rows"]]}
 
 
-def _judge(setting: Setting, results: list[dict[str, Any]]) -> dict[str, Any]:
+def _judge(setting: Scenario, results: list[dict[str, Any]]) -> dict[str, Any]:
     columns = setting.traffic.columns()
     predicted = _figures(simulate(setting.model([1] * len(setting.deployments)), columns), setting.traffic.seconds)
     runs = [_measured(result) for result in results]

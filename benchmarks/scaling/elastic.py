@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from aiprod.capacity.simulation.replicas import Call
-from aiprod.capacity.simulation.scenario import Setting
+from aiprod.capacity.simulation.scenario import Scenario
 from aiprod.capacity.simulation.simulator import Job, Simulation
 from deployments.autoscaling.demand import Rates, group, seconds_left
 from deployments.autoscaling.live_work import LiveWork
@@ -43,7 +43,7 @@ class Line:
 class Elastic(Simulation):
     """Calls `every_second`, which may scale the lines."""
 
-    def __init__(self, setting: Setting, lines: Sequence[Line], every_second: Callable[["Elastic"], object]) -> None:
+    def __init__(self, setting: Scenario, lines: Sequence[Line], every_second: Callable[["Elastic"], object]) -> None:
         super().__init__(replace(setting.model([line.ready for line in lines]), slots=setting.slots), setting.traffic.columns())
         self.lines, self.now = tuple(lines), 0.0
         self._graphs, self._every_second, self._rates = setting.graphs, every_second, Rates()

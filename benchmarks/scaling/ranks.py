@@ -23,7 +23,7 @@ import httpx2
 import numpy as np
 
 from aiprod.capacity.calibration import write_times
-from aiprod.capacity.simulation.model import Line, Model, Seat, Visit
+from aiprod.capacity.simulation.model import Model, ReplicaGPUs, StageQueue, StageVisit
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.timing.times import StageTime, Times
 from aiprod.capacity.traffic import Columns
@@ -112,19 +112,19 @@ def draw_arrivals(load: float, *, seconds: float) -> list[float]:
 def plan(denoiser: dict[str, Any], arrivals: list[float]) -> dict[str, float]:
     """Return the latencies that the planner's simulator gives for these options of the denoiser."""
     on_ranks = {ranks: UNSHARED + (1 - UNSHARED) / ranks for ranks in subgroup_sizes(GPUS)}
-    lines: list[Line] = []
-    visits: list[Visit] = []
+    lines: list[StageQueue] = []
+    visits: list[StageVisit] = []
     for number, (stage, seconds) in enumerate(SECONDS.items()):
         inputs = (number - 1,) if number else ()
         if stage != "denoiser":
-            lines.append(Line(stage, 1, accepts=STAGES[stage].ongoing))
-            visits.append(Visit(number, seconds, inputs=inputs))
+            lines.append(StageQueue(stage, 1, accepts=STAGES[stage].ongoing))
+            visits.append(StageVisit(number, seconds, inputs=inputs))
             continue
         min_ranks = denoiser.get("user_config", {}).get("min_ranks")
-        seats = (Seat(tuple(range(GPUS))),) if min_ranks else ()
+        seats = (ReplicaGPUs(tuple(range(GPUS))),) if min_ranks else ()
         accepts = denoiser["max_ongoing_requests"]
-        lines.append(Line(stage, denoiser.get("num_replicas", 1), accepts=accepts, seats=seats, min_ranks=min_ranks))
-        visits.append(Visit(number, seconds, inputs=inputs, steps=STEPS, on_ranks=on_ranks))
+        lines.append(StageQueue(stage, denoiser.get("num_replicas", 1), accepts=accepts, seats=seats, min_ranks=min_ranks))
+        visits.append(StageVisit(number, seconds, inputs=inputs, steps=STEPS, on_ranks=on_ranks))
     columns = Columns(np.array(arrivals), np.zeros(len(arrivals), dtype=np.int64), np.full(len(arrivals), np.inf))
     outcome = simulate(Model(tuple(lines), (tuple(visits),), (0,), slots=SLOTS), columns)
     return {"planned p50 s": outcome.quantile(0.5), "planned p95 s": outcome.quantile(0.95)}

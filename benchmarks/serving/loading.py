@@ -63,7 +63,7 @@ def start(folder: Path, precision: str, *, checkout: Path = ROOT) -> dict[str, f
         with path.open("rb") as file:
             os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-    cache = {start_cache.FOLDER: str(folder.parent / precision), start_cache.LIMIT: "10"}
+    cache = {start_cache.FOLDER_VARIABLE: str(folder.parent / precision), start_cache.LIMIT_VARIABLE: "10"}
     environment = os.environ | cache | {"PYTHONPATH": str(checkout), "OMP_NUM_THREADS": "1"}
     command = [sys.executable, "-P", loading.__file__, folder, precision]
     return json.loads(subprocess.check_output(command, cwd=checkout, env=environment))

@@ -19,7 +19,7 @@ from pathlib import Path
 from aiprod.training.data.archive import split_films
 from aiprod.training.estimate.host import cpu_seconds
 from aiprod_components.media.output.encode import AUDIO_BITS_PER_SECOND
-from aiprod_components.media.output.encoders import X264_AUTO
+from aiprod_components.media.output.encoders import X264_AUTO_OPTIONS
 from benchmarks.measuring import read_options, save
 
 
@@ -31,7 +31,7 @@ def main() -> None:
         enlarging = ["-vf", "scale=1920:1080", "-ac", "2", "-crf", "18", "-preset", "veryfast"]
         subprocess.run([*ffmpeg, "-stream_loop", str(options.loops - 1), "-i", options.film, *enlarging, films[0]], check=True)
         subprocess.run([*ffmpeg, "-i", films[0], "-c", "copy", "-metadata", "title=another", films[1]], check=True)
-        same = [part for name, value in X264_AUTO.items() for part in (f"-{name}", value)]
+        same = [part for name, value in X264_AUTO_OPTIONS.items() for part in (f"-{name}", value)]
         command = [*ffmpeg, "-i", films[0], "-vf", "scale=1280:720:flags=bilinear", *same, "-b:a", AUDIO_BITS_PER_SECOND]
         plain = partial(subprocess.run, [*command, Path(scratch) / "plain.mp4"], check=True)
         cpu = [(_cpu_seconds(partial(_split, films[:1])), _cpu_seconds(plain)) for _ in range(options.pairs)]

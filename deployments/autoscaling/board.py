@@ -22,8 +22,8 @@ log = logger(__name__)
 
 GONE_SECONDS = 30.0  # a deployment without a post for this long counts as deleted
 OVERDUE_STARTS = 10  # if a needed deployment has no replica after this many times `start_seconds`, some GPUs count as lost
-HOLD_SECONDS = 600.0  # max time that a new cluster's other applications wait for a deployment's first replicas
-BACKOFF = 8  # multiplies OVERDUE_STARTS each time a deployment fails to start on a GPU that was freed for it
+MAX_STARTUP_WAIT_SECONDS = 600.0  # max time that a new cluster's other applications wait for a deployment's first replicas
+BACKOFF_FACTOR = 8  # multiplies OVERDUE_STARTS each time a deployment fails to start on a GPU that was freed for it
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ class Post:
     first: int = 1  # the number of replicas that the deployment starts with
 
 
-class Start:
+class StartupTracker:
     """Tracks which deployments still wait for their first replicas.
 
     Autoscaling pauses meanwhile. Added replicas would compete with the first ones for GPUs, and Serve counts an
@@ -81,7 +81,7 @@ class FixedGPUs:
         self._proven = args.count
         self._doubted_until = -math.inf
 
-    def update(self, posts: Mapping[str, Post], start: Start, *, now: float) -> None:
+    def update(self, posts: Mapping[str, Post], start: StartupTracker, *, now: float) -> None:
         # Its deployments belong to several models, so one that never starts must not hold the others for ever.
         is_starting = start.holds(posts, (), now=now, timeout=OVERDUE_STARTS * self.args.start_seconds)
         posts = {name: posts[name] for name in self.args.deployments if name in posts}
@@ -137,7 +137,7 @@ class FixedGPUs:
             if bid.ready or bid.is_idle or name not in self._served_at:
                 self._served_at[name] = now
             waited = now - max(self._served_at[name], self._doubted_until)
-            if waited > timeout * BACKOFF ** self._tries[name]:
+            if waited > timeout * BACKOFF_FACTOR ** self._tries[name]:
                 overdue.append(name)
         if overdue and any(bid.ready > bid.min_replicas for bid in bids.values()):
             log.warning("deployment %s has no replica: others free a card", ", ".join(overdue))
@@ -154,7 +154,7 @@ class Board:
         self._posts: dict[str, Post] = {}
         self._fixed_gpus: dict[str, FixedGPUs] = {}  # by their args as text
         self._asked_at: dict[str, float] = {}
-        self._start = Start()
+        self._start = StartupTracker()
 
     def post(self, posts: Mapping[str, Post], *, now: float) -> None:
         """Take an application's posts, and forget what no policy has mentioned for long."""
@@ -174,7 +174,7 @@ class Board:
 
     def holds(self, own: Collection[str], *, now: float) -> bool:
         """Return whether an application's deployments must not grow, because first replicas are still starting."""
-        return self._start.holds(self._posts, own, now=now, timeout=HOLD_SECONDS)
+        return self._start.holds(self._posts, own, now=now, timeout=MAX_STARTUP_WAIT_SECONDS)
 
     @property
     def maxima(self) -> dict[str, int]:

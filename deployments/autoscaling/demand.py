@@ -8,7 +8,7 @@ while these times come from the running replicas, which are slowed down by whate
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from aiprod_components.stage_table import HOST_CALLS
+from aiprod_components.stage_table import MAX_HOST_CALLS
 from deployments.autoscaling.live_work import Group, LiveWork
 from deployments.jobs.records import StepReceipt
 from deployments.jobs.work import Task
@@ -54,11 +54,11 @@ class Rates:
 def replica_seconds(receipt: StepReceipt) -> float:
     """Return how much of a replica's time a call has used.
 
-    That is its time on the device, unless its CPU work is the bottleneck. A replica does the CPU work of HOST_CALLS
+    That is its time on the device, unless its CPU work is the bottleneck. A replica does the CPU work of MAX_HOST_CALLS
     calls at once.
     """
     whole = receipt["run_seconds"] + receipt.get("host_seconds", 0.0)
-    return max(receipt["run_seconds"], whole / HOST_CALLS)
+    return max(receipt["run_seconds"], whole / MAX_HOST_CALLS)
 
 
 def seconds_left(

@@ -23,9 +23,9 @@ from deployments.config.autoscaling import PolicyArgs
 from deployments.config.defaults import FAMILY
 
 READ_SECONDS = 1.0  # interval between reads of the pending work
-SLACK = 0.1  # a need that exceeds the replica count by less than this starts no further replica
-EDGE = 1e-9  # tolerance for the rounding error of sums
-NEED, AT = "aiprod_need", "aiprod_at"  # keys in Serve's state of a deployment: the smoothed need, and its time
+NEED_TOLERANCE = 0.1  # a need that exceeds the replica count by less than this starts no further replica
+EPSILON = 1e-9  # tolerance for the rounding error of sums
+NEED_KEY, NEED_TIME_KEY = "aiprod_need", "aiprod_at"  # keys in Serve's state of a deployment: the smoothed need, and its time
 
 Contexts = Mapping[str, AutoscalingContext]  # by the name of the deployment
 
@@ -55,7 +55,7 @@ def needs_of(work: LiveWork, limits: Mapping[str, int], *, horizon: float) -> di
     for _ in limits:  # each round settles the tightest remaining bottleneck
         loads = {stage: _load(stage, work, spans) / limit for stage, limit in limits.items()}
         narrowest = max(loads, key=loads.__getitem__)
-        if loads[narrowest] <= 1 + EDGE:
+        if loads[narrowest] <= 1 + EPSILON:
             break
         shortest = _span_of(narrowest, work, spans, replicas=limits[narrowest])
         spans = [max(span, shortest) if narrowest in group.seconds else span for group, span in zip(work, spans, strict=True)]
@@ -117,7 +117,7 @@ def _post(context: AutoscalingContext, work: LiveWork | None, *, useful: float) 
         ready=context.current_num_replicas,
         min_replicas=context.capacity_adjusted_min_replicas,
         max_replicas=context.capacity_adjusted_max_replicas,
-        useful=math.ceil(useful - EDGE),
+        useful=math.ceil(useful - EPSILON),
         is_needed=bool(seconds) or context.total_num_requests > 0,
         work=None if work is None else seconds,
         first=max(context.capacity_adjusted_min_replicas, (context.config and context.config.initial_replicas) or 1),
@@ -133,7 +133,7 @@ def _now(contexts: Contexts) -> float:
 
 
 def _bounded(need: float, stage: Stage, *, is_needed: bool) -> int:
-    fewest, enough = math.ceil(need - SLACK), math.ceil(need)
+    fewest, enough = math.ceil(need - NEED_TOLERANCE), math.ceil(need)
     count = max(min(max(stage.replicas, fewest), enough), math.floor(stage.smoothed_need + 0.5), 1 if is_needed else 0)
     return min(max(count, stage.min_replicas), stage.max_replicas)
 
@@ -166,7 +166,7 @@ class WorkPolicy:
         for place, context in contexts.items():
             if context.deployment_name in wanted:
                 counts[place], need = wanted[context.deployment_name]
-                states[place] = {NEED: need, AT: context.current_time}
+                states[place] = {NEED_KEY: need, NEED_TIME_KEY: context.current_time}
             else:
                 counts[place] = default_autoscaling_policy(context)[0]
         return counts, states
@@ -204,7 +204,7 @@ class WorkPolicy:
 
     def _stage(self, context: AutoscalingContext) -> Stage:
         now = context.current_time or 0.0
-        need, at = context.policy_state.get(NEED, 0.0), context.policy_state.get(AT, now)
+        need, at = context.policy_state.get(NEED_KEY, 0.0), context.policy_state.get(NEED_TIME_KEY, now)
         return Stage(
             replicas=context.target_num_replicas,
             min_replicas=context.capacity_adjusted_min_replicas,

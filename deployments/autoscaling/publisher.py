@@ -11,7 +11,7 @@ from deployments.jobs.live import LiveJobs, NewJobs, StartedJob, UnreadLines
 from deployments.jobs.work import Task, from_text
 from deployments.scheduling.policy import family_of
 
-LEARNED_AT_ONCE = 200  # max completed jobs read in one query; a new dispatcher learns the stages' speeds from this many
+MAX_JOBS_PER_QUERY = 200  # max completed jobs read in one query; a new dispatcher learns the stages' speeds from this many
 DEADLINE_FRACTION = 0.9  # aim to finish a batch within this fraction of the time to its deadline; the rest covers wrong estimates
 NO_HOSTS: Mapping[str, str] = {}  # the default of `hosts`: no stage runs in a shared process
 
@@ -51,7 +51,7 @@ class LiveWorkPublisher:
 
     def _learn(self) -> None:
         """Update the stages' speeds from the jobs that have completed since the last call."""
-        for job in self._jobs.completed_since(self._learned_at, limit=LEARNED_AT_ONCE):
+        for job in self._jobs.completed_since(self._learned_at, limit=MAX_JOBS_PER_QUERY):
             self._rates.learn(from_text(job.family, job.work), job.receipts)
             self._learned_at = job.at
 

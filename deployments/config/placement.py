@@ -6,7 +6,7 @@ Serve puts the replica, which is the first rank, into the first bundle. That ran
 
 from collections.abc import Iterator
 
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from deployments.config.view import ActorOptions, Deployment
 
@@ -45,8 +45,8 @@ def min_ranks_error(min_ranks: int | None, *, stage: str, ranks: int) -> str | N
     if min_ranks is None:
         return None
     prefix = f"min_ranks is {min_ranks}, but"
-    if stage not in SAMPLING:
-        return f"{prefix} videos divide only the ranks of {', '.join(SAMPLING)}; leave it out"
+    if stage not in SAMPLING_STAGES:
+        return f"{prefix} videos divide only the ranks of {', '.join(SAMPLING_STAGES)}; leave it out"
     if ranks == 1:
         return f"{prefix} the stage has one rank; give it placement_group_bundles, or leave min_ranks out"
     if min_ranks not in (sizes := subgroup_sizes(ranks)):

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from aiprod_components.files.written_values import correct, describe
+from aiprod_components.files.written_values import correct_slips, describe_validation_error
 from deployments.config.autoscaling import POLICY, PolicyArgs, is_work_policy
 from deployments.config.view import Application, Deployment, read_deployments
 
@@ -23,8 +23,8 @@ def policy_errors(application: Mapping[str, Any], *, at: str, stages: Collection
         return
     if is_work_policy(policy.get("policy_function")):
         arguments = policy.get("policy_kwargs") or {}
-        for error in correct(arguments, PolicyArgs):  # fixes unambiguous slips in place, and returns the other errors
-            yield describe(arguments, error, PolicyArgs, at=f"{at}.autoscaling_policy.policy_kwargs")[1]
+        for error in correct_slips(arguments, PolicyArgs):  # fixes unambiguous slips in place, and returns the other errors
+            yield describe_validation_error(arguments, error, PolicyArgs, at=f"{at}.autoscaling_policy.policy_kwargs")[1]
         yield from _stage_errors([each for each in deployments if each.name in stages], at=at)
     elif application.get("import_path", "").endswith(":family"):
         yield f"{at}.autoscaling_policy.policy_function is {policy.get('policy_function')!r}; the policy for a family is {POLICY}"

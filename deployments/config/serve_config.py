@@ -26,7 +26,7 @@ from aiprod_components.errors import AiprodError, ConfigError, shown
 from aiprod_components.families.base import VIDEO_REWARD_FILES, Family
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.files.config_files import YamlFile, read_yaml
-from aiprod_components.files.written_values import correct, describe, meant_or_all, named
+from aiprod_components.files.written_values import correct_slips, describe_validation_error, meant_or_all, named
 from aiprod_components.hub.repositories import is_named
 from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
@@ -97,7 +97,10 @@ def _read(path: str | Path, *, in_cluster: bool) -> tuple[YamlFile, ServeConfig]
     if not isinstance(file.content, dict):
         raise ConfigError(f"{path} is not a Ray Serve config: it has no `applications:`; start from a copy of serve_config.yaml")
     _raise_if_errors(file, list(_replica_errors(file.content)))
-    _raise_if_errors(file, [describe(file.content, error, ServeDeploySchema)[1] for error in correct(file.content, ServeDeploySchema)])
+    _raise_if_errors(
+        file,
+        [describe_validation_error(file.content, error, ServeDeploySchema)[1] for error in correct_slips(file.content, ServeDeploySchema)],
+    )
     if in_cluster:
         ours = [each for each in file.content["applications"] if not _is_foreign(each)]
         file.content["applications"] = ours
@@ -112,7 +115,7 @@ def _replica_errors(config: Mapping[str, Any]) -> Iterator[str]:
     for application in _mappings(config.get("applications")):
         for deployment in _mappings(application.get("deployments")):
             written = deployment.get("num_replicas")
-            if isinstance(written, str) and correct(deployment, _Replicas, strict=True):
+            if isinstance(written, str) and correct_slips(deployment, _Replicas, strict=True):
                 at = f"{name_of(application)}.{deployment.get('name')}.num_replicas"
                 yield f"{at} is the text {shown(written)}; write a whole number, or auto"
 
@@ -185,9 +188,9 @@ def _application_errors(application: dict[str, Any]) -> Iterator[str]:
         for block, schema in SECTION_SCHEMAS.items():
             yield from _unknown_keys(deployment.get(block) or {}, schema, at=f"{at}.{block}")
         yield from _invalid_fields(deployment.get("user_config") or {}, deployments[deployment["name"]], at=f"{at}.user_config")
-        if errors := correct(deployment, Deployment):
+        if errors := correct_slips(deployment, Deployment):
             is_readable = False
-            yield from (describe(deployment, error, Deployment, at=at)[1] for error in errors)
+            yield from (describe_validation_error(deployment, error, Deployment, at=at)[1] for error in errors)
         else:
             yield from placement_errors(Deployment.of(deployment, application=name))
     if is_readable:
@@ -357,5 +360,5 @@ def _unknown_keys(record: dict[str, Any], schema: type[BaseModel], *, at: str) -
 
 
 def _invalid_fields(record: Mapping[str, Any], model: type[BaseModel], *, at: str) -> Iterator[str]:
-    for error in correct(record, model, strict=True):
-        yield describe(record, error, model, at=at)[1]
+    for error in correct_slips(record, model, strict=True):
+        yield describe_validation_error(record, error, model, at=at)[1]

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.families.base import Family
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages import stages_of, stages_on_ranks
 from deployments.config.settings import FamilyArgs, SharedArgs
 from deployments.config.view import Application
@@ -29,7 +29,7 @@ def group_errors(family: Family, stages: Sequence[str], *, at: str) -> Iterator[
 
     Its denoiser and refiner must support ranks. If the process has neither, another of its stages must.
     """
-    needed = [stage for stage in stages if stage in SAMPLING] or stages_on_ranks(family, stages) or stages[:1]
+    needed = [stage for stage in stages if stage in SAMPLING_STAGES] or stages_on_ranks(family, stages) or stages[:1]
     for error in dict.fromkeys(filter(None, map(family.sharing_error, needed))):
         yield f"{at}: {error}"
 

@@ -8,7 +8,7 @@ from typing import Any, cast
 
 from aiprod_components.calls.checks import MODERATOR, CheckFrames, CheckRequest
 from aiprod_components.errors import ModeratorError
-from aiprod_components.media.samples import sample_made, sample_upload
+from aiprod_components.media.samples import sample_generated, sample_upload
 from aiprod_components.plan import fill
 from aiprod_components.values import InputImage
 from deployments.config.settings import ApiArgs
@@ -130,7 +130,7 @@ class Moderator(UnhealthyAfterShutdown):
             data, media_type = self._artifacts.get(file_key(file.prefix, "video")), file.files["video"][0]
         else:
             data, media_type = file.data, "image/webp" if isinstance(file, InputImage) else "video/mp4"
-        for at, image in sample_made(data, media_type, per_second=self._per_second):
+        for at, image in sample_generated(data, media_type, per_second=self._per_second):
             yield f"the frame at {at:.1f} s", image
 
 

@@ -20,12 +20,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 from deployments.scheduling.state import Account, Device, History, Round, Served, Waiting, WholeJob
 
 SLICE_SECONDS = 0.5  # a running job is preempted only when its tenant leads by this much: a switch moves states and LoRAs
 LINGER_SECONDS = 1.0  # how long a shared GPU idles for a job's next call, which is on its way
-TIMEOUT_SECONDS = 30.0  # min time for which throughput may go before fairness
+MIN_UNFAIR_SECONDS = 30.0  # min time for which throughput may go before fairness
 UNFAIR_SWAPS = 10  # that time is also at least this many weight swaps long, so swaps take about 10% of the time at most
 
 W = TypeVar("W", bound=Waiting)
@@ -54,10 +54,10 @@ def choose(
         changes_family = False
     first, *others = calls
     # A shared GPU idles briefly for the last job's next call, before it turns to a batch job or to another family.
-    if device.is_shared and _lingers(first, history.last, device, changes_family=changes_family, now=now):
+    if device.is_shared and _waits_for_last_job(first, history.last, device, changes_family=changes_family, now=now):
         return [], history
     # A call may not join the batch if its tenant is too far ahead of the first call's tenant.
-    sharing = [call for call in others if _lead_over(call, first, new_history) <= _timeout(device)]
+    sharing = [call for call in others if _lead_over(call, first, new_history) <= _max_unfair_seconds(device)]
     return [first, *sharing], new_history
 
 
@@ -90,7 +90,7 @@ def _rank_on(device: Device, calls: Sequence[W], history: History, *, now: float
         head_start = call.priority.head_start
         own = _urgency(call, head_start, now)
         of_job = _urgency(device.jobs.get(call.job, call), head_start, now)
-        if call.place.rpartition(".")[2] in SAMPLING:
+        if call.place.rpartition(".")[2] in SAMPLING_STAGES:
             return of_job, own
         return max(of_job, own), own  # so jobs gather at a sampler, where they can share steps
 
@@ -176,7 +176,7 @@ def _is_in_round(call: Waiting, history: History, device: Device) -> bool:
     if family_of(call.place) != history.round.family:
         return False
     has_room = len(history.round.jobs) < device.jobs_per_round
-    is_ahead = _lead_of(call, history) * call.priority.weight > _timeout(device)
+    is_ahead = _lead_of(call, history) * call.priority.weight > _max_unfair_seconds(device)
     return call.job in history.round.jobs or (has_room and not is_ahead)
 
 
@@ -184,7 +184,7 @@ def _prefer_loaded(calls: list[W], history: History, device: Device, *, now: flo
     """Return the calls of the loaded stages, or those of the stage whose turn it is to be loaded."""
     loaded = [call for call in calls if call.place not in device.unloaded]
     others = [call for call in calls if call.place in device.unloaded]
-    due = now - _timeout(device)
+    due = now - _max_unfair_seconds(device)
     overdue = [call for call in others if max(call.since, device.moved_at) <= due]
     if loaded and not overdue:
         return loaded
@@ -207,7 +207,7 @@ def _fill_round(ranked: list[W], current: Round, device: Device) -> Iterator[W]:
             yield call
 
 
-def _lingers(call: Waiting, last: Served | None, device: Device, *, changes_family: bool, now: float) -> bool:
+def _waits_for_last_job(call: Waiting, last: Served | None, device: Device, *, changes_family: bool, now: float) -> bool:
     """Return whether it is too early to hand the device to a batch, or to another family."""
     if last is None:
         return False
@@ -221,9 +221,9 @@ def _lingers(call: Waiting, last: Served | None, device: Device, *, changes_fami
     return call.priority.job_class > last.job_class
 
 
-def _timeout(device: Device) -> float:
+def _max_unfair_seconds(device: Device) -> float:
     """Return the seconds for which throughput may go before fairness."""
-    return max(TIMEOUT_SECONDS, UNFAIR_SWAPS * device.move_seconds)
+    return max(MIN_UNFAIR_SECONDS, UNFAIR_SWAPS * device.move_seconds)
 
 
 def _lead_over(call: Waiting, other: Waiting, history: History) -> float:

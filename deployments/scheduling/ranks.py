@@ -24,7 +24,7 @@ from deployments.scheduling.state import History, Waiting
 
 # Aim to finish in this fraction of the time until a deadline: more ranks are less efficient, and changing ranks
 # takes time.
-PACE = 0.8
+DEADLINE_FRACTION = 0.8
 
 
 class RankedCall(Waiting, Protocol):
@@ -63,7 +63,7 @@ def assign_ranks(calls: Sequence[R], history: History, *, count: int, now: float
     first = [call for call in calls if call.priority.job_class == first_class]
     history = level_leads(first, history)
     busy = {number for call in calls if call.is_computing for number in call.ranks}
-    placed = _place(divide_ranks(first, history, count=count, now=now), busy, count=count)
+    placed = _assign_subgroups(divide_ranks(first, history, count=count, now=now), busy, count=count)
     return [(call, ranks) for call, ranks in placed if not call.is_computing and busy.isdisjoint(ranks)], history
 
 
@@ -72,7 +72,7 @@ def divide_ranks(calls: Sequence[R], history: History, *, count: int, now: float
     tenants = dict[str, list[_Allocation[R]]]()
     for call in rank(calls, history, now=now):
         sizes = [size for size in subgroup_sizes(count) if size >= min(call.min_ranks, count)]
-        tenants.setdefault(call.priority.tenant, []).append(_Allocation(call, sizes, _needed(call, sizes, now=now)))
+        tenants.setdefault(call.priority.tenant, []).append(_Allocation(call, sizes, _ranks_needed(call, sizes, now=now)))
     asking = [sorted(allocations, key=_by_deadline) for allocations in tenants.values()]
     spare = count
     while spare and asking:
@@ -100,12 +100,12 @@ class _Allocation(Generic[R]):
         return next((size - self.size for size in self.sizes if size > self.size), 0)
 
 
-def _needed(call: RankedCall, sizes: Sequence[int], *, now: float) -> int | None:
+def _ranks_needed(call: RankedCall, sizes: Sequence[int], *, now: float) -> int | None:
     rank_seconds = call.expected * sizes[-1]
     left = call.due - now
     if call.expected > left:
         return None
-    return next((size for size in sizes if rank_seconds / size <= PACE * left), sizes[-1])
+    return next((size for size in sizes if rank_seconds / size <= DEADLINE_FRACTION * left), sizes[-1])
 
 
 def _by_deadline(allocation: _Allocation[R]) -> tuple[bool, bool, float]:
@@ -130,7 +130,7 @@ def _next_to_grow(allocations: Sequence[_Allocation[R]], spare: int) -> _Allocat
     return next(lacking, None) or min(fitting, key=lambda allocation: allocation.size, default=None)
 
 
-def _place(sized: Sequence[tuple[R, int]], busy: set[int], *, count: int) -> list[tuple[R, range]]:
+def _assign_subgroups(sized: Sequence[tuple[R, int]], busy: set[int], *, count: int) -> list[tuple[R, range]]:
     """Give each call a subgroup of its size. The largest choose first, so that all find one."""
     taken = set[int]()
     placed = list[tuple[R, range]]()

@@ -14,7 +14,7 @@ from limits.storage import MemoryStorage
 from limits.strategies import FixedWindowRateLimiter
 
 from aiprod_components.errors import InvalidRequestError, NotFoundError, Subcode, shown
-from aiprod_components.names import beginning_of
+from aiprod_components.names import id_prefix_of
 from deployments.jobs.audit_log import Action, NewAuditEntry
 from deployments.jobs.bulk import BulkChanges, Outcome
 from deployments.jobs.db.threads import in_database_thread
@@ -221,7 +221,7 @@ def _write_line(act: NewAuditEntry) -> None:
 
 
 def _read_beginning(typed: str) -> str:
-    if (beginning := beginning_of(typed, kind="video")) is None:
+    if (beginning := id_prefix_of(typed, kind="video")) is None:
         message = f"id must be the beginning of a job's id, such as video_20c9, got {shown(typed)}"
         raise InvalidRequestError(message, field="id")
     return beginning

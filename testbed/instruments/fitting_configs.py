@@ -5,8 +5,8 @@ from functools import cache
 from pathlib import Path
 
 from aiprod.capacity.gpus import MARGIN, GPUKind, find_gpu
-from aiprod.capacity.layouts.costs import COMPUTED, Costs
-from aiprod.capacity.layouts.rehearsed_costs import Rehearsed, work_of
+from aiprod.capacity.layouts.costs import DATA_SHEET_SOURCE, Costs
+from aiprod.capacity.layouts.rehearsed_costs import RehearsedRequest, work_of
 from aiprod.capacity.layouts.variants import costs_of
 from aiprod.capacity.memory.fit import memory_of
 from aiprod.capacity.memory.placed_stages import find_placed_stages, ram_of
@@ -36,8 +36,8 @@ def default_costs(folder: Path) -> Costs:
     """Return the costs of that video on cards of 24 to 80 GB."""
     plain, rehearsal = rehearse_default(folder)
     args = {"name": plain.name, "weights": str(folder)}
-    work = work_of(args, plain, [Rehearsed(default_request(plain), rehearsal)], USUAL_GPUS)
-    return costs_of([work], source=COMPUTED)
+    work = work_of(args, plain, [RehearsedRequest(default_request(plain), rehearsal)], USUAL_GPUS)
+    return costs_of([work], source=DATA_SHEET_SOURCE)
 
 
 def row_of(folder: Path) -> str:

@@ -10,7 +10,7 @@ from aiprod.kubernetes.overlay.files import overlay_files
 from aiprod.kubernetes.overlay.renderer import CONFIG, POOLS, render, write_files
 from aiprod.kubernetes.overlay.site import Site
 from aiprod_components.families.base import Family
-from aiprod_components.stage_table import SAMPLING, WITH_VAE
+from aiprod_components.stage_table import SAMPLING_STAGES, VAE_STAGES
 from k8s.render import OVERLAYS
 from testbed.instruments.stage_costs import recorded
 
@@ -45,10 +45,10 @@ def costs_of_overlay(overlay: str) -> Costs:
     model.update(args=args, video="x".join(map(str, large)))
     for variant in model["variants"]:
         for stage, cost in variant["stages"].items():
-            if stage in SAMPLING:
+            if stage in SAMPLING_STAGES:
                 cost["loras"] = Family.lora_gpu_bytes * len(cost["networks"])
                 cost["host_loras"] = Family.lora_host_bytes
-            if stage in (*SAMPLING, *WITH_VAE, "upsampler"):
+            if stage in (*SAMPLING_STAGES, *VAE_STAGES, "upsampler"):
                 for way in cost["ways"]:
                     way["working"] *= math.prod(large) / math.prod(default)
     return Costs.model_validate(record)

@@ -6,7 +6,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from aiprod.capacity.layouts.costs import COMPUTED, Costs
+from aiprod.capacity.layouts.costs import DATA_SHEET_SOURCE, Costs
 
 FILE = Path(__file__).with_suffix(".json")  # written by `python -m benchmarks.sizing.stage_costs`
 OF_ALL_WANS = ("text_encoder", "vae_encoder", "vae_decoder", "optical_flow")
@@ -19,7 +19,7 @@ def read_records() -> dict[str, Any]:
 
 def recorded(name: str) -> Costs:
     """Return the costs of a short name, or of `aiprod`."""
-    return Costs(models=(read_records()[name],), source=COMPUTED)
+    return Costs(models=(read_records()[name],), source=DATA_SHEET_SOURCE)
 
 
 def recorded_wans(names: Sequence[str]) -> Costs:
@@ -34,4 +34,4 @@ def recorded_wans(names: Sequence[str]) -> Costs:
                 cost[field] /= len(names)
             for way in cost["ways"]:
                 way["seconds"] = {gpu: each / len(names) for gpu, each in way["seconds"].items()}
-    return Costs(models=models, source=COMPUTED)
+    return Costs(models=models, source=DATA_SHEET_SOURCE)

@@ -17,7 +17,7 @@ from torch import Tensor, nn
 from torch.nn.modules.module import register_module_module_registration_hook
 
 from aiprod.capacity.gpus import find_gpu
-from aiprod.capacity.rehearsal.meter import COMPARING, CPU, META, READING, Meter
+from aiprod.capacity.rehearsal.meter import COMPARING_OPS, CPU, META, VALUE_READING_OPS, Meter
 from aiprod_components.kernels.fused import count_as_one
 from testbed.simulated_gpu.timeline import Timeline
 
@@ -125,7 +125,7 @@ class SimulatedDevice(Meter):
             self._copy_to_gpu(args[0], dtype or args[0].dtype)
         elif name == "copy_" and devices == [META, CPU]:
             self._copy_to_gpu(args[1], args[0].dtype)
-        elif name in READING or name in COMPARING:
+        elif name in VALUE_READING_OPS or name in COMPARING_OPS:
             self.synchronize()
         return super().__torch_dispatch__(func, types, args, kwargs)
 

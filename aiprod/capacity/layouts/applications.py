@@ -15,8 +15,8 @@ from typing import Any
 
 from aiprod.capacity.layouts.layout import MAX_THREADS, Deployment, Layout
 from aiprod.capacity.layouts.sizes import equal_fraction
-from aiprod.capacity.pools import LABEL
-from aiprod_components.stage_table import SAMPLING, STAGES
+from aiprod.capacity.pools import POOL_LABEL
+from aiprod_components.stage_table import SAMPLING_STAGES, STAGES
 from deployments.config.autoscaling import POLICY
 from deployments.config.defaults import DEFAULTS, FAMILY, FAMILY_BUILDER, MAX_BATCH_SIZE, SHARED, SHARED_BUILDER
 from deployments.config.placement import ONE_NODE
@@ -24,8 +24,8 @@ from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE, VAE_MEMORY
 
 Options = dict[str, Any]  # a part of a Serve config, such as an application or a deployment
 
-CPUS = 0.02  # `num_cpus` of a replica; Ray does not enforce it, and a small value lets the replica start on any node
-BOOKING = 0.9  # on a shared GPU, one replica requests this fraction, so that Ray gives that GPU to no other large request
+REPLICA_CPUS = 0.02  # `num_cpus` of a replica; Ray does not enforce it, and a small value lets the replica start on any node
+MAIN_REPLICA_FRACTION = 0.9  # on a shared GPU, one replica requests this fraction, so that Ray gives that GPU to no other large request
 # `min_ranks` of a multi-GPU replica: a video may get a single GPU, so memory is planned for a whole video on each.
 MIN_RANKS = 1
 # The autoscaler aims to finish all pending work in this time; long, since a new replica needs a node and weights.
@@ -51,23 +51,23 @@ def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -
     # Deployments list their GPUs unless Ray's own choice is as good: with one GPU, or with equal GPUs that are not
     # shared. With multi-GPU replicas, only the stages beside them do (`positions`).
     names_gpus = len(gpus) > 1 and not (are_whole and are_alike) and not layout.has_groups
-    fractions = _booked_fractions(placed) if names_gpus else {}
+    fractions = _requested_fractions(placed) if names_gpus else {}
     options: dict[str, Options] = {}
     for each in layout.deployments:
         own = _options(each, layout, threads=threads, is_single=each.count == 1)
         if each.name in fractions:
             own["ray_actor_options"]["num_gpus"] = fractions[each.name]
         if each.name in fractions or each.positions:
-            _name_gpus(own, [gpus[number] for number in each.gpu_indices])
+            _list_gpus_in_environment(own, [gpus[number] for number in each.gpu_indices])
         options[each.name] = {"num_replicas": each.count or 1, **own}
     return _unshared(_applications(layout, options, cpu_pool=None))
 
 
-def _name_gpus(options: Options, numbers: Sequence[int]) -> None:
+def _list_gpus_in_environment(options: Options, numbers: Sequence[int]) -> None:
     _variables(options).update({GPUS: ",".join(map(str, numbers)), KEEP_VISIBLE: "1"})
 
 
-def _booked_fractions(placed: Sequence[Deployment]) -> dict[str, float]:
+def _requested_fractions(placed: Sequence[Deployment]) -> dict[str, float]:
     """Return GPU fractions that Ray can grant in any order, and that leave it no occupied GPU to give away.
 
     One replica for each GPU requests nearly a whole GPU. All other replicas together fit into the remainder of one.
@@ -79,9 +79,9 @@ def _booked_fractions(placed: Sequence[Deployment]) -> dict[str, float]:
     for each in sharing:
         if each.count <= left:
             left -= each.count
-            fractions[each.name] = BOOKING
+            fractions[each.name] = MAIN_REPLICA_FRACTION
         else:
-            fractions[each.name] = equal_fraction(replicas, of=1 - BOOKING)
+            fractions[each.name] = equal_fraction(replicas, of=1 - MAIN_REPLICA_FRACTION)
     return fractions
 
 
@@ -109,7 +109,7 @@ def cluster_applications(
         else:
             own["ray_actor_options"] |= selector
         if each.positions:
-            _name_gpus(own, each.positions)
+            _list_gpus_in_environment(own, each.positions)
             own["max_replicas_per_node"] = len(each.positions)
         elif 0 < each.gpus < 1:
             own["max_replicas_per_node"] = 1
@@ -167,7 +167,7 @@ def _options(deployment: Deployment, layout: Layout, *, threads: int, is_single:
         return options
     options["ray_actor_options"]["num_gpus"] = 1 if deployment.gpus == 1 else deployment.gpus
     if deployment.ranks > 1:
-        options["placement_group_bundles"] = [{"CPU": CPUS, "GPU": 1}] * deployment.ranks
+        options["placement_group_bundles"] = [{"CPU": REPLICA_CPUS, "GPU": 1}] * deployment.ranks
         options["placement_group_strategy"] = ONE_NODE
     if deployment.ranks > 1 and not deployment.is_shared:
         options["user_config"]["min_ranks"] = MIN_RANKS
@@ -195,7 +195,7 @@ def accepted_calls(deployment: Deployment, layout: Layout, *, is_single: bool) -
         has_rounds = len({stage_id.family for stage_id in deployment.stage_ids}) > 1
         return DEFAULTS[SHARED]["max_ongoing_requests"] if is_single or has_rounds else MAX_BATCH_SIZE
     stage = deployment.stage_ids[0].stage
-    if is_single and stage in SAMPLING:
+    if is_single and stage in SAMPLING_STAGES:
         return layout.slots
     return STAGES[stage].ongoing + deployment.ranks - 1
 
@@ -248,18 +248,18 @@ def _root(pool: str | None) -> Options:
     scaling = {"min_replicas": 0, "initial_replicas": 0, "max_replicas": 1, "target_ongoing_requests": 64}
     root: Options = {"name": FAMILY, "autoscaling_config": scaling}
     if pool is not None:
-        root["ray_actor_options"] = {"num_cpus": CPUS, **_selector([pool])}
+        root["ray_actor_options"] = {"num_cpus": REPLICA_CPUS, **_selector([pool])}
     return root
 
 
 def _selector(pools: Sequence[str | None]) -> Options:
     if not (names := [name for name in pools if name]):
         return {}
-    return {"label_selector": {LABEL: names[0] if len(names) == 1 else f"in({','.join(names)})"}}
+    return {"label_selector": {POOL_LABEL: names[0] if len(names) == 1 else f"in({','.join(names)})"}}
 
 
 def _on_cpu(threads: int) -> Options:
-    return {"user_config": {"threads": threads}, "ray_actor_options": {"num_cpus": CPUS}}
+    return {"user_config": {"threads": threads}, "ray_actor_options": {"num_cpus": REPLICA_CPUS}}
 
 
 def _variables(options: Options) -> dict[str, str]:

@@ -1,6 +1,6 @@
 """Generate the assignments of stage processes to GPUs ("arrangements") that the planner compares.
 
-An arrangement is a list of `Load`s: each says how many GPUs of one `Supply` (a user's pool) run which processes.
+An arrangement is a list of `Assignment`s: each says how many GPUs of one `GPUSupply` (a user's pool) run which processes.
 The ideal is to run every process on every GPU: then no GPU is idle, however long each stage takes. Where memory
 forbids that, there are two strategies:
 
@@ -17,25 +17,25 @@ from itertools import product
 
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.processes import Process, fit_together
-from aiprod.capacity.layouts.throughput import MIN_SECONDS, Flow, Load, Supply, find_flow
+from aiprod.capacity.layouts.throughput import MIN_SECONDS, Assignment, GPUSupply, SteadyState, find_steady_state
 
 Group = tuple[Process, ...]  # processes that share a GPU
-Allows = Callable[[Group, Supply], bool]  # whether a group may run on this kind of GPU
+PlacementRule = Callable[[Group, GPUSupply], bool]  # whether a group may run on this kind of GPU
 
 # A stage counts as light if each replica is busy for at most this fraction of the time. A busier replica on a
 # shared GPU would make calls queue.
-LIGHT = 0.25
+MAX_LIGHT_UTILIZATION = 0.25
 MAX_SLOWDOWN = 1.002  # removing replicas of light stages may lengthen the time per video by at most this factor
 
 
-def arrangements(processes: Sequence[Process], supplies: Sequence[Supply]) -> Iterator[list[Load]]:
+def arrangements(processes: Sequence[Process], supplies: Sequence[GPUSupply]) -> Iterator[list[Assignment]]:
     """Yield arrangements in which every process has a GPU. Some leave the slowest GPUs out."""
     by_speed = sorted(supplies, key=lambda each: -each.speed)
 
-    def fits(group: Group, supply: Supply) -> bool:
+    def fits(group: Group, supply: GPUSupply) -> bool:
         return fit_together(group, supply.gpu_kind)
 
-    def samples_fast(group: Group, supply: Supply) -> bool:
+    def samples_fast(group: Group, supply: GPUSupply) -> bool:
         """Return whether a group fits, and keeps samplers off all but the fastest GPUs."""
         is_slow = supply.speed < by_speed[0].speed
         return fits(group, supply) and not (is_slow and any(each.samples for each in group))
@@ -54,11 +54,11 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[Supply]) -> It
         yield loads
 
 
-def _beside_samplers(processes: Sequence[Process], supply: Supply, allows: Allows) -> list[Load]:
+def _beside_samplers(processes: Sequence[Process], supply: GPUSupply, allows: PlacementRule) -> list[Assignment]:
     """Give every GPU one sampler, plus one group of the other stages that fits beside the largest sampler.
 
     Each group gets its own planned pool. Autoscaling may move a GPU of any such pool to another sampler, so every
-    pair of sampler and group gets a `Load`, even if its count is 0.
+    pair of sampler and group gets a `Assignment`, even if its count is 0.
     """
     busiest = sorted(processes, key=lambda each: -each.work)
     samplers = [each for each in busiest if each.samples]
@@ -70,18 +70,18 @@ def _beside_samplers(processes: Sequence[Process], supply: Supply, allows: Allow
     sampling = apportion([(each,) for each in samplers], [supply], allows)
     beside = apportion(groups, [supply], lambda group, _: allows((largest, *group), supply))
     left = {load.processes: load.count for load in sampling}
-    loads: list[Load] = []
+    loads: list[Assignment] = []
     for number, load in enumerate(sorted(beside, key=lambda load: -load.count), start=1):
         free = load.count
         for sampler, gpus in left.items():
             count = min(free, gpus)
             free -= count
             left[sampler] -= count
-            loads.append(Load(supply, count, sampler + load.processes, _pool_name(supply, number)))
+            loads.append(Assignment(supply, count, sampler + load.processes, _pool_name(supply, number)))
     return loads
 
 
-def _pool_name(supply: Supply, number: int) -> str:
+def _pool_name(supply: GPUSupply, number: int) -> str:
     return supply.pool.name + (f"-part{number}" if number > 1 else "")
 
 
@@ -114,24 +114,24 @@ def pack(processes: Sequence[Process], riders: Group, gpu: GPUKind) -> list[Grou
     return groups
 
 
-def apportion(groups: Sequence[Group], supplies: Sequence[Supply], allows: Allows) -> list[Load]:
+def apportion(groups: Sequence[Group], supplies: Sequence[GPUSupply], allows: PlacementRule) -> list[Assignment]:
     """Give each group the slowest GPU that holds it, and each further GPU to the slowest group."""
-    gains: dict[tuple[Supply, Group], float] = {}
+    gains: dict[tuple[GPUSupply, Group], float] = {}
     for supply, group in product(supplies, groups):
         if allows(group, supply):
             seconds = sum(each.time_on(supply.gpu_kind, math.inf).total for each in group)
             gains[supply, group] = 1 / max(seconds, MIN_SECONDS)
     left = {supply: supply.count for supply in supplies}
     rates = dict.fromkeys(groups, 0.0)
-    counts = Counter[tuple[Supply, Group]]()
+    counts = Counter[tuple[GPUSupply, Group]]()
 
-    def give(supply: Supply, group: Group) -> None:
+    def give(supply: GPUSupply, group: Group) -> None:
         left[supply] -= 1
         counts[supply, group] += 1
         if group:
             rates[group] += gains[supply, group]
 
-    def homes(group: Group) -> list[Supply]:
+    def homes(group: Group) -> list[GPUSupply]:
         return [supply for supply in supplies if left[supply] and (supply, group) in gains]
 
     for group in sorted(groups, key=lambda group: (len(homes(group)), sum(each.work for each in group))):
@@ -142,31 +142,31 @@ def apportion(groups: Sequence[Group], supplies: Sequence[Supply], allows: Allow
         possible = [group for group in groups if (supply, group) in gains]
         while left[supply]:
             give(supply, min(possible, key=rates.__getitem__, default=()))
-    return [Load(supply, count, group) for (supply, group), count in counts.items()]
+    return [Assignment(supply, count, group) for (supply, group), count in counts.items()]
 
 
-def _with_riders(loads: Sequence[Load], riders: Group, allows: Allows) -> list[Load]:
-    filled: list[Load] = []
+def _with_riders(loads: Sequence[Assignment], riders: Group, allows: PlacementRule) -> list[Assignment]:
+    filled: list[Assignment] = []
     for load in loads:
         processes = load.processes
         for rider in riders:
             if allows((*processes, rider), load.supply):
                 processes = (*processes, rider)
         if processes:
-            filled.append(Load(load.supply, load.count, processes))
+            filled.append(Assignment(load.supply, load.count, processes))
     return filled
 
 
-def _with_pools(loads: Sequence[Load]) -> list[Load]:
+def _with_pools(loads: Sequence[Assignment]) -> list[Assignment]:
     """Name the pool of each load.
 
     Loads get the same pool if they differ only in one process each, which runs nowhere else. Any GPU of the pool can then move from one
     of those processes to another.
     """
     homes = Counter(each for load in loads for each in load.processes)
-    names: dict[tuple[Supply, frozenset[Process], bool], str] = {}
-    numbers = Counter[Supply]()
-    named: list[Load] = []
+    names: dict[tuple[GPUSupply, frozenset[Process], bool], str] = {}
+    numbers = Counter[GPUSupply]()
+    named: list[Assignment] = []
     for load in sorted(loads, key=lambda load: -load.count):
         own = [each for each in load.processes if homes[each] == 1]
         swaps_gpus = len(own) == 1
@@ -175,11 +175,11 @@ def _with_pools(loads: Sequence[Load]) -> list[Load]:
         if key not in names:
             numbers[load.supply] += 1
             names[key] = _pool_name(load.supply, numbers[load.supply])
-        named.append(Load(load.supply, load.count, load.processes, names[key]))
+        named.append(Assignment(load.supply, load.count, load.processes, names[key]))
     return named
 
 
-def thin_out(flow: Flow) -> Flow:
+def remove_surplus_replicas(flow: SteadyState) -> SteadyState:
     """Return the flow with no more replicas of light stages than their seconds ask for."""
     longest = MAX_SLOWDOWN * flow.period
     for process in sorted(flow.seconds, key=flow.seconds.__getitem__):
@@ -187,16 +187,16 @@ def thin_out(flow: Flow) -> Flow:
         if process.samples:
             continue
         for loads in _with_fewer(process, flow):
-            fewer = find_flow(loads, flow.budgets)
+            fewer = find_steady_state(loads, flow.budgets)
             cores = process.host_seconds / fewer.period
-            is_light = fewer.seconds[process] <= LIGHT * fewer.period and cores <= fewer.replicas(process)
+            is_light = fewer.seconds[process] <= MAX_LIGHT_UTILIZATION * fewer.period and cores <= fewer.replicas(process)
             if is_light and fewer.period <= longest:
                 flow = fewer
                 break
     return flow
 
 
-def _with_fewer(process: Process, flow: Flow) -> Iterator[list[Load]]:
+def _with_fewer(process: Process, flow: SteadyState) -> Iterator[list[Assignment]]:
     """Yield the loads with ever more replicas of a process, all in one pool.
 
     Ray chooses the GPUs within a pool, so the busiest ones are assumed.
@@ -205,7 +205,7 @@ def _with_fewer(process: Process, flow: Flow) -> Iterator[list[Load]]:
     pools = dict.fromkeys(load.pool for load in reversed(loads) if process in load.processes)
     for count, pool in product(range(1, flow.replicas(process)), pools):
         left = count
-        changed: list[Load] = []
+        changed: list[Assignment] = []
         for load in loads:
             retained = min(left, load.count) if load.pool == pool and process in load.processes else 0
             left -= retained

@@ -9,10 +9,10 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.layouts.costs import USUAL_BATCH, CallCost
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
 from aiprod.capacity.simulation.graph import sampling_of
-from aiprod.capacity.timing.exchanges import Sharing, decoding_seconds
+from aiprod.capacity.timing.exchanges import Parallelism, decoding_seconds
 from aiprod_components.calls import DecodeVideo
 from aiprod_components.families.base import Family
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 from deployments.jobs.work import graph_of
 
@@ -25,11 +25,11 @@ def queued_seconds(family: Family, stage: str, needs: StageNeeds, gpu: GPUKind) 
     That is the longer of the GPU's time and the CPU's time to launch the kernels. The requests in a sampler's batch
     share their launches.
     """
-    together = USUAL_BATCH if stage in SAMPLING and family.architecture.stages[stage].batches else 1
+    together = USUAL_BATCH if stage in SAMPLING_STAGES and family.architecture.stages[stage].batches else 1
     return max(needs.gpu_seconds(gpu), needs.launch_seconds(gpu) / together)
 
 
-def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], sharing: Sharing) -> tuple[CallCost, ...]:
+def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], sharing: Parallelism) -> tuple[CallCost, ...]:
     """Return the cost of each call of a rehearsed plan, on each of these GPUs and for each possible number of ranks.
 
     `sharing` says how the family divides a sampler step among ranks.
@@ -42,7 +42,7 @@ def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], shar
         needs = rehearsal.steps[step.name]
         on_ranks: dict[str, dict[int, float]] = {}
         # Samplers can run on several ranks, and so can the VAE decoder of a family that supports it.
-        takes_ranks = task.stage in SAMPLING or (type(step.call) is DecodeVideo and family.sharing_error(task.stage) is None)
+        takes_ranks = task.stage in SAMPLING_STAGES or (type(step.call) is DecodeVideo and family.sharing_error(task.stage) is None)
         for gpu in gpus if sizes and takes_ranks else ():
             if isinstance(step.call, DecodeVideo):
                 seconds = {size: decoding_seconds(step.call.video, needs, gpu, ranks=size) for size in sizes}

@@ -14,12 +14,12 @@ from deployments.service.documents.videos import Video
 
 # The CPU seconds that a dispatcher spends on each job and each progress report, and that an ingress spends on each
 # job and each client's poll. Measured on a 2 GHz Xeon with PostgreSQL (benchmarks/control-plane.md).
-DISPATCHER_JOB, DISPATCHER_REPORT = 0.103, 0.008
-INGRESS_JOB, INGRESS_POLL = 0.069, 0.007
-BUSY = 0.5  # planned utilization of each process's one core
+DISPATCHER_JOB_SECONDS, DISPATCHER_REPORT_SECONDS = 0.103, 0.008
+INGRESS_JOB_SECONDS, INGRESS_POLL_SECONDS = 0.069, 0.007
+TARGET_UTILIZATION = 0.5  # planned utilization of each process's one core
 MIN_REPLICAS = 2  # so that the API survives the loss of one replica
 # At most one API replica per this many GPUs; otherwise a tiny model would get dozens of API pods for one GPU.
-GPUS_A_REPLICA = 2
+GPUS_PER_API_REPLICA = 2
 HEADROOM = 2  # the API's limits allow this multiple of the planned throughput
 QUEUED_SECONDS = 60  # one tenant may queue this many seconds' worth of jobs
 CONNECTIONS = 16  # PostgreSQL connections of each ingress and each dispatcher
@@ -46,9 +46,9 @@ def plan_control_plane(layout: Layout) -> ControlPlane:
     gpus = sum(pool.max_gpus for pool in layout.pools)
     seconds = gpus / rate  # how long one video runs, if each GPU works on one video
     # The cores needed are the jobs a second, times the CPU seconds of one job with its polls or reports.
-    ingresses = _count_replicas(rate * (INGRESS_JOB + INGRESS_POLL * count_polls(seconds)))
-    dispatchers = _count_replicas(rate * (DISPATCHER_JOB + DISPATCHER_REPORT * count_reports(seconds)))
-    maximum = max(math.ceil(gpus / GPUS_A_REPLICA), MIN_REPLICAS)
+    ingresses = _count_replicas(rate * (INGRESS_JOB_SECONDS + INGRESS_POLL_SECONDS * count_polls(seconds)))
+    dispatchers = _count_replicas(rate * (DISPATCHER_JOB_SECONDS + DISPATCHER_REPORT_SECONDS * count_reports(seconds)))
+    maximum = max(math.ceil(gpus / GPUS_PER_API_REPLICA), MIN_REPLICAS)
     return ControlPlane(
         ingresses=min(ingresses, maximum),
         dispatchers=min(dispatchers, maximum),
@@ -77,7 +77,7 @@ def count_reports(seconds: float) -> int:
 
 
 def _count_replicas(cores: float) -> int:
-    return max(math.ceil(cores / BUSY), MIN_REPLICAS)
+    return max(math.ceil(cores / TARGET_UTILIZATION), MIN_REPLICAS)
 
 
 def _raised_limits(rate: float, *, slots: int) -> dict[str, Any]:

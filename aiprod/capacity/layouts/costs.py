@@ -15,7 +15,7 @@ from aiprod_components.files.written_values import Strict
 from aiprod_components.models.tile_choice import WORKSPACE
 
 USUAL_BATCH = 4  # assumed batch size of a sampler under a full queue; the requests of a batch share its kernel launches
-COMPUTED = "computed from the GPUs' data sheets, not measured"  # a value for `Costs.source`
+DATA_SHEET_SOURCE = "computed from the GPUs' data sheets, not measured"  # a value for `Costs.source`
 
 
 def computed_from(gpus: Iterable[GPUKind]) -> str:
@@ -24,7 +24,7 @@ def computed_from(gpus: Iterable[GPUKind]) -> str:
     return f"computed from {' and '.join(sources)}, not measured"
 
 
-class Way(Strict):
+class RunMode(Strict):
     """One way to run a stage, such as with one VAE tile size. Ways trade memory for time."""
 
     working: float  # bytes of GPU memory beyond the weights
@@ -45,7 +45,7 @@ class StageCost(Strict):
     """
 
     networks: Mapping[str, float]
-    ways: tuple[Way, ...]
+    ways: tuple[RunMode, ...]
     host_seconds: float = 0.0
     offloaded: float = 0.0
     streamed: float = 0.0
@@ -62,7 +62,7 @@ class StageCost(Strict):
         """The minimum GPU memory that it needs, in bytes."""
         return self.weights + self.ways[-1].working
 
-    def way_in(self, budget: float) -> Way:
+    def way_in(self, budget: float) -> RunMode:
         """Return the way with the most memory that fits into `budget` bytes of working memory, or else the smallest way."""
         return next((way for way in self.ways if WORKSPACE * way.working <= budget), self.ways[-1])
 
@@ -70,7 +70,7 @@ class StageCost(Strict):
 def stage_cost(
     stage: str,
     stored: Mapping[str, float],
-    ways: Iterable[Way],
+    ways: Iterable[RunMode],
     *,
     resident: float,
     **more: float,

@@ -6,10 +6,10 @@ from dataclasses import replace
 import numpy as np
 
 from aiprod.capacity.layouts.costs import Costs
-from aiprod.capacity.layouts.layout import Choice, Form, Goal, Latency, Layout, Machine
+from aiprod.capacity.layouts.layout import Goal, Latency, Layout, LayoutChoice, LayoutForm, Machine
 from aiprod.capacity.layouts.planner import plan_groups, plan_layout
-from aiprod.capacity.layouts.queues import model_of, requests_of
-from aiprod.capacity.plan import EXCERPT, densest_part, smallest
+from aiprod.capacity.layouts.queues import queueing_model_of, requests_of
+from aiprod.capacity.plan import SEARCH_ARRIVALS, densest_part, smallest
 from aiprod.capacity.pools import Pool
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import QUANTILES, Slo
@@ -18,12 +18,12 @@ from aiprod_components.errors import InvalidRequestError
 
 SHOWN_LOADS = (0.3, 0.6, 0.9)  # without a traffic file, latencies are reported at these fractions of the max throughput
 TRIED_LOADS = tuple(each / 20 for each in range(1, 20))  # 5% to 95% of the max throughput: the rates at which a goal is tested
-ARRIVALS = 1000  # minimum number of requests in one simulation
-ARRIVALS_A_GPU = 30  # raises that minimum for large layouts: this many requests for each GPU
-EQUAL = 0.02  # throughputs within this fraction count as equal; the layout with fewer GPUs per replica then wins
+MIN_ARRIVALS = 1000  # minimum number of requests in one simulation
+ARRIVALS_PER_GPU = 30  # raises that minimum for large layouts: this many requests for each GPU
+THROUGHPUT_TOLERANCE = 0.02  # throughputs within this fraction count as equal; the layout with fewer GPUs per replica then wins
 
 
-def with_latencies(choice: Choice, costs: Costs, traffic: Traffic | None = None) -> Choice:
+def with_latencies(choice: LayoutChoice, costs: Costs, traffic: Traffic | None = None) -> LayoutChoice:
     """Return the planner's choice with simulated latencies: for the traffic, or else for random arrivals at `SHOWN_LOADS`."""
     if choice.source is None or not requests_of(costs):  # the stages' times are unknown, so nothing can be simulated
         return choice
@@ -46,11 +46,11 @@ def plan_for_goal(
     slo: Slo,
     *,
     traffic: Traffic | None = None,
-    form: Form | None = None,
+    form: LayoutForm | None = None,
     machine: Machine | None = None,
     node_gpus: int | None = None,
     only_pools: bool = False,
-) -> Choice:
+) -> LayoutChoice:
     """Choose between the layout of `plan_layout` and layouts with multi-GPU replicas. If none meets the goal, take the fastest.
 
     `form` is passed to `plan_layout`. With `only_pools`, several stages never share one multi-GPU replica.
@@ -62,10 +62,10 @@ def plan_for_goal(
         way_out = "name the report of `aiprod doctor --gpu` as the card of `aiprod capacity`, or leave --slo out"
         raise InvalidRequestError(f"slo: {slo} needs the seconds of these cards, which are not known; {way_out}", field="slo")
     groups = plan_groups(costs, pools, machine=machine, node_gpus=node_gpus)
-    layouts = [_fixed(each) for each in (plain.layout, *groups) if not (only_pools and each.has_shared_group)]
+    layouts = [_with_fixed_replicas(each) for each in (plain.layout, *groups) if not (only_pools and each.has_shared_group)]
     layout, goal = _best_at_highest_rate(costs, layouts, slo) if traffic is None else _best_for_traffic(costs, layouts, slo, traffic)
     other = layouts[0] if layout.has_groups else plain.other
-    return with_latencies(Choice(layout, other, plain.source, goal=goal), costs, traffic)
+    return with_latencies(LayoutChoice(layout, other, plain.source, goal=goal), costs, traffic)
 
 
 def simulate_traffic(costs: Costs, layout: Layout, traffic: Traffic, slo: Slo | None = None) -> Latency:
@@ -80,7 +80,7 @@ def simulate_traffic(costs: Costs, layout: Layout, traffic: Traffic, slo: Slo | 
 
 def simulate_rate(costs: Costs, layout: Layout, videos_per_hour: float, slo: Slo | None = None) -> Latency:
     """Simulate requests that arrive independently. Every rate stretches the same pattern."""
-    count = min(max(ARRIVALS, ARRIVALS_A_GPU * len(layout.gpu_kinds)), EXCERPT)
+    count = min(max(MIN_ARRIVALS, ARRIVALS_PER_GPU * len(layout.gpu_kinds)), SEARCH_ARRIVALS)
     rng = np.random.default_rng(0)
     gaps = rng.exponential(size=count)
     at = np.cumsum(gaps / gaps.mean()) * 3600 / videos_per_hour
@@ -90,12 +90,12 @@ def simulate_rate(costs: Costs, layout: Layout, videos_per_hour: float, slo: Slo
 
 
 def _simulate(costs: Costs, layout: Layout, columns: Columns, rate: float, slo: Slo | None) -> Latency:
-    outcome = simulate(model_of(costs, layout), columns)
+    outcome = simulate(queueing_model_of(costs, layout), columns)
     quantiles = sorted({*QUANTILES, *(slo.latency if slo else ())})
     return Latency(rate, len(columns), outcome.quantiles(quantiles))
 
 
-def _fixed(layout: Layout) -> Layout:
+def _with_fixed_replicas(layout: Layout) -> Layout:
     """Keep all replicas and nodes: a video that waits for a start would miss the goal."""
     return replace(layout, pools=tuple(pool.model_copy(update={"min": pool.max}) for pool in layout.pools), is_fixed=True)
 
@@ -124,7 +124,7 @@ def _best_for_traffic(costs: Costs, layouts: Sequence[Layout], slo: Slo, traffic
 
     def preference(layout: Layout) -> tuple[int, int]:
         loss = max(1 - layout.videos_per_hour / layouts[0].videos_per_hour, 0)
-        return int(loss / EQUAL), sum(each.ranks - 1 for each in layout.deployments)
+        return int(loss / THROUGHPUT_TOLERANCE), sum(each.ranks - 1 for each in layout.deployments)
 
     tried: list[tuple[Layout, Latency]] = []
     for layout in sorted(layouts, key=preference):

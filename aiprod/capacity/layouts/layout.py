@@ -9,9 +9,9 @@ from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.pools import Pool
 from aiprod.capacity.slo import Slo
 
-Form = Literal["shared", "pools"]  # "shared": all stages in one process; "pools": a deployment for each stage
-HOST = "host"  # the value of `Layout.bottleneck` when the GPUs wait for the CPUs to encode video files
-GOAL = 0.95  # target GPU utilization; a layout below it gives the reason in `Layout.limit`
+LayoutForm = Literal["shared", "pools"]  # "shared": all stages in one process; "pools": a deployment for each stage
+HOST_BOTTLENECK = "host"  # the value of `Layout.bottleneck` when the GPUs wait for the CPUs to encode video files
+TARGET_GPU_UTILIZATION = 0.95  # target GPU utilization; a layout below it gives the reason in `Layout.limit`
 MAX_THREADS = 8  # max CPU threads of a replica that has a GPU
 
 
@@ -81,15 +81,15 @@ class Layout:
     gpu_kinds   the model of each GPU that the user has given, by the GPU's index
     unused      by the user's pool: how many of its GPUs the layout leaves out
     use         the utilization of all given GPUs, weighted by their speed
-    bottleneck  the stage that limits the throughput, or HOST
-    limit       why `use` is below GOAL, or None
+    bottleneck  the stage that limits the throughput, or HOST_BOTTLENECK
+    limit       why `use` is below TARGET_GPU_UTILIZATION, or None
     moves       whether weights are swapped between a GPU and RAM
     cores       the CPU cores needed to encode the video files
     slots       how many jobs must run at once to keep the GPUs busy
     is_fixed    whether all replicas always run, without autoscaling: on one machine, and for a latency goal
     """
 
-    form: Form
+    form: LayoutForm
     families: tuple[Mapping[str, Any], ...]
     options: Mapping[str, Mapping[str, Any]]
     videos: Mapping[str, str]
@@ -144,7 +144,7 @@ class Goal:
 
 
 @dataclass(frozen=True)
-class Choice:
+class LayoutChoice:
     """The chosen layout, and the best of the other form, or the reason why that has none.
 
     Beside a layout with groups of ranks, the `other` is the best without.

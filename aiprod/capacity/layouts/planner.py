@@ -12,19 +12,19 @@ from dataclasses import dataclass, replace
 from aiprod.capacity.gpus import format_bytes
 from aiprod.capacity.layouts.arrangements import arrangements
 from aiprod.capacity.layouts.costs import Costs, ModelCost, StageCost, Variant
-from aiprod.capacity.layouts.layout import GOAL, Choice, Form, Layout, Machine, StageId
+from aiprod.capacity.layouts.layout import TARGET_GPU_UTILIZATION, Layout, LayoutChoice, LayoutForm, Machine, StageId
 from aiprod.capacity.layouts.processes import Process, shared_process, stage_processes
 from aiprod.capacity.layouts.rank_groups import group_arrangements, shared_groups
 from aiprod.capacity.layouts.sizes import size_layout
-from aiprod.capacity.layouts.throughput import MIN_SECONDS, Flow, Load, Supply, find_flow
+from aiprod.capacity.layouts.throughput import MIN_SECONDS, Assignment, GPUSupply, SteadyState, find_steady_state
 from aiprod.capacity.pools import Pool, with_gpus
 from aiprod_components.errors import ConfigError
 
-FORMS: tuple[Form, ...] = ("shared", "pools")
-TIE = 0.995  # layouts with this fraction of the best throughput count as tied; the cheapest and simplest wins
+FORMS: tuple[LayoutForm, ...] = ("shared", "pools")
+TIE_FRACTION = 0.995  # layouts with this fraction of the best throughput count as tied; the cheapest and simplest wins
 # With several models, a layout that lets GPUs move between them as traffic shifts is preferred, if it reaches this
 # fraction of the best throughput.
-FOR_SHIFTS = 0.85
+FLEXIBLE_LAYOUT_FRACTION = 0.85
 
 
 @dataclass(frozen=True)
@@ -32,27 +32,27 @@ class Candidate:
     """One assignment of processes to GPUs that the planner considers."""
 
     variants: Sequence[Variant]  # for each model: its stages under the chosen memory-saving options
-    flow: Flow  # which processes run on which GPUs, and the resulting throughput
+    flow: SteadyState  # which processes run on which GPUs, and the resulting throughput
 
 
 def plan_layout(
     costs: Costs,
     pools: Sequence[Pool],
     *,
-    form: Form | None = None,
+    form: LayoutForm | None = None,
     machine: Machine | None = None,
-) -> Choice:
+) -> LayoutChoice:
     """Choose a layout for the GPUs of a `machine` or a cluster, in the given `form` or else in the better one.
 
     Raises ConfigError if nothing fits; the message names the memory that is lacking.
     """
     supplies = [_supply_of(pool, costs) for pool in with_gpus(pools)]  # each pool's GPUs, with their speed for these models
-    found: dict[Form, Layout | str] = {}  # each form's best layout, or the reason why none fits
-    sacrifices: dict[Form, int] = {}  # how much each form's layout gives up to save memory; lower is better
+    found: dict[LayoutForm, Layout | str] = {}  # each form's best layout, or the reason why none fits
+    sacrifices: dict[LayoutForm, int] = {}  # how much each form's layout gives up to save memory; lower is better
     for each in FORMS:
         best = _best_within_ram(costs.models, supplies, each, machine)
         if best is None:
-            found[each] = _lack(costs.models, supplies, each, machine)
+            found[each] = _explain_no_fit(costs.models, supplies, each, machine)
         else:
             found[each] = size_layout(costs.models, best.variants, best.flow, supplies, machine)
             sacrifices[each] = sum(variant.sacrifice for variant in best.variants)
@@ -62,7 +62,7 @@ def plan_layout(
     (other,) = found.values()
     # Times are reported only if they were measured, or if the speed of every GPU is known.
     is_timed = costs.is_measured or all(each.gpu_kind.tflops for each in supplies)
-    return Choice(chosen, other, costs.source if is_timed else None)
+    return LayoutChoice(chosen, other, costs.source if is_timed else None)
 
 
 def plan_groups(
@@ -89,7 +89,7 @@ def plan_groups(
     if len(costs.models) == 1 and (best := pooled or _best_within_ram(costs.models, supplies, "shared", machine)):
         sacrifice = best.variants[0].sacrifice
         groups = shared_groups(costs.models[0], supplies, sacrifice=sacrifice, node_gpus=gpus, is_one_machine=machine is not None)
-        choices += [[Candidate([variant], find_flow(loads)) for loads in found] for variant, found in groups]
+        choices += [[Candidate([variant], find_steady_state(loads)) for loads in found] for variant, found in groups]
     held = ([each for each in candidates if _beside(each) <= ram] for candidates in choices)
     chosen = [_choose(candidates, shifts=False) for candidates in held if candidates]
     return [size_layout(costs.models, each.variants, each.flow, supplies, machine) for each in chosen]
@@ -98,7 +98,7 @@ def plan_groups(
 def _pools_with_groups(
     models: Sequence[ModelCost],
     best: Sequence[Variant],
-    supplies: Sequence[Supply],
+    supplies: Sequence[GPUSupply],
     machine: Machine | None,
     *,
     node_gpus: int,
@@ -114,23 +114,23 @@ def _pools_with_groups(
         processes = stage_processes(_stages_of(models, variants))
         for loads in group_arrangements(processes, models, supplies, node_gpus=node_gpus, is_one_machine=machine is not None):
             ranks = {each.name: each.ranks for load in loads for each in load.processes if each.samples}
-            by_size[tuple(ranks[name] for name in sorted(ranks))].append(Candidate(variants, find_flow(loads)))
+            by_size[tuple(ranks[name] for name in sorted(ranks))].append(Candidate(variants, find_steady_state(loads)))
     return [by_size[sizes] for sizes in sorted(by_size, key=sum, reverse=True)]
 
 
-def _supply_of(pool: Pool, costs: Costs) -> Supply:
+def _supply_of(pool: Pool, costs: Costs) -> GPUSupply:
     gpu = pool.gpu_kind
     stages = [cost for model in costs.models for cost in model.variants[0].stages.values()]
     seconds = sum(cost.ways[0].seconds[gpu.sheet] for cost in stages)
-    return Supply(pool, gpu, pool.max_gpus, 1 / max(seconds, MIN_SECONDS))
+    return GPUSupply(pool, gpu, pool.max_gpus, 1 / max(seconds, MIN_SECONDS))
 
 
 def _better_form(
-    found: Mapping[Form, Layout | str],
-    sacrifices: Mapping[Form, int],
+    found: Mapping[LayoutForm, Layout | str],
+    sacrifices: Mapping[LayoutForm, int],
     *,
     is_timed: bool,
-) -> Form:
+) -> LayoutForm:
     shared = found["shared"]
     pools = found["pools"]
     if isinstance(pools, str):
@@ -140,15 +140,15 @@ def _better_form(
     if sacrifices["shared"] != sacrifices["pools"]:
         return min(FORMS, key=sacrifices.__getitem__)
     # Shared processes that keep their GPUs busy do so for other requests too, which pools may not.
-    enough = GOAL if shared.use >= GOAL else 1.0
+    enough = TARGET_GPU_UTILIZATION if shared.use >= TARGET_GPU_UTILIZATION else 1.0
     is_slower = shared.videos_per_hour < enough * pools.videos_per_hour
     return "pools" if is_timed and is_slower else "shared"
 
 
 def _best_within_ram(
     models: Sequence[ModelCost],
-    supplies: Sequence[Supply],
-    form: Form,
+    supplies: Sequence[GPUSupply],
+    form: LayoutForm,
     machine: Machine | None,
 ) -> Candidate | None:
     """Return the best candidate. Where a machine cannot feed all of its GPUs, the slowest stay idle."""
@@ -185,15 +185,15 @@ def _beside(candidate: Candidate) -> float:
 
 def _candidates_by_sacrifice(
     models: Sequence[ModelCost],
-    supplies: Sequence[Supply],
-    form: Form,
+    supplies: Sequence[GPUSupply],
+    form: LayoutForm,
 ) -> Iterator[list[Candidate]]:
     """Yield the candidates without sacrifices. Then the model with the largest stage makes one more."""
     left = [list(model.variants) for model in models]
     while True:
         tried = [[each for each in own if each.sacrifice == own[0].sacrifice] for own in left]
         yield [
-            Candidate(variants, find_flow(loads))
+            Candidate(variants, find_steady_state(loads))
             for variants in _first_and_last(tried)
             for processes in _process_sets(_stages_of(models, variants), form)
             for loads in arrangements(processes, supplies)
@@ -217,7 +217,7 @@ def _stages_of(models: Sequence[ModelCost], variants: Sequence[Variant]) -> dict
     return {StageId(model.name, stage): cost for model, each in pairs for stage, cost in each.stages.items()}
 
 
-def _process_sets(stages: Mapping[StageId, StageCost], form: Form) -> Iterator[list[Process]]:
+def _process_sets(stages: Mapping[StageId, StageCost], form: LayoutForm) -> Iterator[list[Process]]:
     if form == "pools":
         yield stage_processes(stages)
         return
@@ -233,14 +233,14 @@ def _choose(candidates: Sequence[Candidate], *, shifts: bool) -> Candidate:
     `shifts`: the traffic may shift between models, whose samplers should then have the same pools.
     """
 
-    def sampling(candidate: Candidate) -> list[Load]:
+    def sampling(candidate: Candidate) -> list[Assignment]:
         return [load for load in candidate.flow.loads if any(each.samples for each in load.processes)]
 
     def has_one_speed(candidate: Candidate) -> bool:
         return len({load.supply.speed for load in sampling(candidate)}) <= 1
 
     def can_shift(candidate: Candidate) -> bool:
-        samplers = defaultdict[tuple[Supply, str], set[Process]](set)
+        samplers = defaultdict[tuple[GPUSupply, str], set[Process]](set)
         for load in sampling(candidate):
             samplers[load.supply, load.pool].update(each for each in load.processes if each.samples)
         different = {(supply, frozenset(each)) for (supply, _), each in samplers.items()}
@@ -253,10 +253,10 @@ def _choose(candidates: Sequence[Candidate], *, shifts: bool) -> Candidate:
         return sum(load.count for load in loads), options, pools, len(loads), candidate.flow.period
 
     if shifts:
-        candidates = list(filter(can_shift, _reaching(FOR_SHIFTS, candidates))) or candidates
+        candidates = list(filter(can_shift, _reaching(FLEXIBLE_LAYOUT_FRACTION, candidates))) or candidates
     # A video that is sampled on a much slower GPU takes many times as long, for little gain.
-    candidates = list(filter(has_one_speed, _reaching(GOAL, candidates))) or candidates
-    return min(_reaching(TIE, candidates), key=expense)
+    candidates = list(filter(has_one_speed, _reaching(TARGET_GPU_UTILIZATION, candidates))) or candidates
+    return min(_reaching(TIE_FRACTION, candidates), key=expense)
 
 
 def _reaching(fraction: float, candidates: Sequence[Candidate]) -> list[Candidate]:
@@ -264,10 +264,10 @@ def _reaching(fraction: float, candidates: Sequence[Candidate]) -> list[Candidat
     return [each for each in candidates if fraction * each.flow.period <= shortest]
 
 
-def _lack(
+def _explain_no_fit(
     models: Sequence[ModelCost],
-    supplies: Sequence[Supply],
-    form: Form,
+    supplies: Sequence[GPUSupply],
+    form: LayoutForm,
     machine: Machine | None,
 ) -> str:
     """Say which memory prevents every layout of a form, and the way out."""

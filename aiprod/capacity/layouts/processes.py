@@ -9,18 +9,18 @@ from functools import cached_property
 from typing import NamedTuple
 
 from aiprod.capacity.gpus import GPUKind
-from aiprod.capacity.layouts.costs import StageCost, Way
+from aiprod.capacity.layouts.costs import RunMode, StageCost
 from aiprod.capacity.layouts.layout import StageId
 from aiprod_components.devices.vae_memory import budget_in_pool, budget_in_shared_process
 from aiprod_components.models.tile_choice import WORKSPACE
-from aiprod_components.stage_table import SAMPLING, WITH_VAE
-from deployments.scheduling.policy import TIMEOUT_SECONDS
+from aiprod_components.stage_table import SAMPLING_STAGES, VAE_STAGES
+from deployments.scheduling.policy import MIN_UNFAIR_SECONDS
 
 # Jobs in flight per GPU. Only one of them computes, but with fewer waiting, Serve's random routing leaves GPUs idle.
-JOBS_A_GPU = 3
+JOBS_PER_GPU = 3
 
 
-class Time(NamedTuple):
+class GPUTime(NamedTuple):
     """The seconds for which a GPU computes, and for which it waits for weights to arrive from RAM."""
 
     computing: float
@@ -89,14 +89,14 @@ class Process:
     @cached_property
     def samples(self) -> bool:
         """Whether it has a sampler (a denoising stage)."""
-        return any(stage_id.stage in SAMPLING for stage_id in self.stages)
+        return any(stage_id.stage in SAMPLING_STAGES for stage_id in self.stages)
 
     @cached_property
     def tiles(self) -> bool:
         """Whether it has a VAE, whose tile size adapts to the available memory."""
-        return any(stage_id.stage in WITH_VAE for stage_id in self.stages)
+        return any(stage_id.stage in VAE_STAGES for stage_id in self.stages)
 
-    def time_on(self, gpu: GPUKind, budget: float) -> Time:
+    def time_on(self, gpu: GPUKind, budget: float) -> GPUTime:
         """Return the time of an average video under load, with `budget` bytes of working memory. A shared process computes its own."""
         computing = 0.0
         waiting = 0.0
@@ -106,11 +106,11 @@ class Process:
             waiting += max(gpu.copy_seconds(cost.streamed) - seconds, 0)  # blocks arrive while others compute
         if computing and self.is_shared:
             # Waiting jobs use the loaded weights first, up to the scheduler's limit on waiting.
-            jobs = min(max(TIMEOUT_SECONDS / computing, 1), JOBS_A_GPU)
+            jobs = min(max(MIN_UNFAIR_SECONDS / computing, 1), JOBS_PER_GPU)
             waiting += gpu.copy_seconds(self.moved_on(gpu)) / jobs
-        return Time(computing, waiting)
+        return GPUTime(computing, waiting)
 
-    def way_of(self, cost: StageCost, gpu: GPUKind, budget: float) -> Way:
+    def way_of(self, cost: StageCost, gpu: GPUKind, budget: float) -> RunMode:
         """Return the way that one of its stages takes."""
         return cost.way_in(self._budget_of(cost, gpu) if self.is_shared else budget)
 

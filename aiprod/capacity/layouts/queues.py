@@ -1,6 +1,6 @@
 """Build the queueing model of a layout, which the simulator runs to predict latencies.
 
-Each deployment becomes a `Line` (a queue with replicas), and each call of a request becomes a `Visit` to one line.
+Each deployment becomes a `StageQueue` (a queue with replicas), and each call of a request becomes a `StageVisit` to one line.
 """
 
 from collections.abc import Mapping, Sequence
@@ -12,25 +12,25 @@ from aiprod.capacity.layouts.layout import Deployment, Layout, StageId
 from aiprod.capacity.layouts.processes import Process, divide_memory
 from aiprod.capacity.layouts.shared_group import shared_group
 from aiprod.capacity.layouts.throughput import MIN_SECONDS
-from aiprod.capacity.simulation.model import Line, Model, Seat, Visit
+from aiprod.capacity.simulation.model import Model, ReplicaGPUs, StageQueue, StageVisit
 from deployments.config.defaults import MAX_BATCH_SIZE
 
 
 def requests_of(costs: Costs) -> list[tuple[ModelCost, RequestCost]]:
-    """Return every model's requests, in the order in which `model_of` numbers them."""
+    """Return every model's requests, in the order in which `queueing_model_of` numbers them."""
     return [(model, request) for model in costs.models for request in model.requests]
 
 
-def model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
+def queueing_model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
     """Return the queueing model of a layout, with all of its replicas running."""
-    servers = [_Server(each, costs, layout) for each in layout.deployments if each.gpu_indices]
+    servers = [_SimulatedDeployment(each, costs, layout) for each in layout.deployments if each.gpu_indices]
     # For each stage: the index of its line in the model, and the description of its deployment.
     by_stage = {stage_id: (number, each) for number, each in enumerate(servers) for stage_id in each.process.stages}
-    jobs: list[tuple[Visit, ...]] = []
+    jobs: list[tuple[StageVisit, ...]] = []
     for model, request in requests_of(costs):
         # If the planner has added the option `split`, each denoiser call becomes two calls, one for each transformer.
         calls = _split(request.calls, model.second) if "split" in layout.options[model.name] else request.calls
-        visits: list[Visit] = []
+        visits: list[StageVisit] = []
         for call in calls:
             stage_id = StageId(model.name, call.stage)
             line, server = by_stage[stage_id]
@@ -41,7 +41,7 @@ def model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
     return Model(tuple(each.line for each in servers), tuple(jobs), families, costs.overhead, slots=layout.slots, seed=seed)
 
 
-class _Server:
+class _SimulatedDeployment:
     """Describes one deployment to the simulator. Call times are those on the deployment's first GPU."""
 
     def __init__(self, deployment: Deployment, costs: Costs, layout: Layout) -> None:
@@ -58,23 +58,23 @@ class _Server:
             self.process = shared_group(model, variants[model.name], self._gpu, ranks=deployment.ranks, is_whole=layout.form == "shared")
 
     @property
-    def line(self) -> Line:
+    def line(self) -> StageQueue:
         """The deployment's queue and replicas, each replica with its GPUs and their relative speed."""
         deployment = self._deployment
         ranks = deployment.ranks
         groups = [deployment.gpu_indices[first : first + ranks] for first in range(0, len(deployment.gpu_indices), ranks)]
         speeds = {gpu: self._seconds_on(self._gpu) / self._seconds_on(gpu) for gpu in set(self._layout.gpu_kinds)}
-        return Line(
+        return StageQueue(
             deployment.name,
             deployment.count,
             accepts=accepted_calls(deployment, self._layout, is_single=self._layout.is_fixed and deployment.count == 1),
             batch=1 if self._is_shared_group else deployment.batch or MAX_BATCH_SIZE,
-            seats=tuple(Seat(gpus, speeds[self._layout.gpu_kinds[gpus[0]]]) for gpus in groups),
+            seats=tuple(ReplicaGPUs(gpus, speeds[self._layout.gpu_kinds[gpus[0]]]) for gpus in groups),
             is_shared=self.process.is_shared,
             min_ranks=MIN_RANKS if ranks > 1 and not self._is_shared_group else None,
         )
 
-    def visit(self, line: int, stage_id: StageId, call: CallCost) -> Visit:
+    def visit(self, line: int, stage_id: StageId, call: CallCost) -> StageVisit:
         """Return a call as the simulator needs it, with its times adjusted for offloading, VAE tiles and weight swaps."""
         gpu = self._gpu
         cost = self.process.stages[stage_id]
@@ -92,7 +92,7 @@ class _Server:
             batched = max(slower * batched, streaming)
         leaving = self.process.leaving(gpu) if self.process.moves_on(gpu) else {}
         moving = tuple(name for name in cost.networks if name in leaving)
-        return Visit(
+        return StageVisit(
             line,
             alone,
             call.spread,

@@ -17,8 +17,8 @@ from aiprod.capacity.layouts.costs import ModelCost, Variant
 from aiprod.capacity.layouts.layout import StageId
 from aiprod.capacity.layouts.processes import Process, fit_together, stage_processes
 from aiprod.capacity.layouts.shared_group import shared_group
-from aiprod.capacity.layouts.throughput import MIN_SECONDS, Load, Supply
-from aiprod_components.stage_table import SAMPLING
+from aiprod.capacity.layouts.throughput import MIN_SECONDS, Assignment, GPUSupply
+from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages.distributed.subgroup_sizes import subgroup_sizes
 
 MAX_TIME_FRACTION = 0.9  # a group is planned only if it cuts a call's time to at most this fraction of its time on one GPU
@@ -27,11 +27,11 @@ MAX_TIME_FRACTION = 0.9  # a group is planned only if it cuts a call's time to a
 def group_arrangements(
     processes: Sequence[Process],
     models: Sequence[ModelCost],
-    supplies: Sequence[Supply],
+    supplies: Sequence[GPUSupply],
     *,
     node_gpus: int,
     is_one_machine: bool,
-) -> Iterator[list[Load]]:
+) -> Iterator[list[Assignment]]:
     """Yield arrangements for each group size.
 
     `supplies` are the user's pools. If the fastest pool has several machines, a group's size must divide
@@ -67,15 +67,15 @@ def group_arrangements(
 
 
 def shared_groups(
-    model: ModelCost, supplies: Sequence[Supply], *, sacrifice: int, node_gpus: int, is_one_machine: bool
-) -> Iterator[tuple[Variant, list[list[Load]]]]:
+    model: ModelCost, supplies: Sequence[GPUSupply], *, sacrifice: int, node_gpus: int, is_one_machine: bool
+) -> Iterator[tuple[Variant, list[list[Assignment]]]]:
     """Yield the arrangements in which a model's heavy stages share one group, each with the variant that it needs.
 
     For each group size, largest first, it takes the variants that fit and give up the least to save memory (`Variant.sacrifice`).
     No variant gives up more than `sacrifice`, except for offloading: that changes no frame, and the simulation counts its time.
     """
     fastest = max(supplies, key=lambda each: each.speed)
-    calls = [call for request in model.requests for call in request.calls if call.stage in SAMPLING]
+    calls = [call for request in model.requests for call in request.calls if call.stage in SAMPLING_STAGES]
     allowed = [each for each in model.variants if "split" not in each.options and (each.sacrifice <= sacrifice or each.offloads_blocks)]
     machine_gpus = fastest.count if is_one_machine else min(node_gpus, fastest.count)
     for size in sorted(model.ranks, reverse=True):
@@ -93,13 +93,13 @@ class _SharedGroups:
     """Shared groups of one `size` on the fastest GPUs, of which a machine has `machine_gpus`."""
 
     model: ModelCost
-    supplies: Sequence[Supply]
+    supplies: Sequence[GPUSupply]
     size: int
     machine_gpus: int
     is_one_machine: bool
 
     @property
-    def _fastest(self) -> Supply:
+    def _fastest(self) -> GPUSupply:
         return max(self.supplies, key=lambda each: each.speed)
 
     @property
@@ -107,7 +107,7 @@ class _SharedGroups:
         machines, rest = divmod(self._fastest.count, self.machine_gpus)
         return machines * (self.machine_gpus // self.size) + rest // self.size
 
-    def arrange(self, variants: Iterable[Variant]) -> Iterator[tuple[Variant, list[list[Load]]]]:
+    def arrange(self, variants: Iterable[Variant]) -> Iterator[tuple[Variant, list[list[Assignment]]]]:
         """Yield the variants that fit, until one moves no weights. Light stages that do not fit on the first GPU get other GPUs."""
         gpu = self._fastest.gpu_kind
         for variant in variants:
@@ -120,7 +120,7 @@ class _SharedGroups:
                 yield variant, apart
                 return
 
-    def _apart(self, variant: Variant) -> list[list[Load]]:
+    def _apart(self, variant: Variant) -> list[list[Assignment]]:
         """Return the arrangements with the most groups beside pools for the light stages."""
         fastest = self._fastest
         heavy = shared_group(self.model, variant, fastest.gpu_kind, ranks=self.size, is_whole=False)
@@ -135,11 +135,11 @@ class _SharedGroups:
                 return [[self._load_of(heavy, groups=groups), *loads] for loads in found]
         return []
 
-    def _load_of(self, group: Process, *, groups: int) -> Load:
-        return Load(self._fastest, groups * self.size, (group,), f"{self._fastest.pool.name}-x{self.size}", tuple(range(self.size)))
+    def _load_of(self, group: Process, *, groups: int) -> Assignment:
+        return Assignment(self._fastest, groups * self.size, (group,), f"{self._fastest.pool.name}-x{self.size}", tuple(range(self.size)))
 
 
-def _on_spare_gpus(processes: Sequence[Process], supplies: Sequence[Supply], *, is_one_machine: bool) -> list[list[Load]]:
+def _on_spare_gpus(processes: Sequence[Process], supplies: Sequence[GPUSupply], *, is_one_machine: bool) -> list[list[Assignment]]:
     """Return the arrangements of processes on the GPUs that groups leave."""
     spare = [each for each in supplies if each.count]
     found = arrangements(processes, spare) if spare else ()
@@ -166,27 +166,27 @@ def _sizes_of(sampler: Process, models: Mapping[str, ModelCost], gpu: GPUKind) -
     return [size for size in faster if gpu.fits(_with_ranks(sampler, gpu, ranks=size).min_bytes)]
 
 
-def _choose_ranks(sizes: Mapping[Process, Sequence[int]], supply: Supply, *, gpu_count: int, max_ranks: int) -> dict[Process, int]:
+def _choose_ranks(sizes: Mapping[Process, Sequence[int]], supply: GPUSupply, *, gpu_count: int, max_ranks: int) -> dict[Process, int]:
     """Give each sampler the largest group within its fraction of the GPUs. Empty: there are too few."""
     loads = apportion([(each,) for each in sizes], [replace(supply, count=max(gpu_count, 0))], lambda *_: True)
     allotted = {load.processes[0]: min(load.count, max_ranks) for load in loads}
     return {each: max((size for size in sizes[each] if size <= limit), default=1) for each, limit in allotted.items()}
 
 
-def _fill(samplers: Sequence[Process], supply: Supply, *, gpu_count: int) -> list[Load]:
+def _fill(samplers: Sequence[Process], supply: GPUSupply, *, gpu_count: int) -> list[Assignment]:
     """Give each sampler a group, and the slowest one more while there are GPUs for that."""
     seconds = {each: max(each.time_on(supply.gpu_kind, math.inf).total, MIN_SECONDS) for each in samplers}
     counts = {each: each.ranks for each in samplers}
     while (slowest := min(samplers, key=lambda each: counts[each] / seconds[each])).ranks <= gpu_count - sum(counts.values()):
         counts[slowest] += slowest.ranks
-    loads: list[Load] = []
+    loads: list[Assignment] = []
     for number, each in enumerate(samplers, start=1):
         pool = f"{supply.pool.name}-x{each.ranks}" + (f"-part{number}" if number > 1 else "")
-        loads.append(Load(supply, counts[each], (each,), pool, tuple(range(each.ranks)) if each.ranks > 1 else ()))
+        loads.append(Assignment(supply, counts[each], (each,), pool, tuple(range(each.ranks)) if each.ranks > 1 else ()))
     return loads
 
 
-def _beside_ranks(sampling: Sequence[Load], others: Sequence[Process]) -> list[Load]:
+def _beside_ranks(sampling: Sequence[Assignment], others: Sequence[Process]) -> list[Assignment]:
     """Put the other stages on the GPUs of the sampler that has the most. Return an empty list if they do not fit there.
 
     On one machine Ray chooses the GPUs of the ranks, so they must fit beside the largest sampler.
@@ -198,17 +198,17 @@ def _beside_ranks(sampling: Sequence[Load], others: Sequence[Process]) -> list[L
     largest = max((load.processes[0] for load in sampling), key=lambda each: each.min_bytes)
     packs = pack(sorted(others, key=lambda each: -each.work), (largest,), host.supply.gpu_kind)
     node = replace(host.supply, count=sampler.ranks)
-    loads: list[Load] = []
+    loads: list[Assignment] = []
     first = 0
     for load in apportion(packs, [node], lambda group, _: fit_together((largest, *group), node.gpu_kind)):
         positions = tuple(range(first, first + load.count))
         first += load.count
-        loads.append(Load(host.supply, load.count * host.count // sampler.ranks, (sampler, *load.processes), host.pool, positions))
+        loads.append(Assignment(host.supply, load.count * host.count // sampler.ranks, (sampler, *load.processes), host.pool, positions))
     # Their memory budgets are planned beside this sampler.
     return [*loads, *rest] if loads and sampler.min_bytes == largest.min_bytes else []
 
 
-def _is_placed_by_fractions(loads: Sequence[Load]) -> bool:
+def _is_placed_by_fractions(loads: Sequence[Assignment]) -> bool:
     """Return whether Ray puts these stages as planned: all that share a GPU share the same one."""
     shared = [load for load in loads if len(load.processes) > 1]
     alone = {load.processes[0] for load in loads if len(load.processes) == 1}

@@ -10,27 +10,27 @@ from typing import Any
 
 from aiprod.capacity.gpus import GPUS, GPUKind
 from aiprod.capacity.layouts.calls import calls_of, queued_seconds
-from aiprod.capacity.layouts.costs import Costs, RequestCost, Way, computed_from
+from aiprod.capacity.layouts.costs import Costs, RequestCost, RunMode, computed_from
 from aiprod.capacity.layouts.variants import ModelWork, StageWork, costs_of, make_family_for_layout, with_options
-from aiprod.capacity.layouts.workload import Typical, plan_requests
+from aiprod.capacity.layouts.workload import TypicalRequest, plan_requests
 from aiprod.capacity.pools import Pool, with_gpus
 from aiprod.capacity.rehearsal.runner import Rehearsal
-from aiprod.capacity.timing.exchanges import Sharing, sharing_of
+from aiprod.capacity.timing.exchanges import Parallelism, sharing_of
 from aiprod_components.calls import DecodeTiny, DecodeVideo
 from aiprod_components.devices.vae_memory import MIN_BUDGET, MemoryBudget
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import stored_fractions
 from aiprod_components.models.tile_choice import WORKSPACE
 from aiprod_components.pipelines.request.video_request import VideoRequest
-from aiprod_components.stage_table import WITH_VAE
+from aiprod_components.stage_table import VAE_STAGES
 from aiprod_components.stages.vae_memory import budget_on_own_gpu
 from deployments.jobs.work import graph_of
 
-SMALL_TILES = 1 / 12  # a VAE that needs less than this fraction of a GPU's memory is not rehearsed with smaller tiles
+SMALL_VAE_FRACTION = 1 / 12  # a VAE that needs less than this fraction of a GPU's memory is not rehearsed with smaller tiles
 
 
 @dataclass(frozen=True)
-class Rehearsed:
+class RehearsedRequest:
     """Holds a typical request and its rehearsal."""
 
     request: VideoRequest
@@ -42,7 +42,7 @@ class Rehearsed:
 def rehearse_models(
     models: Sequence[Mapping[str, Any]],
     pools: Sequence[Pool],
-    requests: Sequence[Typical] = (),
+    requests: Sequence[TypicalRequest] = (),
     *,
     with_ranks: bool = False,
 ) -> Costs:
@@ -60,7 +60,7 @@ def rehearse_work(
     models: Sequence[Mapping[str, Any]],
     families: Sequence[Family],
     pools: Sequence[Pool],
-    requests: Sequence[Typical],
+    requests: Sequence[TypicalRequest],
     *,
     with_ranks: bool = False,
 ) -> list[ModelWork]:
@@ -74,7 +74,7 @@ def rehearse_work(
     works: list[ModelWork] = []
     for args, family in zip(models, families, strict=True):
         own = [(each, fraction, body) for (each, fraction), body in named if each.family.name == family.name]
-        done = [Rehearsed(each.request, Rehearsal(family, each.plan, largest), fraction, body) for each, fraction, body in own]
+        done = [RehearsedRequest(each.request, Rehearsal(family, each.plan, largest), fraction, body) for each, fraction, body in own]
         works.append(work_of(args, family, done, gpus, with_ranks=with_ranks))
     return works
 
@@ -82,7 +82,7 @@ def rehearse_work(
 def work_of(
     args: Mapping[str, Any],
     family: Family,
-    requests: Sequence[Rehearsed],
+    requests: Sequence[RehearsedRequest],
     gpus: Sequence[GPUKind],
     *,
     with_ranks: bool = False,
@@ -101,24 +101,24 @@ def work_of(
     if (encoder := stages.get("vae_encoder")) and not encoder.ways[0].working:
         # Other requests may bring an image.
         working = min(stages["vae_decoder"].ways[-1].working, MIN_BUDGET)
-        way = Way(working=working, seconds=encoder.ways[0].seconds)
+        way = RunMode(working=working, seconds=encoder.ways[0].seconds)
         stages["vae_encoder"] = replace(encoder, ways=(way,))
     largest = max((each.request.video for each in requests), key=lambda video: video.pixels)
     video = f"{largest.width}x{largest.height}x{largest.num_frames}"
-    sharing = sharing_of(family) if with_ranks else Sharing()
+    sharing = sharing_of(family) if with_ranks else Parallelism()
     timed = [gpu for gpu in _timed(gpus) if any(gpu.sheet == each.sheet for each in gpus)]
     costs = [RequestCost(body=each.body, share=each.fraction, calls=calls_of(family, each.rehearsal, timed, sharing)) for each in requests]
     return ModelWork(args, family, stages, _second_fraction(family, requests), video, tuple(costs), sharing.sizes, sharing.halved)
 
 
-def _with_vae(family: Family, requests: Sequence[Rehearsed], gpus: Sequence[GPUKind]) -> Iterator[Rehearsed]:
+def _with_vae(family: Family, requests: Sequence[RehearsedRequest], gpus: Sequence[GPUKind]) -> Iterator[RehearsedRequest]:
     """Yield each tiny-decoder request again with the full VAE, for its memory only: any client may ask for an exact video."""
     for each in requests if family.tiny_decoder is not None else ():
         plan = each.request.plan(family)
         *earlier, last = plan.steps
         if isinstance(last.call, DecodeTiny):
             exact = replace(plan, steps=(*earlier, replace(last, call=DecodeVideo(**vars(last.call)))))
-            yield Rehearsed(each.request, Rehearsal(family, exact, max(gpus, key=lambda gpu: gpu.memory_gb)), fraction=0.0)
+            yield RehearsedRequest(each.request, Rehearsal(family, exact, max(gpus, key=lambda gpu: gpu.memory_gb)), fraction=0.0)
 
 
 def _timed(gpus: Sequence[GPUKind]) -> list[GPUKind]:
@@ -129,13 +129,13 @@ def _timed(gpus: Sequence[GPUKind]) -> list[GPUKind]:
 def _ways(
     family: Family,
     stage: str,
-    requests: Sequence[Rehearsed],
+    requests: Sequence[RehearsedRequest],
     gpus: Sequence[GPUKind],
-) -> tuple[Way, ...]:
+) -> tuple[RunMode, ...]:
     """Return the way on the largest GPU, and for a VAE those with half the memory of the one before."""
     sizes = [gpu.memory_gb * 1e9 for gpu in gpus]
     ways = [_way_in(family, budget_on_own_gpu(family, max(sizes)), stage, requests, gpus)]
-    while stage in WITH_VAE and ways[-1].working > SMALL_TILES * min(sizes):
+    while stage in VAE_STAGES and ways[-1].working > SMALL_VAE_FRACTION * min(sizes):
         budget = WORKSPACE * ways[-1].working / 2
         smaller = _way_in(family, MemoryBudget(budget, budget), stage, requests, gpus)
         if smaller.working < ways[-1].working:
@@ -145,17 +145,17 @@ def _ways(
     return tuple(ways)
 
 
-def _way_in(family: Family, budget: MemoryBudget, stage: str, requests: Sequence[Rehearsed], gpus: Sequence[GPUKind]) -> Way:
+def _way_in(family: Family, budget: MemoryBudget, stage: str, requests: Sequence[RehearsedRequest], gpus: Sequence[GPUKind]) -> RunMode:
     needs = [(each.rehearsal.needs_in(budget, stage), each.fraction) for each in requests if each.rehearsal.calls(stage)]
 
     def seconds_on(gpu: GPUKind) -> float:
         return sum(fraction * queued_seconds(family, stage, each, gpu) for each, fraction in needs)
 
     seconds = {gpu.sheet: seconds_on(gpu) for gpu in _timed(gpus)}
-    return Way(working=max((each.working for each, _ in needs), default=0), seconds=seconds)
+    return RunMode(working=max((each.working for each, _ in needs), default=0), seconds=seconds)
 
 
-def _second_fraction(family: Family, requests: Sequence[Rehearsed]) -> float:
+def _second_fraction(family: Family, requests: Sequence[RehearsedRequest]) -> float:
     """Return the fraction of the sampling that the second of two transformers does."""
     if not family.can_split:
         return 0.0

@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
-from aiprod.capacity.layouts.layout import Choice, Deployment, Goal, Latency, Layout
+from aiprod.capacity.layouts.layout import Deployment, Goal, Latency, Layout, LayoutChoice
 from aiprod.capacity.pools import Pool
 from aiprod.capacity.slo import quantile_name
 from aiprod_components.errors import AiprodError
@@ -12,7 +12,7 @@ from aiprod_components.errors import AiprodError
 TITLES = {"shared": "shared processes", "pools": "a pool for each stage"}  # how reports name each form of layout
 
 
-def describe_choice(choice: Choice) -> dict[str, Any]:
+def describe_choice(choice: LayoutChoice) -> dict[str, Any]:
     """Return the chosen layout and the `alternative` that lost, as JSON. Figures are null if the stages' times are unknown."""
     is_timed = choice.source is not None
     if isinstance(choice.other, str):  # no layout of the other form fits, and this is the reason
@@ -89,7 +89,7 @@ def summary_of(layout: Layout) -> str:
     return ", ".join(parts)
 
 
-def lines_of(choice: Choice) -> list[str]:
+def lines_of(choice: LayoutChoice) -> list[str]:
     """Return the layout, its deployments and its figures."""
     layout = choice.layout
     pools = ", ".join(map(_title_of, layout.pools))
@@ -105,7 +105,7 @@ def _title_of(pool: Pool) -> str:
     return f"{pool.name} ({pool.max_gpus} × {pool.gpu_kind.name}{nodes})"
 
 
-def _line_of(deployment: Deployment, choice: Choice) -> str:
+def _line_of(deployment: Deployment, choice: LayoutChoice) -> str:
     where = " and ".join(f"{count} on {pool}" for pool, count in deployment.replicas.items() if count)
     line = f"  {deployment.name}: {where}"
     if deployment.ranks > 1:
@@ -118,7 +118,7 @@ def _line_of(deployment: Deployment, choice: Choice) -> str:
     return line
 
 
-def figures_of(choice: Choice) -> list[str]:
+def figures_of(choice: LayoutChoice) -> list[str]:
     """Return the videos an hour, their price, the bottleneck and the alternative that lost."""
     if choice.source is None:
         return ["videos an hour are not computed: the seconds of this model on these cards are not known"]
@@ -137,7 +137,7 @@ def figures_of(choice: Choice) -> list[str]:
     return [*lines, f"times: {choice.source}"]
 
 
-def check_goal(choice: Choice) -> None:
+def check_goal(choice: LayoutChoice) -> None:
     """Raise AiprodError if the best layout misses its latency goal."""
     if choice.goal is not None and choice.goal.violations:
         way_out = "allow more time, plan for a smaller request, or use more or faster GPUs"
@@ -173,5 +173,5 @@ def _yield_of(layout: Layout) -> str:
     return f"{line}; ${layout.cost_per_hour:,.2f} an hour, ${layout.cost_per_1000:,.2f} for 1,000 videos"
 
 
-def _other_form(choice: Choice) -> str:
+def _other_form(choice: LayoutChoice) -> str:
     return "pools" if choice.layout.form == "shared" else "shared"

@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from aiprod.capacity.gpus import GPUKind
-from aiprod.capacity.layouts.costs import ModelCost, StageCost, Variant, Way
+from aiprod.capacity.layouts.costs import ModelCost, RunMode, StageCost, Variant
 from aiprod.capacity.layouts.layout import StageId
-from aiprod.capacity.layouts.processes import Process, Time
+from aiprod.capacity.layouts.processes import GPUTime, Process
 from aiprod_components.devices.vae_memory import budget_in_shared_process, exchange_bytes
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 
-ON_RANKS = (*SAMPLING, "vae_decoder")  # the stages that use all ranks
+MULTI_GPU_STAGES = (*SAMPLING_STAGES, "vae_decoder")  # the stages that use all ranks
 
 
 @dataclass(frozen=True, eq=False)
@@ -26,17 +26,17 @@ class SharedGroup(Process):
 
     @cached_property
     def follower(self) -> Process:
-        """The process of any rank but the first, which has only the stages in ON_RANKS."""
-        return Process(self.name, {stage_id: cost for stage_id, cost in self.stages.items() if stage_id.stage in ON_RANKS})
+        """The process of any rank but the first, which has only the stages in MULTI_GPU_STAGES."""
+        return Process(self.name, {stage_id: cost for stage_id, cost in self.stages.items() if stage_id.stage in MULTI_GPU_STAGES})
 
     def fits(self, gpu: GPUKind) -> bool:
         """Return whether the first rank fits with swapping, and a follower with all its weights loaded."""
         return gpu.fits(self.min_bytes) and gpu.fits(self.exchange + self.follower.weights + self.follower.working)
 
-    def time_on(self, gpu: GPUKind, budget: float) -> Time:
+    def time_on(self, gpu: GPUKind, budget: float) -> GPUTime:
         """Return the GPU time of a video, which occupies all ranks. Time beyond the work of a single GPU counts as waiting."""
         held = self.ranks * super().time_on(gpu, budget).total
-        return Time(min(self.one_gpu, held), max(held - self.one_gpu, 0.0))
+        return GPUTime(min(self.one_gpu, held), max(held - self.one_gpu, 0.0))
 
     def waiting_on(self, gpu: GPUKind) -> float:
         """Return the bytes of weights that stay in RAM, averaged over the ranks."""
@@ -58,16 +58,16 @@ class SharedGroup(Process):
 
 
 def shared_group(model: ModelCost, variant: Variant, gpu: GPUKind, *, ranks: int, is_whole: bool = True) -> SharedGroup:
-    """Return a model's shared process on `ranks` GPUs. With `is_whole` it has all stages; otherwise only those in ON_RANKS."""
+    """Return a model's shared process on `ranks` GPUs. With `is_whole` it has all stages; otherwise only those in MULTI_GPU_STAGES."""
     fractions = _time_fractions(model, gpu, ranks=ranks)
-    own = {StageId(model.name, stage): cost for stage, cost in variant.stages.items() if is_whole or stage in ON_RANKS}
+    own = {StageId(model.name, stage): cost for stage, cost in variant.stages.items() if is_whole or stage in MULTI_GPU_STAGES}
     # With guidance, each half of the ranks may run one pass. A half is a smaller group, with NCCL buffers of its own.
     groups = [ranks, ranks // 2] if ranks in model.halved else [ranks]
     # A sampler's working memory is divided by this. It is half the number of ranks, because a rank's exchanges take
     # about as much memory again as its part of the tokens.
     parts = max(min(groups) // 2, 1)
     stages = {
-        stage_id: _on_ranks(cost, fraction=fractions.get(stage_id.stage, 1.0), parts=parts if stage_id.stage in SAMPLING else 1)
+        stage_id: _on_ranks(cost, fraction=fractions.get(stage_id.stage, 1.0), parts=parts if stage_id.stage in SAMPLING_STAGES else 1)
         for stage_id, cost in own.items()
     }
     return SharedGroup(
@@ -95,6 +95,7 @@ def _time_fractions(model: ModelCost, gpu: GPUKind, *, ranks: int) -> Mapping[st
 def _on_ranks(cost: StageCost, *, fraction: float, parts: int) -> StageCost:
     """Return a stage with this `fraction` of its seconds, and one of this many `parts` of its working memory."""
     ways = [
-        Way(working=way.working / parts, seconds={sheet: fraction * seconds for sheet, seconds in way.seconds.items()}) for way in cost.ways
+        RunMode(working=way.working / parts, seconds={sheet: fraction * seconds for sheet, seconds in way.seconds.items()})
+        for way in cost.ways
     ]
     return cost.model_copy(update={"ways": tuple(ways)})

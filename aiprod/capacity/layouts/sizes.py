@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 from itertools import accumulate, islice
 
 from aiprod.capacity.gpus import format_bytes
-from aiprod.capacity.layouts.arrangements import thin_out
+from aiprod.capacity.layouts.arrangements import remove_surplus_replicas
 from aiprod.capacity.layouts.costs import ModelCost, Variant
-from aiprod.capacity.layouts.layout import GOAL, HOST, MAX_THREADS, Deployment, Layout, Machine, StageId
-from aiprod.capacity.layouts.processes import JOBS_A_GPU, Process
-from aiprod.capacity.layouts.throughput import Flow, Load, Supply
+from aiprod.capacity.layouts.layout import HOST_BOTTLENECK, MAX_THREADS, TARGET_GPU_UTILIZATION, Deployment, Layout, Machine, StageId
+from aiprod.capacity.layouts.processes import JOBS_PER_GPU, Process
+from aiprod.capacity.layouts.throughput import Assignment, GPUSupply, SteadyState
 from aiprod.capacity.memory.host_memory import node_bytes
 from aiprod.capacity.pools import Pool
 from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB
@@ -29,8 +29,8 @@ SHARED_GROUP_LIMIT = "the ranks' exchanges, and the stages that use no ranks"
 def size_layout(
     models: Sequence[ModelCost],
     variants: Sequence[Variant],
-    full: Flow,
-    supplies: Sequence[Supply],
+    full: SteadyState,
+    supplies: Sequence[GPUSupply],
     machine: Machine | None,
 ) -> Layout:
     """Build the layout for the assignment `full`, with one variant (set of memory-saving options) for each model.
@@ -38,7 +38,7 @@ def size_layout(
     In `full`, light stages still have a replica on every GPU that may get one. The replicas that they do not need
     are removed first.
     """
-    flow = thin_out(full)
+    flow = remove_surplus_replicas(full)
     host_seconds = sum(each.host_seconds for each in flow.seconds)  # CPU seconds to encode one video
     cores = _given_cores(flow) if machine is None else machine.cores  # the cores available for encoding
     period = max(flow.period, host_seconds / cores)  # seconds between two videos, limited by the GPUs or by encoding
@@ -48,8 +48,8 @@ def size_layout(
     has_groups = any(each.ranks > 1 for each in flow.seconds)
     of_groups = SHARED_GROUP_LIMIT if flow.bottleneck.is_shared else GROUPS_LIMIT
     # If the utilization is below the goal, give the reasons: groups of ranks or GPU memory, and too few cores.
-    limits = [of_groups if has_groups else _memory_limit(flow, supplies, machine)] if gpu_use < GOAL else []
-    if use < min(GOAL, gpu_use) and period > flow.period:
+    limits = [of_groups if has_groups else _memory_limit(flow, supplies, machine)] if gpu_use < TARGET_GPU_UTILIZATION else []
+    if use < min(TARGET_GPU_UTILIZATION, gpu_use) and period > flow.period:
         limits.append(f"the host: encoding needs {needed_cores:.1f} cores, and has {cores:g}")
 
     pairs = list(zip(models, variants, strict=True))
@@ -73,23 +73,23 @@ def size_layout(
         deployments=tuple(deployments),
         videos_per_hour=3600 / period,
         use=use,
-        bottleneck=HOST if period > flow.period else _slowest_stage(flow),
+        bottleneck=HOST_BOTTLENECK if period > flow.period else _slowest_stage(flow),
         limit="; ".join(limits) or None,
         moves=any(each.moves_on(load.supply.gpu_kind) for load in flow.loads for each in load.processes),
         cores=needed_cores,
-        slots=max(JOBS_A_GPU * gpus + math.ceil(min(needed_cores, gpus)), BATCH_SLOTS),
+        slots=max(JOBS_PER_GPU * gpus + math.ceil(min(needed_cores, gpus)), BATCH_SLOTS),
         is_fixed=machine is not None,
     )
 
 
-def _unused(flow: Flow, supplies: Sequence[Supply]) -> dict[str, int]:
+def _unused(flow: SteadyState, supplies: Sequence[GPUSupply]) -> dict[str, int]:
     left = {each.pool.name: each.count for each in supplies}
     for load in flow.loads:
         left[load.supply.pool.name] -= load.count
     return {name: count for name, count in left.items() if count}
 
 
-def _given_cores(flow: Flow) -> float:
+def _given_cores(flow: SteadyState) -> float:
     """Return the cores beside the GPUs that decode; infinity where the planner chooses them."""
     loads = [load for load in flow.loads if any(each.host_seconds for each in load.processes)]
     return sum(load.count * (_cpus_a_gpu(load.supply.pool) or math.inf) for load in loads) or math.inf
@@ -99,7 +99,7 @@ def _cpus_a_gpu(pool: Pool) -> int | None:
     return pool.cpus and max(pool.cpus // (pool.gpus or 1), 1)
 
 
-def _slowest_stage(flow: Flow) -> str:
+def _slowest_stage(flow: SteadyState) -> str:
     process = flow.bottleneck
     if not process.is_shared:
         return process.name
@@ -107,7 +107,7 @@ def _slowest_stage(flow: Flow) -> str:
     return str(max(process.stages, key=lambda stage_id: process.stages[stage_id].ways[0].seconds[sheet]))
 
 
-def _memory_limit(flow: Flow, supplies: Sequence[Supply], machine: Machine | None) -> str:
+def _memory_limit(flow: SteadyState, supplies: Sequence[GPUSupply], machine: Machine | None) -> str:
     """Say which lack of memory keeps the GPUs idle. If everything fitted on each GPU, none would be."""
     gpu = min((each.gpu_kind for each in supplies), key=lambda gpu: gpu.memory_gb)
     processes = list(flow.seconds)
@@ -135,9 +135,9 @@ def _memory_limit(flow: Flow, supplies: Sequence[Supply], machine: Machine | Non
 
 def _deployment(
     process: Process,
-    flow: Flow,
-    full: Flow,
-    supplies: Sequence[Supply],
+    flow: SteadyState,
+    full: SteadyState,
+    supplies: Sequence[GPUSupply],
     *,
     period: float,
 ) -> Deployment:
@@ -169,12 +169,12 @@ def _deployment(
     )
 
 
-def _number_gpus(flow: Flow, supplies: Sequence[Supply]) -> Iterator[tuple[Load, list[int]]]:
+def _number_gpus(flow: SteadyState, supplies: Sequence[GPUSupply]) -> Iterator[tuple[Assignment, list[int]]]:
     """Yield each load with the numbers of its GPUs. Those of a group of ranks follow each other."""
     starts = accumulate((each.count for each in supplies), initial=0)
     next_gpu = dict(zip((each.pool.name for each in supplies), starts, strict=False))
 
-    def take(load: Load, count: int) -> range:
+    def take(load: Assignment, count: int) -> range:
         first = next_gpu[load.supply.pool.name]
         next_gpu[load.supply.pool.name] += count
         return range(first, first + count)
@@ -192,11 +192,11 @@ def _number_gpus(flow: Flow, supplies: Sequence[Supply]) -> Iterator[tuple[Load,
         yield load, list(islice(gpus, load.count))
 
 
-def _ranks_in(load: Load) -> int:
+def _ranks_in(load: Assignment) -> int:
     return max(each.ranks for each in load.processes)
 
 
-def _members(pool: str, flow: Flow, full: Flow) -> tuple[set[Process], set[Process]]:
+def _members(pool: str, flow: SteadyState, full: SteadyState) -> tuple[set[Process], set[Process]]:
     """Return the processes that may be together on any GPU of a pool, and those that replace each other there."""
     present = {each for load in flow.loads if load.pool == pool for each in load.processes}
     possible = [set(load.processes) for load in full.loads if load.pool == pool]
@@ -204,7 +204,7 @@ def _members(pool: str, flow: Flow, full: Flow) -> tuple[set[Process], set[Proce
     return present & everywhere, present.union(*possible) - everywhere
 
 
-def _fraction_of(process: Process, pool: str, flow: Flow, full: Flow) -> float:
+def _fraction_of(process: Process, pool: str, flow: SteadyState, full: SteadyState) -> float:
     """Return a fraction of a GPU with which all replicas find a GPU, in whatever order they start."""
     together, swapping = _members(pool, flow, full)
     if process in swapping:
@@ -229,7 +229,7 @@ def _largest_batch(process: Process, budget: float) -> int:
     return batch
 
 
-def _pool(name: str, flow: Flow, full: Flow) -> Pool:
+def _pool(name: str, flow: SteadyState, full: SteadyState) -> Pool:
     """Return a pool of nodes with one GPU or one group of ranks, large enough for any replicas that Ray puts there."""
     loads = [load for load in flow.loads if load.pool == name]
     given = loads[0].supply.pool
@@ -260,7 +260,7 @@ def _pool(name: str, flow: Flow, full: Flow) -> Pool:
     return given.model_copy(update=sizes)
 
 
-def _cores(process: Process, flow: Flow) -> int:
+def _cores(process: Process, flow: SteadyState) -> int:
     """Return a core that feeds the GPU, and twice those that encode on average: files come in bursts."""
     encoding = process.host_seconds / flow.period / flow.replicas(process)
     return int(process.work > 0) + min(math.ceil(2 * encoding), MAX_THREADS)

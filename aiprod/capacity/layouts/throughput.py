@@ -11,14 +11,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from aiprod.capacity.gpus import GPUKind
-from aiprod.capacity.layouts.processes import Process, Time, divide_memory
+from aiprod.capacity.layouts.processes import GPUTime, Process, divide_memory
 from aiprod.capacity.pools import Pool
 
 MIN_SECONDS = 1e-9  # time assumed for a stage without work
 
 
 @dataclass(frozen=True, eq=False)
-class Supply:
+class GPUSupply:
     """Describes the GPUs that are available in one of the user's pools."""
 
     pool: Pool
@@ -28,14 +28,14 @@ class Supply:
 
 
 @dataclass(frozen=True)
-class Load:
+class Assignment:
     """Assigns the same `processes` to each of `count` GPUs from one supply. A list of loads is an "arrangement".
 
     `pool` is the name of the pool that the layout plans for these GPUs.
     On a node with a multi-GPU replica, `positions` says which of the node's GPUs these are.
     """
 
-    supply: Supply
+    supply: GPUSupply
     count: int
     processes: tuple[Process, ...]
     pool: str = ""
@@ -43,7 +43,7 @@ class Load:
 
 
 @dataclass(frozen=True)
-class Flow:
+class SteadyState:
     """The steady state of an arrangement (`loads`), which finishes one video every `period` seconds.
 
     budgets     the bytes of working memory, beyond its weights, that a process may use on each of its GPUs
@@ -52,7 +52,7 @@ class Flow:
     computing   the sum of all GPUs' speeds, each weighted by its utilization
     """
 
-    loads: Sequence[Load]
+    loads: Sequence[Assignment]
     budgets: Mapping[Process, float]
     seconds: Mapping[Process, float]
     period: float
@@ -63,12 +63,12 @@ class Flow:
         return sum(load.count for load in self.loads if process in load.processes)
 
 
-def find_flow(loads: Sequence[Load], budgets: Mapping[Process, float] | None = None) -> Flow:
+def find_steady_state(loads: Sequence[Assignment], budgets: Mapping[Process, float] | None = None) -> SteadyState:
     """Compute an arrangement's steady state. Without `budgets`, the processes on each GPU divide its free memory."""
     budgets = budgets or _min_budgets(loads)
-    times: dict[tuple[Process, Supply], Time] = {}
+    times: dict[tuple[Process, GPUSupply], GPUTime] = {}
     # The videos a second that each process could serve on each load.
-    rates = defaultdict[Process, list[tuple[Load, float]]](list)
+    rates = defaultdict[Process, list[tuple[Assignment, float]]](list)
     for load in loads:
         for process in load.processes:
             time = times[process, load.supply] = process.time_on(load.supply.gpu_kind, budgets[process])
@@ -86,10 +86,10 @@ def find_flow(loads: Sequence[Load], budgets: Mapping[Process, float] | None = N
             computed += fraction * times[process, load.supply].computing * load.supply.speed
     bottleneck = max(periods, key=periods.__getitem__)
     period = max(periods[bottleneck], computed / sum(load.count * load.supply.speed for load in loads))
-    return Flow(loads, budgets, seconds, period, bottleneck, computed / period)
+    return SteadyState(loads, budgets, seconds, period, bottleneck, computed / period)
 
 
-def _min_budgets(loads: Sequence[Load]) -> dict[Process, float]:
+def _min_budgets(loads: Sequence[Assignment]) -> dict[Process, float]:
     """Return the memory budget of each process on its fullest GPU, since its replicas have one config."""
     budgets: dict[Process, float] = {}
     for load in loads:

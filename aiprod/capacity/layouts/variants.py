@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from aiprod.capacity.gpus import GPUS, GPUKind
-from aiprod.capacity.layouts.costs import Costs, ModelCost, RequestCost, StageCost, Variant, Way, stage_cost
-from aiprod.capacity.memory.host_memory import waiting_bytes
+from aiprod.capacity.layouts.costs import Costs, ModelCost, RequestCost, RunMode, StageCost, Variant, stage_cost
+from aiprod.capacity.memory.host_memory import buffer_bytes
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import CONDITIONING, GROUP
@@ -24,11 +24,11 @@ from aiprod_components.families.weight_sizes import (
     stored_fractions,
     weight_bytes,
 )
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 from aiprod_components.stages import stages_of
 from deployments.config.settings import FamilyArgs
 
-UNKNOWN_WORKING = 0.2  # fraction of GPU memory reserved as working memory for a sampler that was not rehearsed
+UNKNOWN_WORKING_FRACTION = 0.2  # fraction of GPU memory reserved as working memory for a sampler that was not rehearsed
 
 
 @dataclass(frozen=True)
@@ -36,7 +36,7 @@ class StageWork:
     """Holds a stage's memory, and its work for an average video of the traffic, before any variant is applied."""
 
     weights: float  # bytes, without FP8
-    ways: tuple[Way, ...]  # its working memory and seconds; a VAE has one entry for each tile size
+    ways: tuple[RunMode, ...]  # its working memory and seconds; a VAE has one entry for each tile size
     host_seconds: float = 0.0  # CPU seconds in addition to the GPU's time
     passes: float = 0.0  # how often its network runs
 
@@ -45,7 +45,7 @@ class StageWork:
         ways = []
         for way in self.ways:
             seconds = {gpu: factor * each for gpu, each in way.seconds.items()}
-            ways.append(Way(working=way.working, seconds=seconds))
+            ways.append(RunMode(working=way.working, seconds=seconds))
         return StageWork(self.weights, tuple(ways), factor * self.host_seconds, factor * self.passes)
 
 
@@ -95,8 +95,8 @@ def estimate_work(
     stages: dict[str, StageWork] = {}
     for stage in stages_of(family):
         if stage not in family.missing_weights:
-            working = UNKNOWN_WORKING * gpu.memory_gb * 1e9 if stage in SAMPLING else 0.0
-            way = Way(working=working, seconds={each.sheet: 1.0 for each in (*GPUS, gpu)})
+            working = UNKNOWN_WORKING_FRACTION * gpu.memory_gb * 1e9 if stage in SAMPLING_STAGES else 0.0
+            way = RunMode(working=working, seconds={each.sheet: 1.0 for each in (*GPUS, gpu)})
             weights = (sizes or {}).get(stage) or weight_bytes(family, stage)
             stages[stage] = StageWork(weights, (way,))
     return ModelWork(args, family, stages)
@@ -194,9 +194,9 @@ def _variant(
             resident=resident_fractions(family).get(stage, 1),
             host_seconds=work.host_seconds,
             streamed=streamed_bytes(family, stage, weights=stored, passes=work.passes),
-            buffers=waiting_bytes([stage]),
+            buffers=buffer_bytes([stage]),
             loras=loras_on_gpu(family, stage),
-            host_loras=loras_on_host(family) if stage in SAMPLING else 0,
+            host_loras=loras_on_host(family) if stage in SAMPLING_STAGES else 0,
         )
     return Variant(options=options, stages=stages)
 
@@ -213,5 +213,5 @@ def streamed_bytes(family: Family, stage: str, *, weights: float, passes: float)
     """Return the bytes that offloading brings to the GPU in this many passes of a stage."""
     if not is_streamed(family, stage):
         return 0.0
-    has_several = stage in SAMPLING and family.has_two_transformers
+    has_several = stage in SAMPLING_STAGES and family.has_two_transformers
     return passes * weights / (len(family.networks_of(stage)) if has_several else 1)

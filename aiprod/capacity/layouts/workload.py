@@ -7,7 +7,7 @@ from typing import Any
 
 from aiprod.capacity.calibration import COMPLETED, Receipt
 from aiprod.capacity.gpus import GPUKind
-from aiprod.capacity.layouts.costs import CallCost, Way
+from aiprod.capacity.layouts.costs import CallCost, RunMode
 from aiprod.capacity.layouts.layout import StageId
 from aiprod.capacity.layouts.variants import ModelWork, StageWork
 from aiprod.capacity.sample_requests import PROMPT, grey_image
@@ -21,12 +21,12 @@ from deployments.jobs.work import graph_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RENAMED, PlannedRequest, RequestReader
 
-Typical = tuple[Mapping[str, Any], float]  # a request's body without its prompt, and its relative frequency
+TypicalRequest = tuple[Mapping[str, Any], float]  # a request's body without its prompt, and its relative frequency
 Job = Mapping[str, Any]  # a job as the API returns it
 
 
 @dataclass
-class Seconds:
+class StageSeconds:
     """A stage's measured seconds on the GPU and on the host, for an average video of the traffic."""
 
     gpu: float = 0.0
@@ -34,7 +34,7 @@ class Seconds:
 
 
 def plan_requests(
-    requests: Sequence[Typical],
+    requests: Sequence[TypicalRequest],
     families: Sequence[Family],
 ) -> list[tuple[PlannedRequest, float]]:
     """Plan requests as the server would, and return each with its fraction of the traffic.
@@ -64,7 +64,7 @@ def _plan(body: Mapping[str, Any], reader: RequestReader) -> PlannedRequest:
     return reader.read(Body({"prompt": PROMPT, **body}, files, is_json=True))
 
 
-def requests_of_traffic(traffic: Traffic) -> list[Typical]:
+def requests_of_traffic(traffic: Traffic) -> list[TypicalRequest]:
     """Return each distinct request with its number of arrivals. Raises InvalidRequestError if nothing arrives."""
     arrivals = Counter[int](traffic.columns().kind.tolist())
     if not arrivals:
@@ -87,9 +87,9 @@ def finished_jobs(jobs: Sequence[Job], models: Collection[str]) -> list[Job]:
     return own
 
 
-def requests_of_jobs(jobs: Sequence[Job]) -> list[Typical]:
+def requests_of_jobs(jobs: Sequence[Job]) -> list[TypicalRequest]:
     """Return a request like each model's costliest job, which sizes its memory."""
-    requests: list[Typical] = []
+    requests: list[TypicalRequest] = []
     for model, count in Counter(map(_model_of, jobs)).items():
         own = [job for job in jobs if _model_of(job) == model and job.get("pipeline") not in WITH_MEDIA]
         costliest: Job = max(own, key=lambda job: job.get("cost") or 0, default={})
@@ -102,9 +102,9 @@ def _model_of(job: Job) -> str:
     return job["model"].partition("/")[0]
 
 
-def seconds_of_jobs(jobs: Sequence[Job]) -> dict[StageId, Seconds]:
+def seconds_of_jobs(jobs: Sequence[Job]) -> dict[StageId, StageSeconds]:
     """Return the mean of the receipts. Steps that were found in the cache count as no work."""
-    seconds = defaultdict[StageId, Seconds](Seconds)
+    seconds = defaultdict[StageId, StageSeconds](StageSeconds)
     for job in jobs:
         for receipt in map(Receipt.model_validate, job["stages"]):
             mean = seconds[StageId(*split_place(receipt.stage, family=_model_of(job)))]
@@ -116,11 +116,11 @@ def seconds_of_jobs(jobs: Sequence[Job]) -> dict[StageId, Seconds]:
 
 def seconds_of_times(
     times: Times,
-    requests: Sequence[Typical],
+    requests: Sequence[TypicalRequest],
     families: Sequence[Family],
-) -> dict[StageId, Seconds]:
+) -> dict[StageId, StageSeconds]:
     """Return what the requests take in the stages that a file of times has."""
-    seconds = defaultdict[StageId, Seconds](Seconds)
+    seconds = defaultdict[StageId, StageSeconds](StageSeconds)
     for planned, fraction in plan_requests(requests, families):
         for task in graph_of(planned.plan).tasks:
             if time := times.stages.get(task.family, {}).get(task.stage):
@@ -130,13 +130,13 @@ def seconds_of_times(
     return dict(seconds)
 
 
-def with_measured(model: ModelWork, seconds: Mapping[StageId, Seconds], gpu: GPUKind) -> ModelWork:
+def with_measured(model: ModelWork, seconds: Mapping[StageId, StageSeconds], gpu: GPUKind) -> ModelWork:
     """Return the model with the seconds that were measured on a GPU. Other GPUs keep their proportion."""
     own = {stage_id.stage: each for stage_id, each in seconds.items() if stage_id.family == model.family.name}
     if "denoiser_2" in own and "denoiser_2" not in model.stages:  # measured with `split`
-        first = own.get("denoiser", Seconds())
+        first = own.get("denoiser", StageSeconds())
         second = own["denoiser_2"]
-        own["denoiser"] = Seconds(first.gpu + second.gpu, first.host + second.host)
+        own["denoiser"] = StageSeconds(first.gpu + second.gpu, first.host + second.host)
         model = replace(model, second=second.gpu / (own["denoiser"].gpu or 1))
     stages = dict(model.stages)
     for stage in stages.keys() & own.keys():
@@ -182,11 +182,11 @@ def _with_calls(model: ModelWork, change: Callable[[CallCost], CallCost]) -> Mod
     return replace(model, requests=tuple(requests))
 
 
-def _corrected(work: StageWork, measured: Seconds, gpu: GPUKind) -> StageWork:
+def _corrected(work: StageWork, measured: StageSeconds, gpu: GPUKind) -> StageWork:
     first = work.ways[0]
     if computed := first.seconds[gpu.sheet]:
         ways = work.scaled(measured.gpu / computed).ways
     else:
-        ways = (Way(working=first.working, seconds=dict.fromkeys(first.seconds, measured.gpu)),)
+        ways = (RunMode(working=first.working, seconds=dict.fromkeys(first.seconds, measured.gpu)),)
     # A receipt has the time on the clock, in which several cores may have worked.
     return replace(work, ways=ways, host_seconds=max(work.host_seconds, measured.host))

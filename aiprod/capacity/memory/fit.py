@@ -7,7 +7,7 @@ from itertools import combinations
 from typing import Any
 
 from aiprod.capacity.gpus import GPUS, GPUKind, format_bytes
-from aiprod.capacity.layouts.costs import Way, stage_cost
+from aiprod.capacity.layouts.costs import RunMode, stage_cost
 from aiprod.capacity.layouts.layout import StageId
 from aiprod.capacity.layouts.processes import Process, shared_process
 from aiprod.capacity.layouts.variants import ModelWork, StageWork, own_costs, streamed_bytes
@@ -18,14 +18,14 @@ from aiprod_components.devices.vae_memory import NO_BUDGET, budget_in_shared_pro
 from aiprod_components.families.base import Family
 from aiprod_components.families.options import CONDITIONING, GROUP, Saving
 from aiprod_components.families.weight_sizes import added_by_stage, loras_on_gpu, resident_fractions, stored_fractions
-from aiprod_components.stage_table import OFFLOADED
+from aiprod_components.stage_table import RESIDENT_FRACTIONS
 from aiprod_components.stages import stages_of
 
-RANKS = (2, 4, 8)  # the numbers of GPUs per replica that can be suggested
+SUGGESTED_RANKS = (2, 4, 8)  # the numbers of GPUs per replica that can be suggested
 # Options that save GPU memory. Each has its name, its value, and the stages that it affects.
 # SPLIT puts a denoiser's two transformers into two stages. OFFLOAD streams a network's blocks from RAM in every pass.
 # PRECOMPUTE offloads what a video needs only once: the text encoder, and the layers that read only noise levels.
-SPLIT, OFFLOAD = Saving("split", "true", ("denoiser",)), Saving("offload", GROUP, tuple(OFFLOADED))
+SPLIT, OFFLOAD = Saving("split", "true", ("denoiser",)), Saving("offload", GROUP, tuple(RESIDENT_FRACTIONS))
 PRECOMPUTE = Saving("offload", CONDITIONING, ("text_encoder", "denoiser"))
 
 
@@ -132,7 +132,7 @@ def _shared_process(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Proce
     def process_with(stages: Mapping[str, StageNeeds]) -> Process:
         works: dict[str, StageWork] = {}
         for stage, needs in rehearsal.stages.items():
-            way = Way(working=stages[stage].working, seconds={gpu.sheet: needs.seconds(gpu)})
+            way = RunMode(working=stages[stage].working, seconds={gpu.sheet: needs.seconds(gpu)})
             weights = needs.weights / stored_fractions(family).get(stage, 1)
             works[stage] = StageWork(weights, (way,), passes=rehearsal.passes_of(stage))
         costs = own_costs(ModelWork({}, family, works))
@@ -148,7 +148,7 @@ def _shared_process(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Proce
 
 def memory_of(family: Family, stage: str, needs: StageNeeds) -> tuple[float, float]:
     """Return a stage's peak GPU memory and peak RAM, in bytes."""
-    way = Way(working=needs.working, seconds={})
+    way = RunMode(working=needs.working, seconds={})
     cost = stage_cost(stage, {stage: needs.weights}, [way], resident=resident_fractions(family).get(stage, 1))
     return cost.min_bytes, cost.offloaded
 
@@ -178,7 +178,7 @@ def _ways_out(stage: str, needs: StageNeeds, rehearsal: Rehearsal, family: Famil
         beside = f", and {format_bytes(main_memory)} of RAM" if main_memory else ""
         yield f"{' and '.join(map(str, chosen))} ({format_bytes(peak)}{beside})"
     peak = memory_of(family, stage, needs)[0]
-    possible = (count for count in RANKS if divides_tokens(family, stage, ranks=count))
+    possible = (count for count in SUGGESTED_RANKS if divides_tokens(family, stage, ranks=count))
     if ranks := next((count for count in possible if gpu.fits(peak - needs.working * (1 - 1 / count))), None):
         yield f"{ranks} GPUs for each video"
     if larger := next((each.name for each in GPUS if each.memory_gb > gpu.memory_gb and each.fits(peak)), None):

@@ -19,7 +19,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.options import Saving
 from aiprod_components.pipelines.request.video_request import VideoRequest
 
-CERTAIN = 0.9  # the lower bound is this fraction of the estimated working memory, which is accurate within 10 %
+LOWER_BOUND_FRACTION = 0.9  # the lower bound is this fraction of the estimated working memory, which is accurate within 10 %
 
 
 def find_refusals(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iterator[str]:
@@ -29,7 +29,7 @@ def find_refusals(family: Family, groups: Sequence[Group], gpu: GPUKind) -> Iter
     for group in groups:
         needs = _needs_of(group, family, rehearsal, gpu)
         # The lower bound: all weights, plus the working memory of only the largest replica, as if no two computed at once.
-        minimum = sum(each.weights for each in needs.values()) + CERTAIN * max(each.working for each in _processes(needs))
+        minimum = sum(each.weights for each in needs.values()) + LOWER_BOUND_FRACTION * max(each.working for each in _processes(needs))
         if minimum > gpu.memory_gb * 1e9:
             problem = f"{describe_group(group)}: not even the smallest video ({request.video.describe()}) fits on {_title(gpu)}"
             yield f"{problem}, it needs at least {format_bytes(minimum)}; {_way_out(group, family, rehearsal, gpu)}"

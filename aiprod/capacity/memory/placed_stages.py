@@ -9,7 +9,7 @@ from itertools import product
 from typing import NamedTuple
 
 from aiprod.capacity.gpus import GPUKind
-from aiprod.capacity.layouts.costs import Way, stage_cost
+from aiprod.capacity.layouts.costs import RunMode, stage_cost
 from aiprod.capacity.layouts.layout import StageId
 from aiprod.capacity.layouts.processes import Process
 from aiprod_components.families.base import Family
@@ -52,7 +52,7 @@ class PlacedStage:
 
         `working` is the bytes beyond the weights on all ranks together.
         """
-        way = Way(working=working / self.ranks, seconds={})
+        way = RunMode(working=working / self.ranks, seconds={})
         cost = stage_cost(self.stage, {self.name: weights}, [way], resident=self.resident)
         return Process(self.name, {StageId(self.family, self.stage): cost})
 

@@ -41,13 +41,13 @@ shapes.meta_nonzero_assume_all_nonzero = True  # assume that a boolean mask sele
 META, CPU = torch.device("meta"), torch.device("cpu")
 # Operations that read a tensor's values, which meta tensors lack. The meter answers them with True or 1.
 # That is enough, because stages only ask whether values are finite, or whether any is above zero.
-READING = {"_local_scalar_dense", "item"}
-COMPARING = {"is_nonzero", "equal", "allclose"}
+VALUE_READING_OPS = {"_local_scalar_dense", "item"}
+COMPARING_OPS = {"is_nonzero", "equal", "allclose"}
 aten = torch.ops.aten
-VIEWS = {aten.select.int, aten.slice.Tensor, aten.view.default, aten.unsqueeze.default}  # the most frequent views; they cost nothing
+VIEW_OPS = {aten.select.int, aten.slice.Tensor, aten.view.default, aten.unsqueeze.default}  # the most frequent views; they cost nothing
 
 
-class Form(NamedTuple):
+class TensorSpec(NamedTuple):
     """The metadata that fully describes a meta tensor."""
 
     shape: tuple[int, ...]
@@ -57,12 +57,12 @@ class Form(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Counted:
+class CachedCounts:
     """Holds the cached counts of one call, so that a repeat need not run."""
 
     rise: int  # its peak bytes above those in use at its start
     operations: Counter[Operation]  # how often it ran each kernel
-    left: Any  # its result, with each tensor replaced by its `Form`
+    left: Any  # its result, with each tensor replaced by its `TensorSpec`
 
 
 class Meter(TorchDispatchMode):
@@ -74,7 +74,7 @@ class Meter(TorchDispatchMode):
         super().__init__()
         self.operations: Counter[Operation] = Counter()
         self.peak = self._now = 0  # the most bytes in use so far, and the bytes in use now
-        self._counted: dict[Hashable, Counted] = {}  # by function and the shapes of its arguments
+        self._counted: dict[Hashable, CachedCounts] = {}  # by function and the shapes of its arguments
         self._known = weakref.WeakSet[torch.UntypedStorage]()  # the storages whose bytes are counted already
         self._entered: list[tuple[Token[Any], Token[Any]]] = []  # to reset the context variables that `__enter__` sets
         self._pool = 0  # bytes of the memory pool that CUDA graphs reserve
@@ -167,18 +167,18 @@ class Meter(TorchDispatchMode):
         operations[fuse_operations(inside, plain.func.__name__, moved=count_bytes([*read, *_on_device(made)]))] += 1
         return made
 
-    def _count(self, work: Callable[[], Any]) -> tuple[Any, Counted]:
+    def _count(self, work: Callable[[], Any]) -> tuple[Any, CachedCounts]:
         start, peak, operations = self._now, self.peak, self.operations
         self.peak, self.operations = start, Counter()
         try:
             made = work()
-            return made, Counted(self.peak - start, self.operations, _form_of(made))
+            return made, CachedCounts(self.peak - start, self.operations, _form_of(made))
         finally:
             operations.update(self.operations)
             self.peak, self.operations = max(peak, self.peak), operations
 
     @contextmanager
-    def _repeating(self, counted: Counted) -> Iterator[None]:
+    def _repeating(self, counted: CachedCounts) -> Iterator[None]:
         """Count a call again, instead of the block that makes its results."""
         peak, operations = max(self.peak, self._now + counted.rise), self.operations
         self.operations = Counter()
@@ -187,16 +187,16 @@ class Meter(TorchDispatchMode):
         self.peak, self.operations = peak, operations
 
     def _make(self, form: Any) -> Any:
-        def make(each: Form) -> Tensor:
+        def make(each: TensorSpec) -> Tensor:
             made = torch.empty_strided(each.shape, each.stride, dtype=each.dtype, device=each.device)
             self._track(made.untyped_storage())
             return made
 
-        return _mapped(form, Form, make)
+        return _mapped(form, TensorSpec, make)
 
     def __torch_dispatch__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None) -> Any:
         given = dict(kwargs or {})
-        if func in VIEWS:
+        if func in VIEW_OPS:
             return func(*args, **given)
         tensors = list(_on_device((args, given)))
         # `tensor[row] = 0` makes a scalar on the device, and HunyuanVideo's VAE fills a mask so, row by row.
@@ -217,9 +217,9 @@ class Meter(TorchDispatchMode):
 
     def _run(self, func: Any, args: Sequence[Any], given: dict[str, Any], tensors: list[Tensor]) -> Any:
         name = name_of(func)
-        if tensors and name in READING | COMPARING:
+        if tensors and name in VALUE_READING_OPS | COMPARING_OPS:
             self.operations[Operation(0, 0, "read")] += 1
-            return True if name in COMPARING or tensors[0].dtype == torch.bool else 1
+            return True if name in COMPARING_OPS or tensors[0].dtype == torch.bool else 1
         if tensors and name == "nonzero":
             return torch.zeros((1, args[0].ndim), dtype=torch.long)  # schedulers look so for their first step
         if tensors and name == "split_with_sizes" and len(args[1]) == 1:
@@ -312,7 +312,7 @@ def _mapped(value: Any, kind: type, change: Callable[[Any], Any]) -> Any:
 
 
 def _form_of(value: Any) -> Any:
-    return _mapped(value, Tensor, lambda each: Form(each.shape, each.stride(), each.dtype, each.device))
+    return _mapped(value, Tensor, lambda each: TensorSpec(each.shape, each.stride(), each.dtype, each.device))
 
 
 def _key_of(value: Any) -> Hashable:

@@ -9,8 +9,8 @@ from torch import Tensor
 from torch.utils.flop_counter import flop_registry
 
 from aiprod.capacity.gpus import GPUKind
-from aiprod.capacity.timing.measured_gpu import Numbers
-from aiprod.capacity.timing.speeds import DEFAULT, IN_TRITON, MASKED, Kind
+from aiprod.capacity.timing.measured_gpu import Precision
+from aiprod.capacity.timing.speeds import DEFAULT_BACKEND, MASKED_BACKEND, TRITON_BACKEND, KernelKind
 
 ATTENTION = "scaled_dot_product_attention"  # the name of PyTorch's attention operation
 
@@ -21,17 +21,17 @@ class Operation(NamedTuple):
     flops: int  # of its matmuls, convolution or attention; 0 for any other kernel
     moved: int  # the bytes that it reads and writes
     name: str = ""  # of the PyTorch operation
-    numbers: Numbers = "16 bits"  # its precision
-    backend: str = DEFAULT  # the attention backend; it matters only for attention
+    numbers: Precision = "16 bits"  # its precision
+    backend: str = DEFAULT_BACKEND  # the attention backend; it matters only for attention
     is_fused: bool = False  # it is one of our fused Triton kernels
     is_replayed: bool = False  # it is part of a CUDA graph, so the CPU does not launch it separately
 
     @property
-    def kind(self) -> Kind:
+    def kind(self) -> KernelKind:
         """The class of kernel, which selects the speed that applies. "product" is a matmul, and "memory" has no FLOPs."""
         if not self.flops:
             return "memory"
-        if self.name == ATTENTION or self.backend != DEFAULT:
+        if self.name == ATTENTION or self.backend != DEFAULT_BACKEND:
             return "attention"
         return "convolution" if "conv" in self.name else "product"
 
@@ -58,7 +58,7 @@ def fuse_operations(plain: Mapping[Operation, int], name: str, *, moved: int) ->
     if not attentions:
         return Operation(0, moved, name, is_fused=True)
     flops = sum(each.flops * count for each, count in attentions.items())
-    return Operation(flops, moved, name, next(iter(attentions)).numbers, IN_TRITON, is_fused=True)
+    return Operation(flops, moved, name, next(iter(attentions)).numbers, TRITON_BACKEND, is_fused=True)
 
 
 def _attention_flops(args: Sequence[Any], made: Tensor) -> int:
@@ -110,10 +110,10 @@ def count_bytes(tensors: Iterable[Tensor]) -> int:
 def backend_of(name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
     """Return the backend that torch chooses for an operation."""
     masks = (*args[3:4], kwargs.get("attn_mask"))
-    return MASKED if name == ATTENTION and any(mask is not None for mask in masks) else DEFAULT
+    return MASKED_BACKEND if name == ATTENTION and any(mask is not None for mask in masks) else DEFAULT_BACKEND
 
 
-def numbers_of(name: str, dtype: torch.dtype, *, allows_tf32: bool) -> Numbers:
+def numbers_of(name: str, dtype: torch.dtype, *, allows_tf32: bool) -> Precision:
     """Return the precision in which a GPU computes a matmul or convolution whose result has this dtype.
 
     PyTorch convolves float32 as TF32. It multiplies matrices so only where a stage allows it.

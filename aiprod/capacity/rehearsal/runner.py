@@ -16,7 +16,7 @@ import torch
 from aiprod.capacity.gpus import GPUKind
 from aiprod.capacity.rehearsal.meter import CPU, META, Meter
 from aiprod.capacity.rehearsal.operations import Operation
-from aiprod.capacity.timing.speeds import DEFAULT
+from aiprod.capacity.timing.speeds import DEFAULT_BACKEND
 from aiprod_components.calls import DecodeVideo, Denoise, DenoiseAudio, LoraUse, Pause, Refine, Sample
 from aiprod_components.calls.skips import Skips
 from aiprod_components.devices.vae_memory import MemoryBudget
@@ -24,14 +24,14 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.local import NoProgress
 from aiprod_components.plan import Call, Plan, fill
-from aiprod_components.stage_table import SAMPLING, WITH_VAE
+from aiprod_components.stage_table import SAMPLING_STAGES, VAE_STAGES
 from aiprod_components.stages import make_stage, stages_of
 from aiprod_components.stages.base import SteppedStage
 from aiprod_components.stages.vae_memory import budget_on_own_gpu, memory_budget_of
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import Video, VideoShape
 
-HOST_CPU_SECONDS = 0.06e-6  # CPU time per pixel to encode and store frames with the default encoder (benchmarks/server.md)
+CPU_SECONDS_PER_PIXEL = 0.06e-6  # CPU time per pixel to encode and store frames with the default encoder (benchmarks/server.md)
 # Maps each value of the option `attention` to the backend whose speed it has. Other values, such as `auto`, count
 # as torch's default, since the faster backends are optional packages.
 BACKENDS: Mapping[str, str] = {"flash3": "flash3", "flash": "flash", "xformers": "flash", "sage": "sage"}
@@ -129,7 +129,7 @@ class Rehearsal:
 
     def needs_in(self, budget: MemoryBudget, stage: str, family: Family | None = None) -> StageNeeds:
         """Return what a stage needs when its VAE, if it runs one, has this memory budget."""
-        if stage in WITH_VAE and self.calls(stage) and budget != memory_budget_of(self._family, META):
+        if stage in VAE_STAGES and self.calls(stage) and budget != memory_budget_of(self._family, META):
             return self.needs_of(stage, replace(family or self._family, vae_budget=budget))
         return self.needs_of(stage, family)
 
@@ -170,18 +170,18 @@ def outlined(family: Family) -> Family:
 
 
 def _backend_of(family: Family) -> str:
-    return BACKENDS.get(getattr(family.options, "attention", ""), DEFAULT)
+    return BACKENDS.get(getattr(family.options, "attention", ""), DEFAULT_BACKEND)
 
 
 def _with_backend(operations: Mapping[Operation, float], backend: str) -> dict[Operation, float]:
     """Return a transformer's operations with this backend of attention. Calls with a mask keep torch's."""
     return {
-        each._replace(backend=backend) if (each.kind, each.backend) == ("attention", DEFAULT) else each: count
+        each._replace(backend=backend) if (each.kind, each.backend) == ("attention", DEFAULT_BACKEND) else each: count
         for each, count in operations.items()
     }
 
 
-def rehearse(family: Family, call: Call[Any], *, backend: str = DEFAULT) -> tuple[StageNeeds, Any]:
+def rehearse(family: Family, call: Call[Any], *, backend: str = DEFAULT_BACKEND) -> tuple[StageNeeds, Any]:
     """Run one call of an outlined family, whose transformer has this `backend` of attention. Its result has zeros for numbers."""
     short = _shortened(call, is_cached=bool(getattr(family.options, "cache", 0)))
     stage, loaded, meter = _prepare(family, short.stage)
@@ -202,14 +202,14 @@ def rehearse(family: Family, call: Call[Any], *, backend: str = DEFAULT) -> tupl
     left_out = passes - short.work(family.grid).network_calls
     counts = {each: count + left_out * each_pass.get(each, 0) for each, count in meter.operations.items()}
     operations = {each: count for each, count in counts.items() if passes and count > 0}
-    if call.stage in SAMPLING:
+    if call.stage in SAMPLING_STAGES:
         operations = _with_backend(operations, backend)
     loras = sum(family.lora(use.name).path.stat().st_size for use in getattr(short, "loras", ()))
     weights = loras + (loaded if short.stage == call.stage else _prepare(family, call.stage)[1]).weights
     placed_loras = min(loras, max(meter.taken - loaded.weights, 0))  # they count as weights
     working = meter.peak - loaded.weights - placed_loras
     pixels = call.video.num_frames * call.video.height * call.video.width if isinstance(call, DecodeVideo) else 0
-    return StageNeeds(weights, weights + working, operations, pixels * HOST_CPU_SECONDS), made
+    return StageNeeds(weights, weights + working, operations, pixels * CPU_SECONDS_PER_PIXEL), made
 
 
 def _sample(stage: SteppedStage[Any, Any, Any], call: Call[Any], meter: Meter) -> tuple[Any, Mapping[Operation, float]]:

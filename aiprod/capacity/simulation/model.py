@@ -1,6 +1,6 @@
 """Define the queueing model that the simulator runs, and the outcome that it returns.
 
-A `Line` is a stage's queue with its replicas. A `Visit` is one call of a simulated job to a line, and a job is a
+A `StageQueue` is a stage's queue with its replicas. A `StageVisit` is one call of a simulated job to a line, and a job is a
 series of visits.
 """
 
@@ -30,7 +30,7 @@ class Machine:
 
 
 @dataclass(frozen=True)
-class Seat:
+class ReplicaGPUs:
     """Says which GPUs one replica runs on."""
 
     gpu_indices: tuple[int, ...]  # one for each rank
@@ -38,7 +38,7 @@ class Seat:
 
 
 @dataclass(frozen=True)
-class Line:
+class StageQueue:
     """Describes a stage's queue and its replicas."""
 
     name: str
@@ -47,13 +47,13 @@ class Line:
     threads: float = 1.0  # the cores that each busy replica demands of that machine
     accepts: int = 1  # the calls that a replica accepts at once; further calls wait in the queue
     batch: int = 1  # the max batch size
-    seats: tuple[Seat, ...] = ()  # each replica's GPUs, if known; replicas on the same GPU get equal slices of its time
+    seats: tuple[ReplicaGPUs, ...] = ()  # each replica's GPUs, if known; replicas on the same GPU get equal slices of its time
     is_shared: bool = False  # each replica is a shared process, which serves several stages
     min_ranks: int | None = None  # set for multi-GPU replicas: the fewest ranks that a call gets
 
 
 @dataclass(frozen=True)
-class Visit:
+class StageVisit:
     """Describes one call of a job to a stage."""
 
     line: int  # index into `Model.lines`
@@ -80,8 +80,8 @@ class Model:
     At most `slots` jobs of a family are in progress at a time.
     """
 
-    lines: tuple[Line, ...]
-    jobs: tuple[tuple[Visit, ...], ...]
+    lines: tuple[StageQueue, ...]
+    jobs: tuple[tuple[StageVisit, ...], ...]
     family: tuple[int, ...]
     overhead: Overhead = NO_OVERHEAD
     machines: tuple[Machine, ...] = ()
@@ -101,7 +101,7 @@ class Model:
         ]
 
 
-def _draw(visit: Visit, count: int, rng: np.random.Generator) -> Floats:
+def _draw(visit: StageVisit, count: int, rng: np.random.Generator) -> Floats:
     if not visit.spread:
         return np.full(count, visit.seconds)
     # Shifted so that the mean stays `seconds`.

@@ -9,11 +9,11 @@ from aiprod.capacity.simulation.replicas import NO_HISTORY, ONE_TENANT, Call, Re
 from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.ranks import assign_ranks, divide_ranks
 
-ROUNDING = 1e-6  # tolerance in seconds for deciding that two calls' steps end at the same moment
+TOLERANCE_SECONDS = 1e-6  # tolerance in seconds for deciding that two calls' steps end at the same moment
 
 
 @dataclass(slots=True, eq=False)
-class Ranked:
+class SimulatedRankedCall:
     """Wraps a simulated call as the `RankedCall` that `scheduling/ranks.py` expects."""
 
     call: Call
@@ -36,13 +36,13 @@ class RankGroups(Replicas):
     """Simulates a stage's multi-GPU replicas. Unlike in `Replicas`, several calls compute at once, each on its own ranks."""
 
     @cached_property
-    def _ranked(self) -> dict[Call, Ranked]:
+    def _ranked(self) -> dict[Call, SimulatedRankedCall]:
         """The wrapper of each call that still needs ranks."""
         return {}
 
     def _accept(self, call: Call, replica: Replica, now: float) -> None:
         super()._accept(call, replica, now)
-        self._ranked[call] = Ranked(call, call.job, call.place, now, self._line.min_ranks or 1)
+        self._ranked[call] = SimulatedRankedCall(call, call.job, call.place, now, self._line.min_ranks or 1)
 
     def _wake(self, replica: Replica, now: float) -> None:
         """Divide a replica's ranks again, even while it computes: some ranks may be free for a new call."""
@@ -76,7 +76,7 @@ class RankGroups(Replicas):
         is_settled = allotted == {each: len(each.ranks) for each in tasks}
         if not is_settled or _may_overtake(calls):
             for task in tasks.values():
-                self._shorten(task, now - ROUNDING)  # videos in step with each other end their steps together
+                self._shorten(task, now - TOLERANCE_SECONDS)  # videos in step with each other end their steps together
 
     def _steps_done(self, call: Call, now: float) -> int:
         task = self._ranked[call].task
@@ -94,7 +94,7 @@ class RankGroups(Replicas):
             del self._ranked[call]
 
 
-def _may_overtake(calls: list[Ranked]) -> bool:
+def _may_overtake(calls: list[SimulatedRankedCall]) -> bool:
     """Return whether a waiting call can become more urgent than one that computes. Only one with less work left can."""
     longest = max(each.expected for each in calls if each.is_computing)
     return any(each.expected < longest for each in calls if not each.is_computing)

@@ -11,7 +11,7 @@ from random import Random
 from typing import Any
 
 from aiprod.capacity.simulation.clock import GPU, Callback, Clock, GPUClock
-from aiprod.capacity.simulation.model import Line, Visit
+from aiprod.capacity.simulation.model import StageQueue, StageVisit
 from deployments.replica.execution.batch_sizes import BatchSizes
 from deployments.scheduling.job_priority import JobPriority
 from deployments.scheduling.policy import rank
@@ -29,7 +29,7 @@ class Call:
 
     job: Any
     number: int  # index of the visit within its job
-    visit: Visit  # the call's description in the queueing model
+    visit: StageVisit  # the call's description in the queueing model
     left: int  # sampler steps that remain
     step_seconds: float  # the duration of each step, as drawn for this call
     begun: float = 0.0  # when its job got a dispatcher's slot
@@ -81,7 +81,7 @@ class Task:
 class Replicas:
     """The replicas of a line. `answer` gets each finished call; `busy` counts their seconds of work."""
 
-    def __init__(self, line: Line, clock: Clock, answer: Callback, *, seed: int, gpus: Mapping[int, GPU]) -> None:
+    def __init__(self, line: StageQueue, clock: Clock, answer: Callback, *, seed: int, gpus: Mapping[int, GPU]) -> None:
         self._gpus = gpus
         self.clock, self.busy = clock, 0.0
         self._line, self._answer, self._random = line, answer, Random(seed).random

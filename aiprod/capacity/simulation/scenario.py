@@ -10,7 +10,7 @@ import numpy as np
 
 from aiprod.capacity.pools import Monolith, Pools
 from aiprod.capacity.simulation.graph import plans_of, sampling_of
-from aiprod.capacity.simulation.model import UNLIMITED, Line, Machine, Model, Visit
+from aiprod.capacity.simulation.model import UNLIMITED, Machine, Model, StageQueue, StageVisit
 from aiprod.capacity.timing.times import Times
 from aiprod.capacity.traffic import Columns, Traffic
 from aiprod_components.families.base import Family
@@ -31,7 +31,7 @@ class ReplicaLimits:
 
 
 @dataclass(frozen=True)
-class Setting:
+class Scenario:
     """Holds everything that a simulation depends on, except the numbers of replicas.
 
     `slots` is the config's limit on a family's jobs in progress. It applies only if stages share a machine's cores.
@@ -83,7 +83,7 @@ class Setting:
         machines = tuple(Machine(float(pool.cores or 0), self.times.contention.exponent) for pool in shared)
         counts = [UNLIMITED] * len(self.deployments) if replicas is None else replicas
 
-        def line(deployment: Deployment, count: int) -> Line:
+        def line(deployment: Deployment, count: int) -> StageQueue:
             pool, resources = self.pools.of(deployment[1]), self.pools.resources_of(deployment[1])
             machine = shared.index(pool) if pool in shared else None
             limits = self.limits.get(deployment, ReplicaLimits())
@@ -91,7 +91,7 @@ class Setting:
                 limits.accepts or STAGES[deployment[1]].ongoing,
                 limits.batch or (MAX_BATCH_SIZE if 0 < resources.gpus <= 1 else 1),
             )
-            return Line(".".join(deployment), count, machine, float(resources.threads), accepts, batch)
+            return StageQueue(".".join(deployment), count, machine, float(resources.threads), accepts, batch)
 
         lines = tuple(line(deployment, count) for deployment, count in zip(self.deployments, counts, strict=True))
         jobs = tuple(
@@ -101,13 +101,13 @@ class Setting:
         slots = self.slots if machines else UNLIMITED
         return Model(lines, jobs, self._family_numbers, self.times.overhead, machines, slots, self.traffic.seed)
 
-    def _visit(self, task: Task, call: Call[Any]) -> Visit:
+    def _visit(self, task: Task, call: Call[Any]) -> StageVisit:
         time = self.times.of(task.family, task.stage)
         seconds, (steps, kind) = time.seconds(task.units), sampling_of(call)
         shared = min(steps * time.seconds_per_batch / seconds, 1.0) if kind and seconds else 0.0
         line = self.deployments.index((task.family, task.stage))
         hop, speed = self.times.hop.of(task.input_bytes), self.pools.of(task.stage).speed
-        return Visit(line, seconds / speed, time.spread, task.inputs, hop, steps, kind, shared, time.host_seconds(task.units))
+        return StageVisit(line, seconds / speed, time.spread, task.inputs, hop, steps, kind, shared, time.host_seconds(task.units))
 
     @property
     def _family_numbers(self) -> tuple[int, ...]:
@@ -117,15 +117,15 @@ class Setting:
     def monolith(self, kind: Monolith) -> Model:
         """Return the model of monoliths on the same traffic: each replica makes whole videos of all families."""
 
-        def visit(graph: Graph) -> Visit:
+        def visit(graph: Graph) -> StageVisit:
             times = [self.times.of(task.family, task.stage) for task in graph.tasks]
             takes = [time.seconds(task.units) / kind.speed for time, task in zip(times, graph.tasks, strict=True)]
             deviation = math.hypot(*(seconds * time.spread for seconds, time in zip(takes, times, strict=True)))
             host = sum(time.host_seconds(task.units) for time, task in zip(times, graph.tasks, strict=True))
-            return Visit(0, sum(takes), deviation / sum(takes), hop=host)  # like a hop, it delays this video and no other
+            return StageVisit(0, sum(takes), deviation / sum(takes), hop=host)  # like a hop, it delays this video and no other
 
         jobs = tuple((visit(graph),) for graph in self.graphs)
-        return Model((Line("monolith"),), jobs, (0,) * len(jobs), self.times.overhead, seed=self.traffic.seed)
+        return Model((StageQueue("monolith"),), jobs, (0,) * len(jobs), self.times.overhead, seed=self.traffic.seed)
 
     @property
     def memory_gb(self) -> float:

@@ -10,7 +10,7 @@ from deployments.scheduling.state import Device, History, WholeJob
 
 
 @dataclass
-class Loaded:
+class SharedProcessState:
     """Holds the state of one simulated shared process: which weights are on its GPU, and its scheduler's history."""
 
     networks: tuple[str, ...] = ()  # the swappable networks that are on the GPU now
@@ -27,9 +27,9 @@ class SharedReplicas(Replicas):
     """Simulates replicas that each serve several stages in one process."""
 
     @cached_property
-    def _loaded(self) -> list[Loaded]:
+    def _loaded(self) -> list[SharedProcessState]:
         """Each replica's state, by its number."""
-        return [Loaded() for _ in range(self._line.replicas)]
+        return [SharedProcessState() for _ in range(self._line.replicas)]
 
     def _unloaded(self, replica: Replica, call: Call) -> frozenset[str]:
         """Return the call's stage (its `place`) if that stage's weights are not on the replica's GPU, else an empty set."""

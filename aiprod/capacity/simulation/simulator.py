@@ -12,13 +12,13 @@ from math import inf
 import numpy as np
 
 from aiprod.capacity.simulation.clock import GPU, Clock
-from aiprod.capacity.simulation.model import Line, Model, Outcome
+from aiprod.capacity.simulation.model import Model, Outcome, StageQueue
 from aiprod.capacity.simulation.rank_groups import RankGroups
 from aiprod.capacity.simulation.replicas import Call, Replicas
 from aiprod.capacity.simulation.shared_replicas import SharedReplicas
 from aiprod.capacity.traffic import Columns
 
-ROUNDING = 1e-9  # a wait of fewer seconds than this is a rounding error
+TOLERANCE_SECONDS = 1e-9  # a wait of fewer seconds than this is a rounding error
 
 
 @dataclass(slots=True, eq=False)
@@ -49,7 +49,7 @@ class Simulation:
         gpus = defaultdict[int, GPU](list)
         # The replicas of each line, simulated by the class that suits it, each with its own seed.
         self._lines = [
-            _kind_of(line)(line, clock, self._answer, seed=model.seed * len(clocks) + number, gpus=gpus)
+            _replicas_class_of(line)(line, clock, self._answer, seed=model.seed * len(clocks) + number, gpus=gpus)
             for number, (line, clock) in enumerate(zip(model.lines, clocks, strict=True))
         ]
         # For each class and visit: the indices of the visits that need its result, once for each time they list it as an input.
@@ -148,7 +148,7 @@ class Simulation:
 
     def _leave(self, call: Call, now: float) -> None:
         call.job.calls.remove(call)
-        if (waited := now - call.sent_at - call.worked) > ROUNDING:
+        if (waited := now - call.sent_at - call.worked) > TOLERANCE_SECONDS:
             self._waited[call.visit.line][call.job.number] += waited
 
     def _finish(self, job: Job, now: float) -> None:
@@ -160,7 +160,7 @@ class Simulation:
             self._claim(family, now)
 
 
-def _kind_of(line: Line) -> type[Replicas]:
+def _replicas_class_of(line: StageQueue) -> type[Replicas]:
     if line.min_ranks is not None:
         return RankGroups
     return SharedReplicas if line.is_shared else Replicas

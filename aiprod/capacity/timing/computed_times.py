@@ -12,14 +12,14 @@ from aiprod.capacity.timing.times import StageTime, Times
 from aiprod.capacity.traffic import Traffic
 from aiprod_components.errors import AiprodError
 from aiprod_components.families.base import Family
-from aiprod_components.stage_table import HOST_CALLS
+from aiprod_components.stage_table import MAX_HOST_CALLS
 from deployments.jobs.work import graph_of
 
 Key = tuple[str, str]  # family and stage
 HOST_CORES = 8  # CPU cores assumed per GPU; calls share them for encoding
 
 
-def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], pools: Pools) -> Times:
+def with_estimated_times(times: Times, traffic: Traffic, families: Mapping[str, Family], pools: Pools) -> Times:
     """Return `times`, completed with estimates for the stages that the traffic needs but that have no measured time.
 
     A stage that cannot be estimated stays missing. Raises InvalidRequestError if the server would refuse a class of the traffic.
@@ -49,8 +49,8 @@ def completed(times: Times, traffic: Traffic, families: Mapping[str, Family], po
             # The simulation divides times by the pool's `speed`. This estimate is already for the pool's GPU, so cancel that out.
             found[task.family, task.stage][task.units] = seconds * pools.of(task.stage).speed
             if cpu_seconds := steps[name].host_cpu_seconds:
-                # HOST_CALLS calls encode at once, and share HOST_CORES cores.
-                on_host[task.family, task.stage][task.units] = cpu_seconds * HOST_CALLS / HOST_CORES
+                # MAX_HOST_CALLS calls encode at once, and share HOST_CORES cores.
+                on_host[task.family, task.stage][task.units] = cpu_seconds * MAX_HOST_CALLS / HOST_CORES
     if not found:
         return times
     stages = {family: dict(own) for family, own in times.stages.items()}

@@ -19,18 +19,18 @@ from aiprod_components.families.division import GUIDANCE, Division
 from aiprod_components.plan import Call, Work
 from aiprod_components.values import VideoShape
 
-STAGE = "denoiser"  # the stage whose transformer is taken as typical for all sampling stages
+TYPICAL_STAGE = "denoiser"  # the stage whose transformer is taken as typical for all sampling stages
 MAX_RANKS = 8  # GPUs in a typical machine
-TENSORS = 4  # tensors exchanged per self-attention: queries, keys, values and the result
-EXCHANGES = 2  # collectives per self-attention; audio-to-video attention needs the same number again
-MOVES = 4  # GPU memory accesses per exchanged byte: a read and a write to pack it for sending, and again to reorder it
-GRAPH_MOVES = 2  # further accesses with CUDA graphs, to copy that byte into the graph's fixed buffer
-OF_LINK = 0.8  # fraction of NVLink's bandwidth that collectives reach
+TENSORS_PER_ATTENTION = 4  # tensors exchanged per self-attention: queries, keys, values and the result
+COLLECTIVES_PER_ATTENTION = 2  # collectives per self-attention; audio-to-video attention needs the same number again
+ACCESSES_PER_BYTE = 4  # GPU memory accesses per exchanged byte: a read and a write to pack it for sending, and again to reorder it
+GRAPH_ACCESSES_PER_BYTE = 2  # further accesses with CUDA graphs, to copy that byte into the graph's fixed buffer
+LINK_EFFICIENCY = 0.8  # fraction of NVLink's bandwidth that collectives reach
 VOTE_SECONDS = 225e-6  # CPU time of a vote; each doubling of the ranks adds this time once more
 STEP_VOTES = 4  # votes per sampler step; each pass adds one more
-HALF_VOTES = 3  # further votes per step when each half of the ranks runs one guidance pass
-ORDER_SECONDS = 5e-3  # assumed time to send a step to the ranks and collect its result
-TILE_WORK = 1.5  # assumed total work of a multi-GPU decode relative to one GPU: tiles overlap, and do not divide evenly
+PARALLEL_GUIDANCE_VOTES = 3  # further votes per step when each half of the ranks runs one guidance pass
+STEP_DISPATCH_SECONDS = 5e-3  # assumed time to send a step to the ranks and collect its result
+TILED_DECODE_FACTOR = 1.5  # assumed total work of a multi-GPU decode relative to one GPU: tiles overlap, and do not divide evenly
 
 
 @dataclass(frozen=True)
@@ -48,16 +48,16 @@ class Transformer:
     @property
     def exchanges(self) -> int:
         """The number of collectives in one pass, including a last one that gathers the result."""
-        return self.blocks * EXCHANGES * (2 if self.audio_bytes else 1) + 1
+        return self.blocks * COLLECTIVES_PER_ATTENTION * (2 if self.audio_bytes else 1) + 1
 
     @property
     def exchanged_bytes(self) -> int:
         """The bytes that one pass exchanges for each token."""
-        return self.blocks * (TENSORS * self.token_bytes + 2 * self.audio_bytes)
+        return self.blocks * (TENSORS_PER_ATTENTION * self.token_bytes + 2 * self.audio_bytes)
 
 
 @dataclass(frozen=True)
-class Sharing:
+class Parallelism:
     """Describes how a family's samplers divide a step among ranks."""
 
     division: Division | None = None  # by tokens, by guidance passes, or both; None: the family cannot use several ranks
@@ -84,17 +84,17 @@ class Sharing:
         in_pairs = self.division.ranks_of_pair(ranks), (passes - 1) / passes
         alone = self.division.ranks_of_single(ranks), (2 - passes) / passes
         on_gpu = 0.0
-        on_host = steps * (STEP_VOTES + has_halves * HALF_VOTES) * vote_seconds(ranks)
+        on_host = steps * (STEP_VOTES + has_halves * PARALLEL_GUIDANCE_VOTES) * vote_seconds(ranks)
         for tokens, fraction in (in_pairs, alone):
             on_gpu += fraction * needs.gpu_seconds(gpu) / tokens
             on_host += fraction * needs.launch_seconds(gpu)  # a fraction of the tokens takes as many kernels as all
             if self.transformer is not None and tokens > 1 and fraction:
                 count = fraction * work.network_calls
                 own = count * self.transformer.exchanged_bytes * work.tokens / tokens
-                moves = MOVES + self.has_graphs * GRAPH_MOVES
+                moves = ACCESSES_PER_BYTE + self.has_graphs * GRAPH_ACCESSES_PER_BYTE
                 on_gpu += _sending_seconds(own * (1 - 1 / tokens), gpu) + gpu.seconds(flops=0, moved=moves * own)
                 on_host += count * (vote_seconds(tokens) + self.transformer.exchanges * self._exchange_seconds(gpu))
-        return max(on_gpu, on_host) + steps * ORDER_SECONDS
+        return max(on_gpu, on_host) + steps * STEP_DISPATCH_SECONDS
 
     def _exchange_seconds(self, gpu: GPUKind) -> float:
         """An exchange is taken to cost its host as much as a fused function. It cuts a CUDA graph, whose next piece costs that again."""
@@ -109,24 +109,24 @@ def vote_seconds(ranks: int) -> float:
 
 def decoding_seconds(video: VideoShape, needs: StageNeeds, gpu: GPUKind, *, ranks: int) -> float:
     """Return how long a decoder's ranks take. Each is taken to launch as many kernels as one GPU, and sends its pixels in 16 bits."""
-    sending = _sending_seconds(TILE_WORK * 3 * 2 * video.pixels * (1 - 1 / ranks), gpu)
-    return max(TILE_WORK * needs.gpu_seconds(gpu) / ranks + sending, needs.launch_seconds(gpu)) + ORDER_SECONDS
+    sending = _sending_seconds(TILED_DECODE_FACTOR * 3 * 2 * video.pixels * (1 - 1 / ranks), gpu)
+    return max(TILED_DECODE_FACTOR * needs.gpu_seconds(gpu) / ranks + sending, needs.launch_seconds(gpu)) + STEP_DISPATCH_SECONDS
 
 
-def sharing_of(family: Family) -> Sharing:
+def sharing_of(family: Family) -> Parallelism:
     """Return what the ranks of a family divide; nothing if it takes none."""
-    if family.sharing_error(STAGE) is not None:
-        return Sharing()
+    if family.sharing_error(TYPICAL_STAGE) is not None:
+        return Parallelism()
     if family.division.parallel == GUIDANCE:
-        return Sharing(family.division)
-    network: Any = outlined(family).load(family.networks_of(STAGE)[0])
+        return Parallelism(family.division)
+    network: Any = outlined(family).load(family.networks_of(TYPICAL_STAGE)[0])
     config = network.config
     heads = math.gcd(config.num_attention_heads, config.get("audio_num_attention_heads", 0))
     number_bytes = 4 if family.options.dtype_name == "float32" else 2
     token_bytes = config.num_attention_heads * config.attention_head_dim * number_bytes
     audio_bytes = config.get("audio_num_attention_heads", 0) * config.get("audio_attention_head_dim", 0) * number_bytes
     transformer = Transformer(config.num_layers, token_bytes, audio_bytes)
-    return Sharing(replace(family.division, heads=heads), transformer, has_graphs=getattr(family.options, "cuda_graphs", False))
+    return Parallelism(replace(family.division, heads=heads), transformer, has_graphs=getattr(family.options, "cuda_graphs", False))
 
 
 def _passes_at_once(call: Call[Any], work: Work) -> float:
@@ -139,4 +139,4 @@ def _passes_at_once(call: Call[Any], work: Work) -> float:
 
 def _sending_seconds(size: float, gpu: GPUKind) -> float:
     """Without NVLink, bytes go to RAM and from there to the other GPU."""
-    return size / (OF_LINK * gpu.nvlink * 1e9) if gpu.nvlink else 2 * gpu.copy_seconds(size)
+    return size / (LINK_EFFICIENCY * gpu.nvlink * 1e9) if gpu.nvlink else 2 * gpu.copy_seconds(size)

@@ -9,7 +9,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_json
 
-Numbers = Literal["float8", "16 bits", "tf32", "float32"]  # the precision of a matmul
+Precision = Literal["float8", "16 bits", "tf32", "float32"]  # the precision of a matmul
 MEASURE_AGAIN = "run `aiprod doctor --gpu` on the card to write a new report"  # the hint in error messages
 
 
@@ -21,7 +21,7 @@ class MeasuredGPU(BaseModel):
     name: str
     memory_gb: float
     has_bfloat16: bool
-    products: dict[Numbers, float] = Field(description="TFLOP/s of matrix products; numbers that the card lacks are missing.")
+    products: dict[Precision, float] = Field(description="TFLOP/s of matrix products; numbers that the card lacks are missing.")
     attention: dict[str, float] = Field(description="TFLOP/s by backend: default for what torch chooses, cudnn, flash, efficient.")
     convolution: float = Field(description="TFLOP/s in 16 bits.")
     bandwidth: float = Field(description="GB/s that a kernel reads and writes in GPU memory.")

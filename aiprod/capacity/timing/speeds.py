@@ -8,31 +8,31 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
 
-from aiprod.capacity.timing.measured_gpu import Numbers
+from aiprod.capacity.timing.measured_gpu import Precision
 
 # GPU architectures. GeForce 50 and RTX PRO are the smaller Blackwell chips, whose attention speeds differ from the B200's.
 Generation = Literal["Ampere", "Ada", "Hopper", "Blackwell", "GeForce 50", "RTX PRO"]
 # The kind of a kernel: "product" is a matmul, and "memory" has no matmul at all.
-Kind = Literal["product", "attention", "convolution", "memory"]
+KernelKind = Literal["product", "attention", "convolution", "memory"]
 # Names of attention backends.
-DEFAULT = "default"  # the attention backend that torch chooses
-MASKED = "masked"  # the backend that torch chooses for attention with a mask
+DEFAULT_BACKEND = "default"  # the attention backend that torch chooses
+MASKED_BACKEND = "masked"  # the backend that torch chooses for attention with a mask
 # The backend whose speed our block-sparse Triton kernel is assumed to have: it uses FlashAttention 2's method.
-IN_TRITON = "flash"
+TRITON_BACKEND = "flash"
 
 # Inside a network, kernels are slower than in isolation. They reach these fractions of the isolated FLOP/s and memory bandwidth.
 # Both were fitted to published times, together with the speed of Blackwell's default attention below.
-OF_ARITHMETIC = 0.85
-OF_BANDWIDTH = 0.59
+ARITHMETIC_EFFICIENCY = 0.85
+BANDWIDTH_EFFICIENCY = 0.59
 
 # The speed of each attention backend in isolation, as a fraction of the GPU's sustained 16-bit matmul speed.
 ATTENTION_FRACTIONS: Mapping[Generation, Mapping[str, float]] = {
-    "Ampere": {DEFAULT: 0.77, "flash": 0.77, "efficient": 0.48},
-    "Ada": {DEFAULT: 0.9, "flash": 0.9, "efficient": 0.57, "sage": 1.9},
-    "Hopper": {DEFAULT: 0.77, "cudnn": 0.77, "flash": 0.48, "flash3": 0.84, "sage": 0.84},
-    "Blackwell": {DEFAULT: 1.02, "cudnn": 1.02, "flash": 0.3},
-    "GeForce 50": {DEFAULT: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 2.5},
-    "RTX PRO": {DEFAULT: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 1.6},
+    "Ampere": {DEFAULT_BACKEND: 0.77, "flash": 0.77, "efficient": 0.48},
+    "Ada": {DEFAULT_BACKEND: 0.9, "flash": 0.9, "efficient": 0.57, "sage": 1.9},
+    "Hopper": {DEFAULT_BACKEND: 0.77, "cudnn": 0.77, "flash": 0.48, "flash3": 0.84, "sage": 0.84},
+    "Blackwell": {DEFAULT_BACKEND: 1.02, "cudnn": 1.02, "flash": 0.3},
+    "GeForce 50": {DEFAULT_BACKEND: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 2.5},
+    "RTX PRO": {DEFAULT_BACKEND: 0.83, "flash": 0.83, "efficient": 0.53, "sage": 1.6},
 }
 CONVOLUTION_FRACTION = 0.875  # the same for convolutions
 FLOAT8_FRACTION = 0.9  # the utilization of FP8 matmuls, relative to that of 16-bit matmuls
@@ -42,37 +42,37 @@ MIN_SECONDS = 5e-6  # the shortest time of any GPU kernel
 COPY_SPEED = 10e9  # assumed bytes a second for copies to the GPU from RAM that is not pinned
 
 # LAUNCH_SECONDS is the CPU time to launch the smallest operation. Inside a network, Python's overhead adds to it: a
-# plain PyTorch operation takes PLAIN_LAUNCH times as long, and a fused kernel FUSED_LAUNCH times.
+# plain PyTorch operation takes PLAIN_LAUNCH_FACTOR times as long, and a fused kernel FUSED_LAUNCH_FACTOR times.
 # All three were measured on a 2 GHz Xeon, with one block of LTX-2.3 on `testbed/null_gpu`, which computes nothing.
 LAUNCH_SECONDS = 5e-6
-PLAIN_LAUNCH = 7
-FUSED_LAUNCH = 45
+PLAIN_LAUNCH_FACTOR = 7
+FUSED_LAUNCH_FACTOR = 45
 
 
 @dataclass(frozen=True)
 class Speeds:
     """Holds the speeds that isolated large kernels sustain on a GPU."""
 
-    products: Mapping[Numbers, float]  # TFLOP/s of matmuls, by precision
+    products: Mapping[Precision, float]  # TFLOP/s of matmuls, by precision
     attention: Mapping[str, float]  # TFLOP/s, by backend
     convolution: float  # TFLOP/s in 16 bits
     bandwidth: float  # GB/s of GPU memory
     copy_speed: float = COPY_SPEED / 1e9  # GB/s from RAM to the GPU
     launch_seconds: float = LAUNCH_SECONDS
 
-    def on_gpu(self, kind: Kind, *, flops: float, moved: float, numbers: Numbers, backend: str) -> float:
+    def on_gpu(self, kind: KernelKind, *, flops: float, moved: float, numbers: Precision, backend: str) -> float:
         """Return the seconds of a network's kernel: those of its arithmetic or its memory, whichever is slower."""
         moving = moved / (self.bandwidth * 1e9)
         if kind == "memory":
-            return max(moving / OF_BANDWIDTH, MIN_SECONDS)
-        computing = flops / (self._tflops(kind, numbers, backend) * 1e12 * OF_ARITHMETIC)
+            return max(moving / BANDWIDTH_EFFICIENCY, MIN_SECONDS)
+        computing = flops / (self._tflops(kind, numbers, backend) * 1e12 * ARITHMETIC_EFFICIENCY)
         return max(computing, moving, MIN_SECONDS)
 
     def on_host(self, *, is_fused: bool) -> float:
         """Return the seconds that the host takes to launch a network's kernel."""
-        return self.launch_seconds * (FUSED_LAUNCH if is_fused else PLAIN_LAUNCH)
+        return self.launch_seconds * (FUSED_LAUNCH_FACTOR if is_fused else PLAIN_LAUNCH_FACTOR)
 
-    def _tflops(self, kind: Kind, numbers: Numbers, backend: str) -> float:
+    def _tflops(self, kind: KernelKind, numbers: Precision, backend: str) -> float:
         products = self.products.get(numbers, self.products["float32"])
         if kind == "convolution":
             return self.convolution * products / self.products["16 bits"]
@@ -82,17 +82,17 @@ class Speeds:
 
     def _attention(self, backend: str) -> float:
         """A backend without a figure counts as the default one, and a GPU without any attends in float32."""
-        default = self.attention.get(DEFAULT, self.products["float32"])
-        if backend != MASKED:
+        default = self.attention.get(DEFAULT_BACKEND, self.products["float32"])
+        if backend != MASKED_BACKEND:
             return self.attention.get(backend, default)
         # FlashAttention takes no mask.
         others = [self.attention[name] for name in ("cudnn", "efficient") if name in self.attention]
         return min(default, max(others, default=default))
 
 
-def speeds_of_sheet(peaks: Mapping[Numbers, float], *, bandwidth: float, sustained: float, generation: Generation) -> Speeds:
+def speeds_of_sheet(peaks: Mapping[Precision, float], *, bandwidth: float, sustained: float, generation: Generation) -> Speeds:
     """Return the speeds of a GPU that sustains this fraction of its peak TFLOP/s."""
-    products: dict[Numbers, float] = {numbers: sustained * peak for numbers, peak in peaks.items()}
+    products: dict[Precision, float] = {numbers: sustained * peak for numbers, peak in peaks.items()}
     if "float8" in products:
         products["float8"] *= FLOAT8_FRACTION
     attention = {backend: fraction * products["16 bits"] for backend, fraction in ATTENTION_FRACTIONS[generation].items()}

@@ -15,7 +15,7 @@ import torch.nn.functional as F
 from torch import Tensor
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
-from aiprod.capacity.timing.measured_gpu import MeasuredGPU, Numbers
+from aiprod.capacity.timing.measured_gpu import MeasuredGPU, Precision
 from aiprod.cli.gpu_check.context import CheckContext
 from aiprod.cli.gpu_check.measurements import Measured, need_cuda, need_free_memory, rounded, seconds_of, sixteen_bits
 from aiprod_components.devices.matmul_precision import FULL, TF32, matmul_precision
@@ -81,10 +81,10 @@ def _noise(*sizes: int, dtype: torch.dtype) -> Tensor:
     return torch.randn(sizes, device="cuda", dtype=dtype)
 
 
-def _time_products(device: torch.device, dtype: torch.dtype) -> dict[Numbers, float]:
+def _time_products(device: torch.device, dtype: torch.dtype) -> dict[Precision, float]:
     x = _noise(TOKENS, WIDTH, dtype=dtype)
     weight = _noise(FEED_FORWARD_WIDTH, WIDTH, dtype=dtype)
-    seconds: dict[Numbers, float] = {"16 bits": seconds_of(partial(F.linear, x, weight), duration=TIMING_SECONDS)}
+    seconds: dict[Precision, float] = {"16 bits": seconds_of(partial(F.linear, x, weight), duration=TIMING_SECONDS)}
     if multiplies(device):
         in_float8 = partial(scaled_product, *narrow.plain(x), *narrow.plain(weight), dtype=torch.bfloat16)
         seconds["float8"] = seconds_of(in_float8, duration=TIMING_SECONDS)

@@ -18,7 +18,7 @@ import yaml
 from aiprod.capacity.gpus import GPUKind, link_of
 from aiprod.capacity.layouts.applications import cpu_application, machine_applications
 from aiprod.capacity.layouts.costs import Costs, ModelCost
-from aiprod.capacity.layouts.layout import MAX_THREADS, Choice, Machine
+from aiprod.capacity.layouts.layout import MAX_THREADS, LayoutChoice, Machine
 from aiprod.capacity.layouts.planner import plan_layout
 from aiprod.capacity.layouts.report import check_goal, summary_of
 from aiprod.capacity.layouts.variants import make_family_for_layout
@@ -61,7 +61,7 @@ class GeneratedConfig:
 
     config: dict[str, Any]
     summary: str
-    choice: Choice | None = None
+    choice: LayoutChoice | None = None
 
     def with_api_args(self, args: Mapping[str, Any]) -> "GeneratedConfig":
         """Return a copy of the config with `args` set on its `api` application. Raises ConfigError if they are invalid."""

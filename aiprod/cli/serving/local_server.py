@@ -224,10 +224,10 @@ def _spinning(settings: "ServeConfig") -> dict[str, str]:
 
 def _cache_reserve(settings: "ServeConfig") -> dict[str, str]:
     """Return the variable that keeps the start cache out of the stores' reserve. Raises ConfigError for a wrong size."""
-    from aiprod_components.start_cache import RESERVE, start_cache
+    from aiprod_components.start_cache import RESERVE_VARIABLE, start_cache
 
     of_stores = settings.api.args.reserve_bytes or 0
-    return {RESERVE: str(max(of_stores, start_cache().reserve) / 1e9)}
+    return {RESERVE_VARIABLE: str(max(of_stores, start_cache().reserve) / 1e9)}
 
 
 def free_port() -> int:

@@ -25,7 +25,7 @@ from aiprod.cli.serving import generated_config
 from aiprod.cli.serving.rehearsal_process import REFUSALS, WARNINGS, start_rehearsal
 from aiprod.cli.serving.server_setup import ServerError
 from aiprod_components.families.base import Family
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 from deployments.config.view import ServeConfig
 
 MIN_WORKING_BYTES = 4e9  # bytes beyond the weights that suffice for any model's smallest video: twice what LTX-2's takes
@@ -41,7 +41,7 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
     gpus = generated_config.find_gpus() if placed else ()
     if not gpus:
         return None
-    sampling = {each.family for each in placed if each.stage in SAMPLING}
+    sampling = {each.family for each in placed if each.stage in SAMPLING_STAGES}
     for family in families:
         if family.name in sampling:
             generated_config.check_bfloat16(family, gpus)

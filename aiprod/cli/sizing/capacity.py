@@ -21,9 +21,9 @@ from aiprod_components.errors import AiprodError, InvalidRequestError
 from aiprod_components.files.user_files import check_unedited
 
 if TYPE_CHECKING:
-    from aiprod.capacity.layouts.layout import Choice
+    from aiprod.capacity.layouts.layout import LayoutChoice
     from aiprod.capacity.pools import Pools
-    from aiprod.capacity.serve_config import Served
+    from aiprod.capacity.serve_config import ServedConfig
 
 EXAMPLES = Path(__file__).parents[3] / "aiprod/capacity/miniature"  # in a checkout, a symlink to examples/capacity/miniature
 # The defaults of --times, --pools and --slo.
@@ -113,12 +113,12 @@ def _refuse(reason: str, **options: object) -> None:
         raise InvalidRequestError(f"--{given} {reason}", field=given)
 
 
-def _write_layout(choice: "Choice", served: "Served", output: Path, *, keeps_stages: bool) -> None:
+def _write_layout(choice: "LayoutChoice", served: "ServedConfig", output: Path, *, keeps_stages: bool) -> None:
     """Write a copy of the config with a cluster's layout, and check it. Raises AiprodError."""
     from aiprod.capacity.layouts.applications import cluster_applications
     from aiprod.capacity.layouts.report import lines_of
     from aiprod.capacity.layouts.user_configs import keep_user_configs
-    from aiprod.capacity.pools import LABEL
+    from aiprod.capacity.pools import POOL_LABEL
     from aiprod.capacity.serve_config import with_models, write_config
     from deployments.config.serve_config import read_config
 
@@ -128,12 +128,12 @@ def _write_layout(choice: "Choice", served: "Served", output: Path, *, keeps_sta
         keep_user_configs(served.config.content["applications"], applications)
     planned = with_models(served.config.content, applications, layout.families, slots=layout.slots)
     nodes = "one GPU or one group of ranks," if layout.has_groups else "one GPU"
-    title = f"Written by `aiprod capacity`, for nodes with {nodes} and their pool as the label {LABEL}."
+    title = f"Written by `aiprod capacity`, for nodes with {nodes} and their pool as the label {POOL_LABEL}."
     write_config(planned, output, comment="\n".join([title, *lines_of(choice)]))
     read_config(output, elsewhere=served.absent)
 
 
-def _show_layout(choice: "Choice", *, output: Path | None, as_json: bool) -> None:
+def _show_layout(choice: "LayoutChoice", *, output: Path | None, as_json: bool) -> None:
     from aiprod.capacity.layouts.report import describe_choice, lines_of
 
     report = describe_choice(choice)
@@ -164,9 +164,9 @@ def _simulate(
         from aiprod.capacity.plan import make_plan
         from aiprod.capacity.report import report_of, sizes_of
         from aiprod.capacity.serve_config import read_served, with_sizes, write_config
-        from aiprod.capacity.simulation.scenario import Setting
+        from aiprod.capacity.simulation.scenario import Scenario
         from aiprod.capacity.slo import parse_slo
-        from aiprod.capacity.timing.computed_times import completed
+        from aiprod.capacity.timing.computed_times import with_estimated_times
         from aiprod.capacity.timing.times import Times
         from aiprod.capacity.traffic import Traffic
         from aiprod_components.files.written_values import read_model
@@ -175,8 +175,8 @@ def _simulate(
         promised = parse_slo(slo)
         workload = read_model(traffic, Traffic)
         served = read_served(config)
-        known = completed(read_model(times, Times), workload, served.families, where)
-        made = make_plan(Setting(workload, served.families, known, where, served.slots, served.limits), promised)
+        known = with_estimated_times(read_model(times, Times), workload, served.families, where)
+        made = make_plan(Scenario(workload, served.families, known, where, served.slots, served.limits), promised)
     report = report_of(made, served)
     try:
         if output is not None:

@@ -19,7 +19,7 @@ from aiprod_components.errors import AiprodError, InvalidRequestError
 from aiprod_components.files.user_files import check_unedited
 
 if TYPE_CHECKING:  # torch takes seconds to import
-    from aiprod.capacity.layouts.rehearsed_costs import Rehearsed
+    from aiprod.capacity.layouts.rehearsed_costs import RehearsedRequest
     from aiprod.cli.serving.generated_config import GeneratedConfig
     from aiprod_components.families.base import Family
 
@@ -60,7 +60,7 @@ def fit(
         way_out = f"leave /{pipeline} out"
         raise InvalidRequestError(f"pipeline {pipeline} needs {WITH_MEDIA[pipeline]}, and a rehearsal has none; {way_out}", field="model")
     with err.status("rehearsing without weights"):
-        from aiprod.capacity.layouts.rehearsed_costs import Rehearsed
+        from aiprod.capacity.layouts.rehearsed_costs import RehearsedRequest
         from aiprod.capacity.layouts.report import describe_choice, lines_of
         from aiprod.capacity.memory.fit import describe, describe_lone_video, describe_together, fit_together, time_lone_video
         from aiprod.capacity.memory.fit import fit as fit_stages
@@ -103,7 +103,7 @@ def fit(
     lines: list[str] = []
     try:
         if save is not None or count > 1 or pools:
-            typical = Rehearsed(planned.request, rehearsal)
+            typical = RehearsedRequest(planned.request, rehearsal)
             made = _make_config(args, family, typical, [gpu_kind] * count, pools=pools, here=local_gpus)
             assert made.choice is not None
             report["layout"] = describe_choice(made.choice)
@@ -144,7 +144,7 @@ def _family(args: dict[str, Any], pipeline: str) -> "Family":
 def _make_config(
     args: dict[str, Any],
     family: "Family",
-    typical: "Rehearsed",
+    typical: "RehearsedRequest",
     gpus: list[GPUKind],
     *,
     pools: bool,

@@ -11,7 +11,7 @@ from typing import Any
 from aiprod.capacity.layouts import workload
 from aiprod.capacity.layouts.costs import Costs, computed_from
 from aiprod.capacity.layouts.latency import plan_for_goal, with_latencies
-from aiprod.capacity.layouts.layout import Choice
+from aiprod.capacity.layouts.layout import LayoutChoice
 from aiprod.capacity.layouts.planner import plan_layout
 from aiprod.capacity.layouts.rehearsed_costs import rehearse_work
 from aiprod.capacity.layouts.variants import costs_of, make_family_for_layout
@@ -53,7 +53,7 @@ def find_costs(
         check_bfloat16(family, [pool.gpu_kind for pool in with_gpus(pools)])
     names = [family.name for family in families]
     # By default, each model gets one typical request, all with a traffic weight of 1.
-    requests: list[workload.Typical] = [({"model": name, **(request or {})}, 1) for name in names]
+    requests: list[workload.TypicalRequest] = [({"model": name, **(request or {})}, 1) for name in names]
     measured = {}
     source = computed_from(pool.gpu_kind for pool in with_gpus(pools))  # tells the user where the figures come from
     if traffic is not None:
@@ -77,7 +77,7 @@ def find_costs(
     return costs_of(works, source=source, is_measured=True).model_copy(update={"overhead": file_times.overhead})
 
 
-def plan_cluster(costs: Costs, pools: Sequence[Pool], *, goal: Slo | None, traffic: Path | None, knows_nodes: bool) -> Choice:
+def plan_cluster(costs: Costs, pools: Sequence[Pool], *, goal: Slo | None, traffic: Path | None, knows_nodes: bool) -> LayoutChoice:
     """Plan a deployment for each stage, and simulate the layout. If `knows_nodes` is false, a machine is assumed to have eight GPUs.
 
     Raises AiprodError.

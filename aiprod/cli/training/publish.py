@@ -8,7 +8,7 @@ import typer
 
 from aiprod.cli.exits import AsJson, err, print_result, warn
 from aiprod_components.errors import ConfigError, InvalidRequestError, UnavailableError
-from aiprod_components.hub.timeouts import limit_requests
+from aiprod_components.hub.timeouts import install_timeouts
 
 REPOSITORY = re.compile(r"[\w.-]+/[\w.-]+", re.ASCII)  # USER/NAME
 UNAUTHORIZED_STATUSES = (401, 403)  # the HTTP statuses for a missing or insufficient token
@@ -38,7 +38,7 @@ def publish(
         from aiprod.training.hub_upload import upload
 
         files = _files_of(run, repository=to)
-    limit_requests()
+    install_timeouts()
     api = HfApi(endpoint=hub)
     try:
         done = upload(api, to, files, public=public, replace=replace)

@@ -8,7 +8,7 @@ from aiprod_client.client import Client
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.operator_api import JobFilter
 from aiprod_components.errors import InvalidRequestError, shown
-from aiprod_components.names import LAST, beginning_of, find_id
+from aiprod_components.names import LAST, find_id, id_prefix_of
 
 # Continues the help text of each id argument, as in "The video's id, or its beginning, ...".
 HINT = "or its beginning, or `last` for the newest"
@@ -56,7 +56,7 @@ def whole_act_id(client: Client, typed: str) -> str:
 
 def _as_whole(typed: str, *, kind: str) -> str | None:
     """Return the id if all of its digits were typed. Then no list need be read."""
-    beginning = beginning_of(typed, kind=kind) or ""
+    beginning = id_prefix_of(typed, kind=kind) or ""
     return beginning if re.fullmatch(rf"{kind}_[0-9a-f]{{32}}", beginning) else None
 
 

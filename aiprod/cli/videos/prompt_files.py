@@ -13,7 +13,7 @@ from aiprod.cli.videos.batch_columns import FIELDS, LIKE_PROMPT, PROMPT_COLUMNS,
 from aiprod.cli.videos.workbooks import WORKBOOKS, read_workbook
 from aiprod_components.errors import InvalidRequestError, MissingColumnError, shown
 from aiprod_components.files.tables import read_table
-from aiprod_components.files.tables.grids import HEAD, REMARK, SEPARATORS, Sheet, read_sheet, split_line
+from aiprod_components.files.tables.grids import HEADER_SEARCH_LINES, NON_DATA_LINE, SEPARATORS, Sheet, read_sheet, split_line
 from aiprod_components.files.tables.records import Names, Record, Table
 from aiprod_components.files.text_files import read_user_text
 
@@ -98,7 +98,7 @@ def _read_list(path: Path, say: Say, encoding: str | None) -> list[Record] | Non
     lines = read_user_text(path, encoding=encoding).split("\n")
     filled = {number: line for number, line in enumerate(lines, 1) if line.strip()}
     content = {number: line for number, line in filled.items() if not _is_comment(line)}
-    first_lines = list(islice(content.values(), HEAD))
+    first_lines = list(islice(content.values(), HEADER_SEARCH_LINES))
     head = "".join(f"{line}\n" for line in first_lines)
     if DOCUMENT_BEGINS.match(head) or "\0" in head:
         raise InvalidRequestError(no_list, field="file")
@@ -146,7 +146,7 @@ def _names_columns(line: str) -> bool:
 
 
 def _is_comment(line: str) -> bool:
-    return bool(COMMENT.match(line) or REMARK.match(line))
+    return bool(COMMENT.match(line) or NON_DATA_LINE.match(line))
 
 
 def _read_sheets(path: Path, say: Say, column: str | None) -> Table:

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 import yaml
 
-from aiprod.capacity.pools import LABEL as POOL
+from aiprod.capacity.pools import POOL_LABEL as POOL
 from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError, Object, read_quantity
 from aiprod.kubernetes.cluster.causes import cause_in
 from aiprod.kubernetes.overlay.pods import API_LABEL, DOWNLOAD, GPU

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from tempfile import TemporaryDirectory
 
-from aiprod.capacity.pools import EDGE, LABEL
+from aiprod.capacity.pools import EPSILON, POOL_LABEL
 from aiprod.kubernetes.overlay.pods import API_LABEL, Object
 from aiprod.kubernetes.overlay.weights import catalogue_name, hub_names, paths
 from aiprod_components.errors import CheckpointError, ConfigError
@@ -56,15 +56,15 @@ class Demand:
 
     def capacity_in(self, group: Group) -> float:
         """Return how many of this deployment's replicas a group could hold if it ran nothing else."""
-        # Each resource limits the replicas per pod. EDGE is a tolerance for rounding errors.
+        # Each resource limits the replicas per pod. EPSILON is a tolerance for rounding errors.
         counts = [self.per_node]
         for name, amount in self.needs.items():
             if name not in group.resources:
                 continue
             if name == "GPU" and amount < 1:  # a fraction cannot span two GPUs
-                counts.append(group.resources[name] * math.floor(1 / amount + EDGE))
+                counts.append(group.resources[name] * math.floor(1 / amount + EPSILON))
             else:
-                counts.append(math.floor(group.resources[name] / amount + EDGE))
+                counts.append(math.floor(group.resources[name] / amount + EPSILON))
         return min(counts) * group.pods if min(counts) else 0
 
 
@@ -161,9 +161,9 @@ def _placement_errors(demands: Sequence[Demand], groups: Sequence[Group]) -> Ite
 
 def _unknown_pools(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterator[str]:
     """Find names that match nothing in selectors that do find a pool."""
-    pools = {group.labels.get(LABEL) for group in groups}
-    for demand in (each for each in demands if LABEL in each.selector):
-        for name in selector_values(demand.selector[LABEL]):
+    pools = {group.labels.get(POOL_LABEL) for group in groups}
+    for demand in (each for each in demands if POOL_LABEL in each.selector):
+        for name in selector_values(demand.selector[POOL_LABEL]):
             if name not in pools:
                 yield f"{demand.at} names the unknown pool {name}; the pools are {_names(groups)}"
 
@@ -182,7 +182,7 @@ def _crowding_errors(demands: Sequence[Demand]) -> Iterator[str]:
                     sum(each.replicas for each in users if each.needs["GPU"] > 0.5),
                 )
             there = sum(group.pods * group.resources.get(resource, math.inf) for group in groups)
-            if needed > there + EDGE:
+            if needed > there + EPSILON:
                 problem = f"{', '.join(each.at for each in users)} start with {needed:g} {noun}"
                 yield f"{problem}, and there are {there:g} in {names}; raise max in pools.yaml"
 

@@ -10,9 +10,9 @@ import yaml
 from aiprod import default_config
 from aiprod.capacity.layouts.applications import cluster_applications
 from aiprod.capacity.layouts.control_plane import CONNECTIONS, plan_control_plane
-from aiprod.capacity.layouts.layout import Choice, Layout
+from aiprod.capacity.layouts.layout import Layout, LayoutChoice
 from aiprod.capacity.layouts.report import lines_of
-from aiprod.capacity.pools import LABEL, Cache, Pool, Pools, StartCache
+from aiprod.capacity.pools import POOL_LABEL, Cache, Pool, Pools, StartCache
 from aiprod.kubernetes.overlay.pods import API_LABEL, CACHE_CLAIM, MODELS, PART_OF, Object
 from aiprod.kubernetes.overlay.renderer import (
     BUDGETS,
@@ -98,7 +98,7 @@ def claimed_gigabytes(overlay: Path) -> int:
     return cache.gigabytes if cache else 0
 
 
-def overlay_files(choice: Choice, site: Site, given: Pools, *, claimed: int = 0) -> dict[str, str]:
+def overlay_files(choice: LayoutChoice, site: Site, given: Pools, *, claimed: int = 0) -> dict[str, str]:
     """Return the texts by name, for a choice on the `given` pools. Rendering adds the rest.
 
     A planned cache has at least the `claimed` gigabytes, since Kubernetes cannot shrink a claim.
@@ -177,7 +177,7 @@ def _serve_config(layout: Layout, site: Site, api_pool: Pool) -> Object:
     def deployment(name: str, **more: Any) -> Object:
         # On different pods, so that the API outlives the loss of one.
         spread = {"num_replicas": replicas[name], "max_replicas_per_node": 1}
-        options = {"num_cpus": 1, "label_selector": {LABEL: api_pool.name}}
+        options = {"num_cpus": 1, "label_selector": {POOL_LABEL: api_pool.name}}
         return {"name": name, **spread, **more, "ray_actor_options": options}
 
     slots = math.ceil(layout.slots / replicas[DISPATCHER])
@@ -220,7 +220,7 @@ def _egress(site: Site) -> Iterator[Object]:
     """Open the ports of the given addresses: the base has only the usual ones, and none of pods."""
     users: dict[str, tuple[Mapping[str, str], Sequence[str | None]]] = {
         "api-to-own-postgresql": (API_LABEL, [site.database]),
-        "head-to-own-redis": ({LABEL: "head"}, [site.redis]),
+        "head-to-own-redis": ({POOL_LABEL: "head"}, [site.redis]),
         "all-to-own-endpoints": ({}, list(site.env.values())),
     }
     outside = {"ipBlock": {"cidr": "0.0.0.0/0", "except": ["169.254.0.0/16"]}}

@@ -5,7 +5,7 @@ from copy import deepcopy
 from dataclasses import dataclass
 from typing import Any
 
-from aiprod.capacity.pools import LABEL, Pool, Pools
+from aiprod.capacity.pools import POOL_LABEL, Pool, Pools
 from aiprod.kubernetes.overlay.gpu_nodes import node_affinity
 from aiprod.kubernetes.overlay.weights import hub_names, pull_command
 from aiprod_components import start_cache
@@ -54,7 +54,7 @@ class Pods:
             "minReplicas": pool.min,
             "maxReplicas": pool.max,
             "idleTimeoutSeconds": pool.idle_seconds,
-            "labels": {LABEL: pool.name},
+            "labels": {POOL_LABEL: pool.name},
             "rayStartParams": {
                 "metrics-export-port": "8080",
                 "dashboard-agent-listen-port": "52365",
@@ -96,7 +96,7 @@ class Pods:
 
     def _worker(self, pool: Pool) -> Object:
         pod = deepcopy(self.template)
-        pod["metadata"]["labels"] |= {LABEL: pool.name} | (API_LABEL if pool.api else {})
+        pod["metadata"]["labels"] |= {POOL_LABEL: pool.name} | (API_LABEL if pool.api else {})
         spec = pod["spec"]
         container = spec["containers"][0]
         amounts = {"cpu": str(pool.cpus), "memory": str(pool.memory)}
@@ -109,7 +109,7 @@ class Pods:
             _add_variables(spec, [NO_GPUS])
         container["resources"] = _resources(amounts)
         for name in filter(None, (pool.name, pool.part_of)):
-            _tolerate(spec, key=LABEL, operator="Equal", value=name)
+            _tolerate(spec, key=POOL_LABEL, operator="Equal", value=name)
         if pool.node_selector:
             spec.setdefault("nodeSelector", {}).update(pool.node_selector)
         elif pool.accelerator:
@@ -120,8 +120,8 @@ class Pods:
         self._mount_weights(spec)
         if converted := self.pools.start_cache:
             _mount(spec, converted.claim, "/start-cache")
-            limit = _variable(start_cache.LIMIT, str(converted.gigabytes))
-            _add_variables(spec, [_variable(start_cache.FOLDER, "/start-cache"), limit])
+            limit = _variable(start_cache.LIMIT_VARIABLE, str(converted.gigabytes))
+            _add_variables(spec, [_variable(start_cache.FOLDER_VARIABLE, "/start-cache"), limit])
         return pod
 
     def _credentials(self, pool: Pool) -> list[Object]:

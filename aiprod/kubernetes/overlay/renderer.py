@@ -20,7 +20,7 @@ from typing import Any
 
 import yaml
 
-from aiprod.capacity.pools import LABEL, Pools
+from aiprod.capacity.pools import POOL_LABEL, Pools
 from aiprod.kubernetes.overlay.config_check import check_on_pools
 from aiprod.kubernetes.overlay.pods import CACHE_CLAIM, DOWNLOAD, PART_OF, SUPERVISOR, Object, Pods
 from aiprod_components.errors import ConfigError, InvalidRequestError
@@ -249,7 +249,7 @@ def _budgets(pools: Pools) -> Iterator[Object]:
     """Protect the head and each pool's minimum. Percentages do not work for KubeRay's pods."""
     minimums = {"head": 1} | {pool.name: pool.min for pool in pools.pools if pool.min}
     for name, count in minimums.items():
-        spec = {"minAvailable": count, "selector": {"matchLabels": PART_OF | {LABEL: name}}}
+        spec = {"minAvailable": count, "selector": {"matchLabels": PART_OF | {POOL_LABEL: name}}}
         yield manifest("policy/v1", "PodDisruptionBudget", f"aiprod-{name}", spec=spec)
 
 

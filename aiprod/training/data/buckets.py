@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from aiprod.training.hooks import hooks_of
 from aiprod_components.calls import Denoise, Sample
 from aiprod_components.families.base import Family
-from aiprod_components.media.films import Film
+from aiprod_components.media.films import VideoFileInfo
 from aiprod_components.pipelines import parse_request
 from aiprod_components.values import VideoShape, exact_rate
 
@@ -60,7 +60,7 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
     return tuple(bucket for bucket in buckets if family.limits.takes_size(bucket))
 
 
-def choose_bucket(film: Film, buckets: Iterable[VideoShape]) -> VideoShape | Misfit:
+def choose_bucket(film: VideoFileInfo, buckets: Iterable[VideoShape]) -> VideoShape | Misfit:
     """Return the bucket that a clip is trained in. Images have their own."""
     buckets = tuple(buckets)
     if film.num_frames == 1 and buckets and all(bucket.num_frames > 1 for bucket in buckets):
@@ -85,12 +85,12 @@ def choose_bucket(film: Film, buckets: Iterable[VideoShape]) -> VideoShape | Mis
     return min(large_enough, key=rank)
 
 
-def frames_at(film: Film, frame_rate: float) -> int:
+def frames_at(film: VideoFileInfo, frame_rate: float) -> int:
     """Return how many frames a clip covers at this rate; one frame period may be missing."""
     return int(film.seconds * exact_rate(frame_rate) + 1e-6) + 1
 
 
-def enlargement(film: Film, bucket: VideoShape) -> float:
+def enlargement(film: VideoFileInfo, bucket: VideoShape) -> float:
     """Return by how much a clip is enlarged to cover a bucket; below 1 it shrinks."""
     return max(bucket.width / film.width, bucket.height / film.height)
 

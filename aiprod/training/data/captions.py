@@ -20,7 +20,7 @@ from aiprod_components.devices.cores import usable_cores
 from aiprod_components.devices.detection import attention_for_any_length, lacks_bfloat16
 from aiprod_components.errors import AiprodError, CheckpointError, ConfigError, shown
 from aiprod_components.files.user_files import write_file
-from aiprod_components.media.films import watch_film
+from aiprod_components.media.films import scan_video_file
 from aiprod_components.models.pretrained import first_sentence, load_unmapped
 from aiprod_components.models.text.tokenizer_files import check_vocabulary
 
@@ -182,7 +182,7 @@ def images_of(video: Path) -> list[Image.Image]:
             every *= 2
         number += 1
 
-    watch_film(video, side=SIDE, see=see)
+    scan_video_file(video, side=SIDE, see=see)
     chosen = dict.fromkeys(np.linspace(0, len(frames) - 1, IMAGES).round().astype(int).tolist())
     return [Image.fromarray(frames[index]) for index in chosen]
 

@@ -13,7 +13,7 @@ from aiprod.training.data.rows import Row
 from aiprod.training.hooks import hooks_of
 from aiprod_components.errors import InvalidMediaError, with_hint
 from aiprod_components.families.base import Family
-from aiprod_components.media.films import Film, measure_peaks
+from aiprod_components.media.films import VideoFileInfo, measure_peaks
 from aiprod_components.values import VideoShape
 
 SAME_RATE = 0.01  # relative difference up to which a clip's frame rate counts as the bucket's
@@ -39,7 +39,7 @@ class Clip:
 
     row: Row
     digest: str = ""  # hash of the video file's content
-    film: Film | None = None  # the file's properties: size, duration, frame rate
+    film: VideoFileInfo | None = None  # the file's properties: size, duration, frame rate
     bucket: VideoShape | None = None  # the size, length and frame rate of training; None if the clip is left out
     reason: str = ""  # why the clip is left out
     notes: tuple[str, ...] = ()  # what is unusual about a clip that is used

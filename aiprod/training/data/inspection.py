@@ -21,7 +21,7 @@ from aiprod.training.data.defects import DefectFinder
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.files.digests import Digests
-from aiprod_components.media.films import Film, See, watch_films
+from aiprod_components.media.films import FrameCallback, VideoFileInfo, scan_video_files
 from aiprod_components.values import VideoShape
 
 SIDE = 160  # size of the thumbnails that are analysed, in pixels
@@ -35,7 +35,7 @@ class Inspection:
     """Holds what decoding a file has found. `has_bars` and `is_blank` describe only the frames that may be trained on."""
 
     digest: str  # hash of the file's content
-    film: Film  # the file's properties: size, duration, frame rate
+    film: VideoFileInfo  # the file's properties: size, duration, frame rate
     cuts: tuple[float, ...] = ()  # times of the scene cuts, in seconds
     images: tuple[Pixels, ...] = ()  # thumbnails for the contact sheet, an overview image of all clips
     has_bars: bool = False  # black bars at the borders
@@ -61,7 +61,7 @@ def inspect_files(
     }
     uncached, with_thumbnails, done = {file: digest for digest, file in file_by_digest.items() if digest not in seen}, set(videos), count(1)
 
-    def look(file: Path, decode: Callable[[See], Film]) -> Inspection:
+    def look(file: Path, decode: Callable[[FrameCallback], VideoFileInfo]) -> Inspection:
         finder, frames, defects = CutFinder(), list[tuple[float, Pixels]](), DefectFinder()
 
         def see(at: float, image: Pixels) -> None:
@@ -81,7 +81,9 @@ def inspect_files(
         return inspection
 
     seen |= zip(
-        uncached.values(), watch_films(list(uncached), side=SIDE, look=look, watch=lambda: watch(next(done) / len(uncached))), strict=True
+        uncached.values(),
+        scan_video_files(list(uncached), side=SIDE, look=look, watch=lambda: watch(next(done) / len(uncached))),
+        strict=True,
     )
     return {file: seen[digest] if isinstance(digest, str) else digest for file, digest in digests.items()}
 
@@ -117,7 +119,7 @@ def _recall(digest: str, facts: Path | None) -> Inspection | None:
         record = json.loads((facts / f"{digest}.json").read_text())
     except (OSError, ValueError):  # also one that a killed command left incomplete
         return None
-    return Inspection(digest, Film(**record["film"]), tuple(record["cuts"]), **record.get("defects", {}))
+    return Inspection(digest, VideoFileInfo(**record["film"]), tuple(record["cuts"]), **record.get("defects", {}))
 
 
 def _evenly(images: Sequence[Pixels]) -> tuple[Pixels, ...]:

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator, Mapping
 from math import inf, isclose
 
-from aiprod_components.media.films import Film
+from aiprod_components.media.films import VideoFileInfo
 
 # Columns by which other trainers' tables select a part of a file. A column of SPANS holds both the start and the end.
 STARTS = ("start", "start_time", "start_sec", "start_seconds", "start_ms", "start_frame", "frame_start")
@@ -23,7 +23,7 @@ SLACK = 0.1  # or within this fraction of the duration
 MIN_MILLISECONDS = 500  # a range whose end minus start is below this number is never read as milliseconds
 
 
-def columns_of_part(cells: Mapping[str, str], film: Film) -> list[str]:
+def columns_of_part(cells: Mapping[str, str], film: VideoFileInfo) -> list[str]:
     """Return the columns that select only a part of the file `film`; none if the row means the whole file.
 
     `cells` has the row's text for each of `PART_COLUMNS` that the table has.
@@ -53,7 +53,7 @@ def _numbers_in(cell: str) -> list[float]:
     return [sum(float(part) * 60**place for place, part in enumerate(number.split(":")[::-1][:3])) for number in found]
 
 
-def _units_of(column: str, cell: str, *, length: float, film: Film) -> Iterator[float]:
+def _units_of(column: str, cell: str, *, length: float, film: VideoFileInfo) -> Iterator[float]:
     """Yield the seconds of each unit that a column may count in."""
     frame = film.seconds / film.num_frames
     if "frame" in column:
@@ -67,13 +67,13 @@ def _units_of(column: str, cell: str, *, length: float, film: Film) -> Iterator[
             yield from [1e-3] if MIN_MILLISECONDS <= length < inf else []
 
 
-def _is_whole(start: float, end: float, *, film: Film) -> bool:
+def _is_whole(start: float, end: float, *, film: VideoFileInfo) -> bool:
     if start <= 0 and end == inf:
         return True
     return isclose(end - start, film.seconds, rel_tol=SLACK, abs_tol=SLACK_SECONDS)
 
 
-def _is_area(numbers: list[float], film: Film) -> bool:
+def _is_area(numbers: list[float], film: VideoFileInfo) -> bool:
     """Return whether four numbers are a box of another size than the file's, in any of the usual orders."""
     if len(numbers) != 4 or not any(numbers):
         return False

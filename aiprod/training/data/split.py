@@ -15,8 +15,8 @@ from aiprod.training.data.defects import Bars, find_bars
 from aiprod.training.data.scenes import Piece, Scenes
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.files.user_files import replacing
-from aiprod_components.media.archives import Archive, Frame, Planes, Trouble, open_archive
-from aiprod_components.media.audio import Block
+from aiprod_components.media.archives import ArchiveReader, DamageReport, Frame, Planes, open_archive
+from aiprod_components.media.audio import AudioBlock
 from aiprod_components.media.films import SAMPLE_RATE
 from aiprod_components.media.frame_rates import measure_rate
 from aiprod_components.media.output.encode import write_planes
@@ -66,7 +66,7 @@ def split_film(film: Path, name_clip: Callable[[int], Path], *, longest: float, 
 class _Writer:
     """Collects a film's decoded frames and audio, and writes each finished piece of a scene as a clip."""
 
-    def __init__(self, archive: Archive, scenes: Scenes, name_clip: Callable[[int], Path], *, longest: float) -> None:
+    def __init__(self, archive: ArchiveReader, scenes: Scenes, name_clip: Callable[[int], Path], *, longest: float) -> None:
         self.outcome = Outcome()
         self.seconds = 0.0
         self.has_frames = False
@@ -74,11 +74,11 @@ class _Writer:
         self._scenes = scenes
         self._name_clip = name_clip
         self._longest = longest
-        self._blocks = list[Block]()
+        self._blocks = list[AudioBlock]()
         self._damage: str | None = None
 
-    def take(self, event: Frame | Block | Trouble) -> None:
-        if isinstance(event, Block):
+    def take(self, event: Frame | AudioBlock | DamageReport) -> None:
+        if isinstance(event, AudioBlock):
             self._blocks.append(event)
         elif isinstance(event, Frame):
             if self._damage is not None:

@@ -20,7 +20,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.families.model_file import VideoSize
 from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.families.training import Expert
-from aiprod_components.files.written_values import EncodingName, Strict, correct, describe, read_model
+from aiprod_components.files.written_values import EncodingName, Strict, correct_slips, describe_validation_error, read_model
 from aiprod_components.media.controls import CONTROLS
 
 FULL_RATE = 0.1  # factor on a LoRA's default learning rate, for full fine-tuning
@@ -232,8 +232,8 @@ def is_same_path(one: str | None, other: str | None) -> bool:
 
 def validate_recipe(content: dict[str, Any]) -> TuningRecipe:
     """Return the recipe with these fields. Raises InvalidRequestError naming field, value and way out."""
-    if errors := correct(content, TuningRecipe):
-        field, message = describe(content, errors[0], TuningRecipe)
+    if errors := correct_slips(content, TuningRecipe):
+        field, message = describe_validation_error(content, errors[0], TuningRecipe)
         raise InvalidRequestError(message, field=field)
     return TuningRecipe.model_validate(content)
 

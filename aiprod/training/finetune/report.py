@@ -9,7 +9,7 @@ from aiprod.training.data.files import readable
 from aiprod.training.engine.loop import LOG, read_log
 from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod.training.finetune.samples import FOLDER, WITHOUT, prompt_of
-from aiprod_components.files.user_files import CHECKSUM, is_foreign, numbered, with_checksum, write_file
+from aiprod_components.files.user_files import CHECKSUM_PREFIX, is_foreign, numbered, with_checksum, write_file
 
 REPORT = "report.html"
 # The log's metrics that are plotted, with their titles.
@@ -66,7 +66,7 @@ def save_report(page: str, folder: Path) -> None:
 def _lacks_only_checksum(file: Path) -> bool:
     """Return whether a file is the report of a release that wrote none."""
     text = file.read_bytes().decode(errors="replace") if file.is_file() else ""
-    return text.startswith(PAGE.partition("{")[0]) and text.endswith("</html>\n") and CHECKSUM not in text
+    return text.startswith(PAGE.partition("{")[0]) and text.endswith("</html>\n") and CHECKSUM_PREFIX not in text
 
 
 def curve(title: str, points: Sequence[tuple[int, float]]) -> str:

@@ -11,7 +11,7 @@ from aiprod.training.labels import lack_of_labels
 from aiprod.training.miniature.objectives import COMPONENTS
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.config_files import read_yaml
-from aiprod_components.files.written_values import correct, fit
+from aiprod_components.files.written_values import correct_slips, validate_file
 
 
 class _Head(BaseModel):
@@ -26,7 +26,7 @@ def read_recipe(path: str | Path, overrides: Iterable[str] = ()) -> tuple[Any, A
     Raises InvalidRequestError naming the file, the line and the field that is wrong.
     """
     file = read_yaml(path)
-    correct(file.content, _Head)  # corrects unambiguous slips in place, before `component` is looked up
+    correct_slips(file.content, _Head)  # corrects unambiguous slips in place, before `component` is looked up
     component = file.content.get("component") if isinstance(file.content, dict) else None
     if component not in COMPONENTS:
         other = "; if this is another trainer's config, name the folder of your clips instead" if component is None else ""
@@ -40,7 +40,7 @@ def read_recipe(path: str | Path, overrides: Iterable[str] = ()) -> tuple[Any, A
             raise InvalidRequestError(lack_of_labels(component) or way_out, field="data")
         _replace(file.content, override)
     recipe_class, objective_class = COMPONENTS[component]
-    return fit(file, recipe_class), objective_class
+    return validate_file(file, recipe_class), objective_class
 
 
 def _replace(record: Any, override: str) -> None:

@@ -16,7 +16,7 @@ from aiprod_components.evaluation import motion_features
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import RANDOM
 from aiprod_components.families.model_file import FAMILY, MODEL_FILE
-from aiprod_components.files.user_files import PARTIAL, check_folder
+from aiprod_components.files.user_files import PARTIAL_FILE_NAME, check_folder
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.models.depth_model import load_depth_model
 from aiprod_components.models.lpips import load_lpips
@@ -46,7 +46,7 @@ def check_output(output: Path, progress: Progress, *, former: Path | None, is_co
     if former is not None and is_moved and not is_copy and _has_model_of(former, progress) and progress.has_begun("vae"):
         raise InvalidRequestError(f"{folder} is the run of {former}; name that as --output, or another --folder", field="output")
     # The output folder must be empty, apart from unfinished temporary files, or hold this run's model.
-    is_empty = not output.exists() or (output.is_dir() and all(PARTIAL.fullmatch(file.name) for file in output.iterdir()))
+    is_empty = not output.exists() or (output.is_dir() and all(PARTIAL_FILE_NAME.fullmatch(file.name) for file in output.iterdir()))
     has_own_model = former is not None and _has_model_of(output, progress) and (not is_moved or progress.has_ended("vae"))
     if not is_empty and not has_own_model:
         way_out = "name an empty or new --output, or the --folder of the run that has made it"

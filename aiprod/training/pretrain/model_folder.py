@@ -16,7 +16,7 @@ from aiprod.training.pretrain.progress import INSTALLED, SAMPLES, SET_ASIDE, WEI
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import MAGNITUDES_FILE, MODEL_FILE
 from aiprod_components.files.digests import digest_of_file
-from aiprod_components.files.user_files import PARTIAL, remove_partials, replacing, sync, write_file, write_new
+from aiprod_components.files.user_files import PARTIAL_FILE_NAME, remove_partials, replacing, sync, write_file, write_new
 
 # Glob patterns, relative to a run's folder, of the folders in which parts have saved weights.
 ROUNDS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/round-*")
@@ -33,7 +33,7 @@ def link_all(folders: Iterable[Path], model: Path) -> None:
     for name, file in files_in([model]).items():
         # A file is outdated if it differs from its source, or if it is a network's file that no longer has a source.
         is_outdated = not filecmp.cmp(files[name], file) if name in files else name.suffix in (".safetensors", ".json")
-        if is_outdated or PARTIAL.fullmatch(name.name):
+        if is_outdated or PARTIAL_FILE_NAME.fullmatch(name.name):
             file.unlink()
     for name, file in files.items():
         if not (target := model / name).exists():

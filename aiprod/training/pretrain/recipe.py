@@ -18,7 +18,7 @@ from aiprod.training.pretrain.sizes import SIZES, Size, SizeName
 from aiprod.training.pretrain.times import seconds_in
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import Sigmas, VideoSize
-from aiprod_components.files.written_values import EncodingName, Strict, correct, describe
+from aiprod_components.files.written_values import EncodingName, Strict, correct_slips, describe_validation_error
 from aiprod_components.hub.catalogue import DEFAULT_PARTS, or_default
 from aiprod_components.values import VideoShape
 
@@ -183,8 +183,8 @@ def with_wishes(fields: Mapping[str, Any], wishes: Mapping[str, Any], *, chosen:
     if "steps" in wishes:
         content = _merged(content, {"parts": {name: {"steps": wishes["steps"]} for name in chosen or _parts_in(content)}})
     content = _merged(content, {"parts": {name: wish for name, wish in wishes.items() if _is_part(name, wish)}})
-    if errors := correct(content, ModelRecipe):
-        field, message = describe(content, errors[0], ModelRecipe)
+    if errors := correct_slips(content, ModelRecipe):
+        field, message = describe_validation_error(content, errors[0], ModelRecipe)
         if not errors[0]["loc"] and (refusal := errors[0].get("ctx", {}).get("error")):  # of the whole recipe, which is no file
             raise InvalidRequestError(str(refusal), field=field)
         option = field.removeprefix("parts.")  # users name a part without this

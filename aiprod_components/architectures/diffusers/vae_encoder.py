@@ -19,9 +19,9 @@ from aiprod_components.architectures.diffusers.wan_encoder import WanEncoder
 from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
 from aiprod_components.calls import FLOAT, EncodeFirstFrame
 from aiprod_components.media.footage import read_footage
-from aiprod_components.media.frames import widen
+from aiprod_components.media.frames import write_normalized
 from aiprod_components.media.images import as_image, guess_pixels, read_image, read_whole_image
-from aiprod_components.media.mask_meaning import HALF
+from aiprod_components.media.mask_meaning import MIN_SELECTED_WEIGHT
 from aiprod_components.media.masks import read_mask
 from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.stages.base import Progress
@@ -113,7 +113,7 @@ class DiffusersVAEEncoder:
         """Make on the device what diffusers' `preprocess_video` makes on the host, in its order in memory."""
         height, width, channels = frames[0].shape
         video = torch.empty(len(frames), channels, height, width, dtype=torch.float32, device=self._device)
-        widen((frame[None] for frame in frames), into=rearrange(video, "t c h w -> t h w c"))
+        write_normalized((frame[None] for frame in frames), into=rearrange(video, "t c h w -> t h w c"))
         return video[None].transpose(1, 2)
 
 
@@ -154,7 +154,7 @@ def _masks(mask: InputImage | Footage | None, video: VideoShape, progress: Progr
     field = "mask" if isinstance(mask, InputImage) else "mask_video"
     frames = read_mask(mask, video, field=field, watch=lambda: progress.advance(0, 1)).frames
     for frame in frames:  # in place, since those of a still are one array
-        np.multiply(frame >= HALF, np.uint8(WHITE), out=frame)
+        np.multiply(frame >= MIN_SELECTED_WEIGHT, np.uint8(WHITE), out=frame)
     return [torch.from_numpy(frame)[..., None] for frame in frames]
 
 

@@ -32,7 +32,7 @@ from aiprod_components.families.components import Component, Description
 from aiprod_components.families.content import Content
 from aiprod_components.families.fingerprint import Files, fingerprint_of
 from aiprod_components.files.digests import digest_of_file, digests_of_files
-from aiprod_components.files.file_changes import SeenFiles
+from aiprod_components.files.file_changes import FileSnapshot
 from aiprod_components.hub.repositories import HubName, fetch_header, find_name, is_named
 from aiprod_components.models.configs import RAFTConfig
 
@@ -209,7 +209,7 @@ class FolderFamily(Family):
         single = _fetch_file(file) if (file := self.single_file(name)) else None
         if single is not None and single.suffix == GGUF:
             return load_gguf(single, self.part(name), kind, dtype=dtype, extension=extension)
-        seen = SeenFiles([single] if single else weight_files(self._with_weights(name)))
+        seen = FileSnapshot([single] if single else weight_files(self._with_weights(name)))
 
         def origin() -> str:
             with seen.reading():  # or old tensors would be cached under the name of new files

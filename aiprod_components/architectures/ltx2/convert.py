@@ -25,7 +25,7 @@ from aiprod_components.architectures.ltx2.folder import CLASSES, OPTIONAL_PARTS,
 from aiprod_components.architectures.ltx2.options import VARIANTS
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.extras import install_command
-from aiprod_components.files.file_changes import SeenFiles
+from aiprod_components.files.file_changes import FileSnapshot
 from aiprod_components.files.user_files import replacing
 
 # The parts that diffusers can translate, each with its class and its key prefix in a single file.
@@ -95,7 +95,7 @@ def convert(source: Path, folder: Path, *, base: Path | None, variant: str, watc
     for part, pattern in COMPARED.items():
         _check_same(source, [name for name in names if pattern.search(name)], folder=base / part)
 
-    seen = SeenFiles([source, *(file for part in PARTS for file in (base / part).glob("*.safetensors"))])
+    seen = FileSnapshot([source, *(file for part in PARTS for file in (base / part).glob("*.safetensors"))])
     with replacing(folder) as made:
         done = 0
         made.mkdir()

@@ -18,7 +18,7 @@ from jaxtyping import Float, Shaped
 from torch import Tensor
 
 from aiprod_components.devices.vae_memory import MemoryBudget
-from aiprod_components.media.frames import SENT_PIXELS, split_frames, widen
+from aiprod_components.media.frames import PIXELS_PER_COPY, split_frames, write_normalized
 from aiprod_components.models.tile_choice import FRAME_BYTES, WORKSPACE, Footprint, Size, choose_size, find_cuts
 
 Span = tuple[int, int]  # a tile's start and end along one axis
@@ -87,7 +87,7 @@ def encode_tiled(
         watch()
         pixels = rearrange(part, "1 c t h w -> t h w c")
         wide = torch.empty(pixels.shape, dtype=vae.dtype, device=vae.device)
-        widen(split_frames(pixels, pixels=SENT_PIXELS), into=wide)
+        write_normalized(split_frames(pixels, pixels=PIXELS_PER_COPY), into=wide)
         return rearrange(wide, "t h w c -> 1 c t h w")
 
     def encode(tile: Tensor) -> Tensor:

@@ -13,7 +13,7 @@ from aiprod_components.errors import EngineError
 from aiprod_components.media.images import read_image
 from aiprod_components.media.output.technical_check import TechnicalCheck, cells_of
 from aiprod_components.media.readers.colours import as_rgb
-from aiprod_components.media.readers.video_probe import ANY_METADATA
+from aiprod_components.media.readers.video_probe import LENIENT_METADATA_OPTIONS
 from aiprod_components.values import InputImage, Video, VideoShape
 
 
@@ -26,7 +26,7 @@ def read_made_video(data: bytes, *, name: str, image: InputImage | None = None, 
     """
     digest, count = hashlib.sha256(), 0
     try:
-        with av.open(io.BytesIO(data), "r", **ANY_METADATA) as container:
+        with av.open(io.BytesIO(data), "r", **LENIENT_METADATA_OPTIONS) as container:
             stream = container.streams.video[0]
             rate = float(stream.average_rate or 24)
             check = TechnicalCheck(rate)

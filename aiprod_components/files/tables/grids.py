@@ -14,11 +14,11 @@ from aiprod_components.files.text_files import same_name
 Sheet = list[tuple[int, dict[int, str]]]  # non-empty rows as (row number, cells by column), counted from 1
 
 # Lines that hold no data: comments, a Markdown fence or rule, and Excel's `sep=` line.
-REMARK = re.compile(r"""\s*((#+|//)(\s|$)|```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
+NON_DATA_LINE = re.compile(r"""\s*((#+|//)(\s|$)|```|"?sep=."?\W*$|\|[-:| ]+$)""", re.IGNORECASE)
 ROW_NAME = re.compile(r'"\d+"')  # a row number as R writes it before each row, without a header cell for it
 QUOTED_CELL = re.compile(r'\s*"([^"]|"")*+"\s*(,|$)')  # a line that begins with a whole cell in quotes
 SEPARATORS = ",;\t|"
-HEAD = 100  # the header is searched for in this many first lines
+HEADER_SEARCH_LINES = 100  # the header is searched for in this many first lines
 NUMBER = re.compile(r"-?\d+([.,]\d+)?")
 FILE_ENDING = re.compile(r"\.[A-Za-z]\w{1,3}$")
 
@@ -29,7 +29,7 @@ def read_csv(lines: Sequence[str], path: str | Path, columns: Columns) -> Table:
     # number.
     at, separator, names = _find_csv_header(lines, path, columns)
     records = list(_csv_records(lines, at, separator, names))
-    titles = {number: line for number, line in enumerate(lines[:at], 1) if line.strip(f"{SEPARATORS} ") and not REMARK.match(line)}
+    titles = {number: line for number, line in enumerate(lines[:at], 1) if line.strip(f"{SEPARATORS} ") and not NON_DATA_LINE.match(line)}
     if columns:
         above = {number: _split_title(line, separator, columns[0]) for number, line in titles.items()}
         _check_titles(above, at + 1, names, records, needed=columns[0], path=path)
@@ -41,7 +41,7 @@ def read_sheet(rows: Sheet, path: str | Path, columns: Columns) -> Table:
 
     Raises InvalidRequestError if there are data rows above the header.
     """
-    head = [[cells.get(column, "") for column in range(1, max(cells) + 1)] for _, cells in rows[:HEAD]]
+    head = [[cells.get(column, "") for column in range(1, max(cells) + 1)] for _, cells in rows[:HEADER_SEARCH_LINES]]
     at = _find_header([list(filter(None, cells)) for cells in head], columns)
     if at is None:
         return Table([])
@@ -49,16 +49,16 @@ def read_sheet(rows: Sheet, path: str | Path, columns: Columns) -> Table:
     records = [
         Record(number, fields)
         for number, cells in rows[at + 1 :]
-        if cells != names and not _is_remark(cells.values())
+        if cells != names and not _is_non_data_row(cells.values())
         if (fields := _name_cells((names.get(column, ""), cell) for column, cell in cells.items()))
     ]
-    titles = {number: cells for (number, _), cells in zip(rows[:at], head, strict=False) if not _is_remark(cells)}
+    titles = {number: cells for (number, _), cells in zip(rows[:at], head, strict=False) if not _is_non_data_row(cells)}
     _check_titles(titles, line, head[at], records, needed=columns[0], path=path)
     return Table(records, header_line=line, titles=[" ".join(filter(None, cells)) for cells in titles.values()])
 
 
-def _is_remark(cells: Iterable[str]) -> bool:
-    return bool(REMARK.match(next(filter(None, cells))))
+def _is_non_data_row(cells: Iterable[str]) -> bool:
+    return bool(NON_DATA_LINE.match(next(filter(None, cells))))
 
 
 def _split_title(line: str, separator: str, needed: Names) -> list[str]:
@@ -137,7 +137,7 @@ def _csv_records(lines: Sequence[str], at: int, separator: str, names: Sequence[
     named = len(names) - next(number for number, name in enumerate(reversed(names)) if name)
     swallowed = 0  # an open quote has reached this line, as would any other that is open above it
     while (at := at + 1) < len(lines):
-        if REMARK.match(lines[at]):
+        if NON_DATA_LINE.match(lines[at]):
             continue
         line = at + 1
         cells, taken = _cells(lines, range(at, line if line < swallowed else len(lines)), separator)
@@ -179,13 +179,13 @@ def split_line(line: str, separator: str) -> list[str]:
 
 def _find_csv_header(lines: Sequence[str], path: str | Path, columns: Columns) -> tuple[int, str, list[str]]:
     """Return the index, the separator and the cells of the line that names the most known columns; without `columns`, of the first."""
-    head = [(at, line) for at, line in enumerate(islice(lines, HEAD)) if not REMARK.match(line)]
+    head = [(at, line) for at, line in enumerate(islice(lines, HEADER_SEARCH_LINES)) if not NON_DATA_LINE.match(line)]
     splits = [(at, separator, split_line(line, separator)) for at, line in head for separator in SEPARATORS]
     if not columns and (filled := [split for split in splits if any(split[2])]):
         return max(filled, key=lambda split: (-split[0], sum(map(bool, split[2]))))
     if columns and (best := _find_header([cells for _, _, cells in splits], columns)) is not None:
         return splits[best]
-    first = next((line for line in lines if line.strip() and not REMARK.match(line)), "")
+    first = next((line for line in lines if line.strip() and not NON_DATA_LINE.match(line)), "")
     names = ",".join(str(each[0]) for each in columns[:2]) or "their names"
     wanted = f"a column `{columns[0][0]}`" if columns else "its columns"
     has_header = any(find_column(split_line(first, separator), known) for separator in SEPARATORS for known in columns[1:])

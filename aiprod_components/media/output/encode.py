@@ -24,12 +24,12 @@ from aiprod_components.values import exact_rate
 
 # The encoding of videos that a model reads again, such as control videos. It is fixed, so that no config changes
 # them.
-FOR_MODELS = Encoding(video_preset="medium")
+MODEL_INPUT_ENCODING = Encoding(video_preset="medium")
 
 # FFmpeg's default AAC coder is used. Its `fast` coder takes a third less time, but distorts loud tones.
 AUDIO_BITS_PER_SECOND = "192000"
 # FFmpeg's channel layout for each number of channels.
-LAYOUTS: dict[int, str] = {1: "mono", 2: "stereo"}
+CHANNEL_LAYOUTS: dict[int, str] = {1: "mono", 2: "stereo"}
 
 # The media type of each still-image format.
 STILL_TYPES: dict[str, str] = {"png": "image/png", "webp": "image/webp", "jpeg": "image/jpeg"}
@@ -51,9 +51,9 @@ def encode_chunks(
 ) -> bytes:
     """Encode frames that arrive in chunks, in order. Each chunk is encoded before the next one is requested.
 
-    The audio is cut or padded with silence to the length of the frames. The default encoding is `FOR_MODELS`.
+    The audio is cut or padded with silence to the length of the frames. The default encoding is `MODEL_INPUT_ENCODING`.
     """
-    encoder = encoder or Encoder(FOR_MODELS)
+    encoder = encoder or Encoder(MODEL_INPUT_ENCODING)
     chunks, height, width = peek_size(chunks)
     threads = threads_for(height=height, width=width)
     with tempfile.TemporaryDirectory() as folder:
@@ -61,7 +61,7 @@ def encode_chunks(
         path = Path(folder) / "video.mp4"
         target = Target(str(path), {"movflags": "+faststart"}, width, height, exact_rate(frame_rate))
         with encoder.open(target) as (container, stream):
-            track = None if sound is None else _Track(container, sound)
+            track = None if sound is None else _AudioTrack(container, sound)
             count = 0
             for chunk in chunks:
                 for frame in threads.map(as_yuv, chunk[0].numpy()):
@@ -81,7 +81,7 @@ def write_planes(frames: Iterator[Sequence[np.ndarray]], file: Path, *, rate: Fr
     height, width = first[0].shape
     encoder = Encoder(Encoding())
     with encoder.open(Target(str(file), {"movflags": "+faststart"}, width, height, rate)) as (container, stream):
-        track = None if sound is None else _Track(container, sound)
+        track = None if sound is None else _AudioTrack(container, sound)
         for count, planes in enumerate(chain([first], frames), 1):
             frame = av.VideoFrame(width, height, "yuv420p")
             for target, plane in zip(frame.planes, planes, strict=True):
@@ -104,13 +104,13 @@ def peek_size(chunks: Iterable[Tensor]) -> tuple[Iterable[Tensor], int, int]:
     return chain(iter([first]), rest), first.shape[2], first.shape[3]
 
 
-class _Track:
+class _AudioTrack:
     """The audio track of a file, written along with the frames, so that players find both close together."""
 
     def __init__(self, container: OutputContainer, audio: Waveform) -> None:
         self._container, self._rate = container, audio.sample_rate
         self._samples = audio.samples[0].clamp(-1, 1).contiguous().numpy()
-        self._layout = LAYOUTS[len(self._samples)]
+        self._layout = CHANNEL_LAYOUTS[len(self._samples)]
         self._stream = container.add_stream("aac", rate=self._rate, options={"b": AUDIO_BITS_PER_SECOND})
         self._stream.layout = self._layout
         self._written = 0
@@ -140,7 +140,7 @@ def _m4a(audio: Waveform) -> bytes:
         # The file states its length in this unit; in milliseconds, the default, it would be rounded.
         unit = {"movie_timescale": str(audio.sample_rate)}
         with av.open(str(path), "w", options={"movflags": "+faststart", **unit}) as container:
-            track = _Track(container, audio)
+            track = _AudioTrack(container, audio)
             track.write(until=audio.samples.shape[2] / audio.sample_rate)
             track.close()
         return path.read_bytes()

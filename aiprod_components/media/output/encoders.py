@@ -32,18 +32,18 @@ MAX_SESSIONS = 2  # concurrent NVENC sessions: each has a CUDA context, and so t
 CRF = 14.0  # the default constant rate factor (lower is better); visually lossless
 SMALL_PIXELS = 256 * 256  # up to this frame size the preset `auto` means `medium`, which costs little for such frames
 # Parameters for x264. Without `cpu-independent`, its output depends on what its memory held before.
-X264 = "cpu-independent=1"
+X264_PARAMS = "cpu-independent=1"
 # x264's options for large frames with the preset `auto`, chosen on real footage (benchmarks/server.md). At this
 # quality, a finer motion search gains less than lowering the CRF by 0.5 does.
-X264_AUTO = {
+X264_AUTO_OPTIONS = {
     "preset": "veryfast",
     "crf": "13.5",
-    "x264-params": f"{X264}:partitions=i8x8:me=dia:weightp=0",
+    "x264-params": f"{X264_PARAMS}:partitions=i8x8:me=dia:weightp=0",
     "thread_type": "frame",
 }
 # Parameters for x265. `info=0` keeps the processor's features out of the file's header.
-X265 = f"info=0:log-level=error:frame-threads=2:pools={MAX_THREADS}"
-X265_DELAY = 2  # a video of at most this many frames gets arbitrary decoding times from x265
+X265_PARAMS = f"info=0:log-level=error:frame-threads=2:pools={MAX_THREADS}"
+X265_DELAY_FRAMES = 2  # a video of at most this many frames gets arbitrary decoding times from x265
 
 
 @dataclass(frozen=True)
@@ -63,9 +63,9 @@ class Codec:
 
 
 CODECS = {
-    "h264": Codec("libx264", "h264_nvenc", "avc1", "high", {"x264-params": X264}, X264_AUTO),
+    "h264": Codec("libx264", "h264_nvenc", "avc1", "high", {"x264-params": X264_PARAMS}, X264_AUTO_OPTIONS),
     # Apple's players refuse FFmpeg's default tag, `hev1`.
-    "h265": Codec("libx265", "hevc_nvenc", "hvc1", "main", {"x265-params": X265}, {"preset": "superfast"}),
+    "h265": Codec("libx265", "hevc_nvenc", "hvc1", "main", {"x265-params": X265_PARAMS}, {"preset": "superfast"}),
 }
 
 
@@ -142,7 +142,7 @@ class Encoder:
             self._gpu = None
             log.warning("NVENC failed during a video, so the CPU encodes from now on: %s", error)
             raise UnavailableError("the GPU's video encoder failed; try again, and the CPU will encode") from error
-        is_very_short = frame is None and all(packet.pts < X265_DELAY for packet in packets)
+        is_very_short = frame is None and all(packet.pts < X265_DELAY_FRAMES for packet in packets)
         if is_very_short and stream.codec_context.name == "libx265":
             for packet in packets:
                 packet.dts = packet.pts

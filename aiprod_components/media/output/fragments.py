@@ -12,18 +12,18 @@ from av.audio.stream import AudioStream
 from jaxtyping import UInt8
 from torch import Tensor
 
-from aiprod_components.media.output.encode import AUDIO_BITS_PER_SECOND, LAYOUTS, peek_size
+from aiprod_components.media.output.encode import AUDIO_BITS_PER_SECOND, CHANNEL_LAYOUTS, peek_size
 from aiprod_components.media.output.encoders import Encoder, Target, as_yuv
 from aiprod_components.media.output.frame_threads import threads_for
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import exact_rate
 
 # FFmpeg's muxer options to write a header without samples, then one fragment whose packets keep their timestamps.
-MUXING = {"movflags": "empty_moov+frag_custom+frag_discont+default_base_moof+skip_trailer", "avoid_negative_ts": "disabled"}
+MUXER_OPTIONS = {"movflags": "empty_moov+frag_custom+frag_discont+default_base_moof+skip_trailer", "avoid_negative_ts": "disabled"}
 # The samples in one AAC packet, and the number of packets before and after a packet that its encoding depends on.
 PACKET_SAMPLES, OVERLAP_PACKETS = 1024, 2
 # This many seconds of audio at the end of a span are encoded with the next span, which knows how the audio continues.
-HELD_SECONDS = 0.25
+AUDIO_LAG_SECONDS = 0.25
 
 
 def encode_fragment(
@@ -44,7 +44,7 @@ def encode_fragment(
     file, rate, end = io.BytesIO(), exact_rate(frame_rate), start
     chunks, height, width = peek_size(chunks)
     threads = threads_for(height=height, width=width)
-    muxing = {**MUXING, "fragment_index": str(number + 1)}
+    muxing = {**MUXER_OPTIONS, "fragment_index": str(number + 1)}
     with encoder.open(Target(file, muxing, width, height, rate, is_fragment=True)) as (container, stream):
         track = None if sound is None else container.add_stream("aac", rate=sound.sample_rate, options={"b": AUDIO_BITS_PER_SECOND})
         packets: list[Any] = []
@@ -57,10 +57,10 @@ def encode_fragment(
         for packet in packets:
             packet.duration = 1
         if track is not None and sound is not None:
-            # The fragment's audio is a range of AAC packets that lags `HELD_SECONDS` behind its frames. The last
+            # The fragment's audio is a range of AAC packets that lags `AUDIO_LAG_SECONDS` behind its frames. The last
             # fragment has all the rest.
             per_second = sound.sample_rate / PACKET_SAMPLES
-            first, held = (max(floor((frame / rate - HELD_SECONDS) * per_second), 0) for frame in (start, end))
+            first, held = (max(floor((frame / rate - AUDIO_LAG_SECONDS) * per_second), 0) for frame in (start, end))
             packets += _audio_packets(track, sound, range(first, ceil(end / rate * per_second) if is_last else held), begin=audio_start)
         container.mux(packets)
     return file.getvalue()
@@ -72,8 +72,8 @@ def _audio_packets(track: AudioStream, audio: Waveform, blocks: range, *, begin:
     origin, count = (blocks.start - OVERLAP_PACKETS) * PACKET_SAMPLES, (len(blocks) + 2 * OVERLAP_PACKETS) * PACKET_SAMPLES
     places = np.arange(count) + origin - round(begin * audio.sample_rate)
     span = np.where((places >= 0) & (places < samples.shape[1]), samples.take(places, axis=1, mode="clip"), 0).astype(np.float32)
-    track.layout = LAYOUTS[len(samples)]
-    frame = av.AudioFrame.from_ndarray(np.ascontiguousarray(span), format="fltp", layout=LAYOUTS[len(samples)])
+    track.layout = CHANNEL_LAYOUTS[len(samples)]
+    frame = av.AudioFrame.from_ndarray(np.ascontiguousarray(span), format="fltp", layout=CHANNEL_LAYOUTS[len(samples)])
     frame.sample_rate, frame.pts, frame.time_base = audio.sample_rate, 0, Fraction(1, audio.sample_rate)
     for packet in (*track.encode(frame), *track.encode(None)):
         packet.pts = packet.dts = at = origin + (packet.pts or 0)

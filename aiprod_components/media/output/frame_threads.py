@@ -13,7 +13,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class ThisThread(Executor):
+class InlineExecutor(Executor):
     """An executor that runs each task at once, in the calling thread."""
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
@@ -24,7 +24,7 @@ class ThisThread(Executor):
 
 def threads_for(*, height: int, width: int) -> Executor:
     """Return the executor for frames of this size. Small frames stay in the calling thread: a handover would take longer."""
-    return _shared_threads() if height * width > SMALL_PIXELS and usable_cores() > 1 else ThisThread()
+    return _shared_threads() if height * width > SMALL_PIXELS and usable_cores() > 1 else InlineExecutor()
 
 
 @cache

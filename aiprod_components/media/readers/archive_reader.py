@@ -23,15 +23,15 @@ from av.video.stream import VideoStream
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.readers.audio_probe import check_frame, find_audio
 from aiprod_components.media.readers.colour_tags import profile_of
-from aiprod_components.media.readers.colours import EXACT, as_shown, matrix_of
+from aiprod_components.media.readers.colours import ACCURATE_SCALING, apply_colour_tags, matrix_of
 from aiprod_components.media.readers.film_formats import FILM_AUDIO_CODECS
 from aiprod_components.media.readers.film_reader import open_film
 from aiprod_components.media.readers.frame_picker import as_image
-from aiprod_components.media.readers.video_probe import check_whole, damaged, decoder_of, display_matrix
+from aiprod_components.media.readers.video_probe import check_not_truncated, damaged_file_error, decoder_of, display_matrix
 from aiprod_components.media.sandbox.image_tasks import Answer
 
 JUMP_SECONDS = 0.5  # seconds; timestamps that jump back by more than this mark where two recordings were joined
-USUAL_RATE = 25  # frames a second, assumed if the file states no rate
+DEFAULT_FRAME_RATE = 25  # frames a second, assumed if the file states no rate
 
 F = TypeVar("F", VideoFrame, AudioFrame)
 
@@ -50,7 +50,7 @@ class TimedAudio(NamedTuple):
     at: float
 
 
-class Trouble(NamedTuple):
+class DamageReport(NamedTuple):
     """A report that the `video` or `sound` track is damaged at this point. Video damage lasts until the next keyframe."""
 
     track: str
@@ -68,7 +68,7 @@ def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer |
         for event in _deinterlaced(_decode(container, stream, field=field)):
             if isinstance(event, TimedAudio):
                 yield event
-            elif isinstance(event, Trouble):
+            elif isinstance(event, DamageReport):
                 yield {"trouble": event.track, "reason": event.reason}, b""
             else:
                 if converter is None:
@@ -78,7 +78,7 @@ def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer |
                 planes = converter.convert(event.frame).planes
                 yield {"shown": event.at, "strides": [plane.line_size for plane in planes]}, b"".join(map(memoryview, planes))
         if converter is None:
-            raise damaged(field, "no frame of it can be decoded")
+            raise damaged_file_error(field, "no frame of it can be decoded")
         yield {"end": True}, b""
 
 
@@ -119,12 +119,12 @@ class _Clock(Generic[F]):
         return at if at > self._last else following
 
 
-def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> Iterator[TimedFrame | TimedAudio | Trouble]:
+def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> Iterator[TimedFrame | TimedAudio | DamageReport]:
     start = float((stream.start_time or 0) * (stream.time_base or 0))
     video = _Video(stream, start=start)
     audio, audio_clock = find_audio(container, codecs=FILM_AUDIO_CODECS), _Clock[AudioFrame](start)
     if audio is None and container.streams.audio:
-        yield Trouble("sound", "its codec is not read")
+        yield DamageReport("sound", "its codec is not read")
     whole, end = 0, Fraction(0)
     is_whole = True
     try:
@@ -140,21 +140,21 @@ def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> It
                         check_frame(frame, field=field)
                         yield from starmap(TimedAudio, audio_clock.push(frame, frame.pts, period=frame.samples / frame.sample_rate))
                 except (FFmpegError, InvalidMediaError):
-                    yield Trouble("sound", "some of it cannot be decoded")
-        check_whole(container, stream, whole=whole, end=float(end), field=field)
+                    yield DamageReport("sound", "some of it cannot be decoded")
+        check_not_truncated(container, stream, whole=whole, end=float(end), field=field)
     except (FFmpegError, InvalidMediaError):
         is_whole = False
     yield from starmap(TimedAudio, audio_clock.release())
     yield from video.release()
     if not is_whole:
-        yield Trouble("video", "the file is cut off or unreadable")
+        yield DamageReport("video", "the file is cut off or unreadable")
 
 
 def _packets(container: InputContainer, *, field: str) -> Iterator["Packet[Any]"]:
     try:
         yield from container.demux()
     except IndexError as error:
-        raise damaged(field, "a track begins midway") from error
+        raise damaged_file_error(field, "a track begins midway") from error
 
 
 class _Video:
@@ -163,11 +163,11 @@ class _Video:
     def __init__(self, stream: VideoStream, *, start: float) -> None:
         self._decoder = decoder_of(stream)
         self._clock = _Clock[VideoFrame](start)
-        self._period = 1 / float(stream.average_rate or stream.guessed_rate or USUAL_RATE)
+        self._period = 1 / float(stream.average_rate or stream.guessed_rate or DEFAULT_FRAME_RATE)
         self._is_damaged = False
         self._awaits_keyframe = False  # among the packets: the decoder may still hold an earlier one
 
-    def decode(self, packet: "Packet[Any]") -> Iterator[TimedFrame | Trouble]:
+    def decode(self, packet: "Packet[Any]") -> Iterator[TimedFrame | DamageReport]:
         self._awaits_keyframe &= not packet.is_keyframe
         try:
             frames = self._decoder.decode(packet)
@@ -187,18 +187,18 @@ class _Video:
     def release(self) -> Iterator[TimedFrame]:
         return starmap(TimedFrame, self._clock.release())
 
-    def _begin_damage(self) -> Iterator[TimedFrame | Trouble]:
+    def _begin_damage(self) -> Iterator[TimedFrame | DamageReport]:
         if not self._is_damaged:
             self._is_damaged = True
             yield from self.release()
-            yield Trouble("video", "frames are damaged")
+            yield DamageReport("video", "frames are damaged")
 
 
-def _deinterlaced(events: Iterator[TimedFrame | TimedAudio | Trouble]) -> Iterator[TimedFrame | TimedAudio | Trouble]:
+def _deinterlaced(events: Iterator[TimedFrame | TimedAudio | DamageReport]) -> Iterator[TimedFrame | TimedAudio | DamageReport]:
     """Replace the frames that are flagged as interlaced by progressive ones, at the same rate."""
     deinterlacer: _Deinterlacer | None = None
     for event in events:
-        is_break = isinstance(event, Trouble) and event.track == "video"
+        is_break = isinstance(event, DamageReport) and event.track == "video"
         if deinterlacer is not None and (is_break or (isinstance(event, TimedFrame) and not deinterlacer.takes(event.frame))):
             yield from deinterlacer.push(None)
             deinterlacer = None
@@ -256,7 +256,7 @@ class _Converter:
     def convert(self, frame: VideoFrame) -> VideoFrame:
         has_alpha = any(component.is_alpha for component in frame.format.components)
         if has_alpha or profile_of(int(frame.color_primaries), int(frame.color_trc)) is not None:
-            frame = VideoFrame.from_image(as_shown(as_image(frame, size=self.size), frame))
+            frame = VideoFrame.from_image(apply_colour_tags(as_image(frame, size=self.size), frame))
         return self._reformatter.reformat(
             frame,
             *self.size,
@@ -265,6 +265,6 @@ class _Converter:
             dst_colorspace=Colorspace.ITU709,
             src_color_range=frame.color_range,
             dst_color_range=ColorRange.MPEG,
-            interpolation=EXACT,
+            interpolation=ACCURATE_SCALING,
             threads=1,
         )

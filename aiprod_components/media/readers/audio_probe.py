@@ -22,7 +22,7 @@ from aiprod_components.media.readers.video_probe import (
     MP4_START,
     check_bytes,
     check_index,
-    damaged,
+    damaged_file_error,
     limit_packets,
     open_container,
 )
@@ -45,7 +45,7 @@ MIN_SECONDS, MIN_SAMPLE_RATE = 0.01, 4000  # anything below is inaudible
 MAX_SAMPLE_RATE, MAX_CHANNELS = 192_000, 8
 MAX_SAMPLES = MAX_SECONDS * 48_000 * 2  # of all channels together
 # FFmpeg's demuxer for each file signature.
-STARTS: tuple[tuple[re.Pattern[bytes], str], ...] = (
+DEMUXERS_BY_SIGNATURE: tuple[tuple[re.Pattern[bytes], str], ...] = (
     (MP4_START, "mov"),
     (re.compile(re.escape(MATROSKA_START)), "matroska"),
     (re.compile(rb"RIFF.{4}WAVE", re.DOTALL), "wav"),
@@ -133,11 +133,11 @@ def _open_audio(data: bytes, *, field: str) -> Iterator[tuple[InputContainer, Au
 
 def _open_file(data: bytes, *, field: str) -> AbstractContextManager[InputContainer]:
     check_bytes(data, field=field, accepted=ACCEPTED_AUDIO)
-    reader = next((name for start, name in STARTS if start.match(data)), None)
+    reader = next((name for start, name in DEMUXERS_BY_SIGNATURE if start.match(data)), None)
     if reader is None:
         raise InvalidMediaError.about(field, "is not a sound", hint=f"use {ACCEPTED_AUDIO}")
     check_index(data, field=field)
-    readers = [name for _, name in STARTS]
+    readers = [name for _, name in DEMUXERS_BY_SIGNATURE]
     return open_container(io.BytesIO(data), field=field, reader=reader, readers=readers, codecs=[*AUDIO_CODECS, *PCM_CODECS])
 
 
@@ -170,7 +170,7 @@ def _measure_seconds(container: InputContainer, stream: AudioStream, *, field: s
             end = max(end, began + (packet.duration or 0) * packet.time_base)
         first = first or next(iter(stream.decode(packet)), None)
     if first is None or begin is None:
-        raise damaged(field, "no sound of it can be decoded")
+        raise damaged_file_error(field, "no sound of it can be decoded")
     check_frame(first, field=field)
     return float(end - max(begin, Fraction(0)))
 

@@ -17,7 +17,7 @@ D50: Xyz = (0.9642, 1.0, 0.8249)  # the white point of ICC profiles
 CURVE_POINTS = 1024  # samples of the tone curve in a profile that `make_profile` writes
 # A test image with all 216 combinations of 6 levels per channel. A profile that changes none of these colours is
 # equivalent to sRGB.
-SAMPLES = Image.frombytes("RGB", (216, 1), bytes(51 * (index // step % 6) for index in range(216) for step in (36, 6, 1)))
+TEST_COLOURS = Image.frombytes("RGB", (216, 1), bytes(51 * (index // step % 6) for index in range(216) for step in (36, 6, 1)))
 
 
 def to_srgb(image: Image.Image, icc: bytes) -> Image.Image:
@@ -38,8 +38,8 @@ def to_srgb(image: Image.Image, icc: bytes) -> Image.Image:
 
 
 def _largest_change(transform: ImageCms.ImageCmsTransform) -> int:
-    changed = ImageCms.applyTransform(SAMPLES, transform) or SAMPLES
-    return max(high for _, high in ImageChops.difference(SAMPLES, changed).getextrema())  # type: ignore[misc]
+    changed = ImageCms.applyTransform(TEST_COLOURS, transform) or TEST_COLOURS
+    return max(high for _, high in ImageChops.difference(TEST_COLOURS, changed).getextrema())  # type: ignore[misc]
 
 
 def make_profile(primaries: Primaries, light_of: Callable[[float], float]) -> bytes:

@@ -11,7 +11,7 @@ from aiprod_components.media.readers.colour_profiles import Primaries, make_prof
 
 UNSPECIFIED = 2  # the tag for an unspecified matrix, primaries or transfer curve
 BT709, PAL, NTSC, SMPTE_240, BT2020, DCI_P3, DISPLAY_P3 = 1, 5, 6, 7, 9, 11, 12  # H.273's codes for colour primaries
-WIDE = (BT2020, DCI_P3, DISPLAY_P3)  # wide gamuts; the other primaries are close to sRGB
+WIDE_GAMUTS = (BT2020, DCI_P3, DISPLAY_P3)  # wide gamuts; the other primaries are close to sRGB
 LINEAR, PQ, HLG = 8, 16, 18  # H.273's codes for transfer curves
 
 # HDR reference white, which is mapped to SDR white (ITU-R BT.2408).
@@ -38,7 +38,7 @@ def profile_of(primaries: int, transfer: int) -> bytes | None:
         return make_profile(PRIMARIES.get(primaries, PRIMARIES[BT2020]), HDR_LIGHT[transfer])
     if transfer == LINEAR:
         return make_profile(PRIMARIES.get(primaries, PRIMARIES[BT709]), lambda signal: signal)
-    return make_profile(PRIMARIES[primaries], _sdr_light) if primaries in WIDE else None
+    return make_profile(PRIMARIES[primaries], _sdr_light) if primaries in WIDE_GAMUTS else None
 
 
 def _compress(light: float) -> float:

@@ -14,7 +14,7 @@ from aiprod_components.media.readers.colour_tags import UNSPECIFIED, profile_of
 # For an untagged video, players assume BT.709 from this height up, and BT.601 below it.
 HD_LINES = 720
 # Without these flags swscale darkens the image by one level on average.
-EXACT = Interpolation.BILINEAR | Interpolation.ACCURATE_RND | Interpolation.FULL_CHR_H_INT
+ACCURATE_SCALING = Interpolation.BILINEAR | Interpolation.ACCURATE_RND | Interpolation.FULL_CHR_H_INT
 
 
 def matrix_of(frame: VideoFrame) -> Colorspace | None:
@@ -27,10 +27,10 @@ def as_rgb(frame: VideoFrame, *, size: tuple[int | None, int | None] = (None, No
     width, height = size
     # One thread only. PyAV keeps a converter for each thread, and a converter with worker threads hangs a forked
     # child that frees it. The sandbox allows no threads either.
-    return frame.reformat(width, height, format=format, src_colorspace=matrix_of(frame), interpolation=EXACT, threads=1)
+    return frame.reformat(width, height, format=format, src_colorspace=matrix_of(frame), interpolation=ACCURATE_SCALING, threads=1)
 
 
-def as_shown(image: Image.Image, frame: VideoFrame) -> Image.Image:
+def apply_colour_tags(image: Image.Image, frame: VideoFrame) -> Image.Image:
     """Convert an image made from the RGB of `frame` to sRGB. Most videos are close enough to it and stay as they are."""
     profile = profile_of(int(frame.color_primaries), int(frame.color_trc))
     return image if profile is None else to_srgb(image, profile)

@@ -1,14 +1,14 @@
 """List the formats that are read from a user's local video files: those of uploads, plus those of cameras, broadcasters and editors."""
 
 from aiprod_components.media.readers.audio_probe import AUDIO_CODECS, PCM_CODECS
-from aiprod_components.media.readers.video_probe import CODECS, DECODERS, READERS
+from aiprod_components.media.readers.video_probe import CODECS, DECODERS, DEMUXERS
 
 FILM_ENDINGS = (
     *(".mp4", ".mov", ".m4v", ".webm", ".mkv", ".3gp", ".avi", ".mts", ".m2ts", ".m2t", ".ts", ".mxf"),
     *(".mpg", ".mpeg", ".vob", ".mod", ".dv", ".wmv", ".flv", ".ogv", ".y4m"),
 )
-# The accepted demuxers of FFmpeg (`READERS` are those for uploads). None of them opens another file.
-FILM_READERS = (*READERS, "avi", "mpegts", "mxf", "mpeg", "dv", "asf", "flv", "ogg", "yuv4mpegpipe")
+# The accepted demuxers of FFmpeg (`DEMUXERS` are those for uploads). None of them opens another file.
+FILM_DEMUXERS = (*DEMUXERS, "avi", "mpegts", "mxf", "mpeg", "dv", "asf", "flv", "ogg", "yuv4mpegpipe")
 # The accepted video codecs (`CODECS` are those for uploads): FFmpeg's name, and the name that messages show.
 FILM_CODECS = {
     **CODECS,

@@ -21,18 +21,18 @@ from aiprod_components.errors import InvalidMediaError, UndecodableError
 from aiprod_components.media.readers.audio_probe import CODEC_NAMES, find_audio, timed_frames
 from aiprod_components.media.readers.boxes import find_boxes
 from aiprod_components.media.readers.colour_tags import HDR_LIGHT
-from aiprod_components.media.readers.colours import as_shown
-from aiprod_components.media.readers.film_formats import FILM_AUDIO_CODECS, FILM_CODECS, FILM_DECODERS, FILM_READERS
-from aiprod_components.media.readers.frame_picker import Fit, as_image, fit_frame, pick_nearest, turn_upright
+from aiprod_components.media.readers.colours import apply_colour_tags
+from aiprod_components.media.readers.film_formats import FILM_AUDIO_CODECS, FILM_CODECS, FILM_DECODERS, FILM_DEMUXERS
+from aiprod_components.media.readers.frame_picker import ResizeFrame, as_image, fit_frame, pick_nearest, turn_upright
 from aiprod_components.media.readers.video_probe import (
-    END_SLACK,
+    END_SLACK_SECONDS,
     MATROSKA_START,
     MP4_START,
-    check_whole,
-    damaged,
+    check_not_truncated,
+    damaged_file_error,
     decoder_of,
     find_video,
-    is_turned,
+    is_rotated_sideways,
     open_container,
     reader_of,
     shown_size,
@@ -40,12 +40,12 @@ from aiprod_components.media.readers.video_probe import (
 from aiprod_components.media.sandbox.image_tasks import Answer
 
 BUFFER_BYTES = 1 << 20  # bytes of the read buffer
-SEEK_MARGIN = 2  # seek this many seconds too early, since frames right after a keyframe may depend on frames before it
+SEEK_MARGIN_SECONDS = 2  # seek this many seconds too early, since frames right after a keyframe may depend on frames before it
 # For each version of an mp4's movie header: the layout of its timescale and duration, and the duration that means "unknown".
 MOVIE_HEADERS = {b"\0": (struct.Struct(">12xII"), 2**32 - 1), b"\1": (struct.Struct(">20xIQ"), 2**64 - 1)}
 
 
-def watch_film(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
+def scan_video_file(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
     """Decode every frame once. Yield the file's properties, then each frame's time and thumbnail, then an end marker.
 
     The marker has the duration that the header states, if that is wrong. A thumbnail's longer side is `side`.
@@ -67,20 +67,20 @@ def watch_film(descriptor: int, *, field: str, side: int) -> Iterator[Answer]:
                 if frame.pts is None or frame.time_base is None:
                     continue
                 if size == (0, 0):
-                    facts = _facts_of(container, stream, frame, side=side)
+                    facts = _properties_of(container, stream, frame, side=side)
                     size = facts["small"]
                     yield facts, b""
                 last = (frame.pts + (frame.duration or 0)) * frame.time_base
-                yield {"at": float(frame.pts * frame.time_base)}, _small(frame, size).tobytes()
-        check_whole(container, stream, whole=whole, end=float(end), field=field)
+                yield {"at": float(frame.pts * frame.time_base)}, _thumbnail(frame, size).tobytes()
+        check_not_truncated(container, stream, whole=whole, end=float(end), field=field)
         if size == (0, 0):
-            raise damaged(field, "no frame of it can be decoded")
+            raise damaged_file_error(field, "no frame of it can be decoded")
         stated = _stated_seconds(container, descriptor)
-        yield {"end": float(last), "misstated": stated if stated and abs(stated - played) > END_SLACK else None}, b""
+        yield {"end": float(last), "misstated": stated if stated and abs(stated - played) > END_SLACK_SECONDS else None}, b""
 
 
 def pick_film_frames(
-    descriptor: int, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0, fit: Fit = fit_frame
+    descriptor: int, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0, fit: ResizeFrame = fit_frame
 ) -> Iterator[tuple[Image.Image, int]]:
     """Pick and resize a film's frames, as `pick_frames` does for an upload."""
     with open_film(descriptor, field=field) as (container, stream):
@@ -99,9 +99,9 @@ def _frames_from(container: InputContainer, stream: VideoStream, *, seconds: Fra
     if (first := next(frames, None)) is None:
         return
     yield first
-    if seconds > 2 * SEEK_MARGIN and container.format.name.startswith(("mov", "matroska")):
+    if seconds > 2 * SEEK_MARGIN_SECONDS and container.format.name.startswith(("mov", "matroska")):
         assert first.pts is not None and stream.time_base is not None
-        container.seek(first.pts + int((seconds - SEEK_MARGIN) / stream.time_base), stream=stream)
+        container.seek(first.pts + int((seconds - SEEK_MARGIN_SECONDS) / stream.time_base), stream=stream)
         decoder.flush_buffers()
         frames = (frame for frame in decode() if (frame.pts or 0) > (first.pts or 0))
     yield from frames
@@ -126,7 +126,7 @@ def open_film(descriptor: int, *, field: str, with_audio: bool = False) -> Itera
     codecs = (*FILM_DECODERS, *(FILM_AUDIO_CODECS if with_audio else ()))
     with ExitStack() as opened:
         try:
-            container = opened.enter_context(open_container(file, field=field, reader=reader, readers=FILM_READERS, codecs=codecs))
+            container = opened.enter_context(open_container(file, field=field, reader=reader, readers=FILM_DEMUXERS, codecs=codecs))
         except InvalidMediaError as error:
             if is_usual:
                 raise
@@ -156,7 +156,7 @@ def _stated_seconds(container: InputContainer, descriptor: int) -> float:
     return ticks / rate if rate and ticks != unknown else 0.0
 
 
-def _facts_of(container: InputContainer, stream: VideoStream, frame: VideoFrame, *, side: int) -> dict[str, Any]:
+def _properties_of(container: InputContainer, stream: VideoStream, frame: VideoFrame, *, side: int) -> dict[str, Any]:
     """Return the size as it is shown, that of the small images, and what else is of interest."""
     width, height = shown_size(frame, stream)
     scale = side / max(width, height)
@@ -164,14 +164,14 @@ def _facts_of(container: InputContainer, stream: VideoStream, frame: VideoFrame,
         "width": width,
         "height": height,
         "small": (max(round(width * scale), 1), max(round(height * scale), 1)),
-        "is_turned": is_turned(frame),
+        "is_turned": is_rotated_sideways(frame),
         "is_hdr": int(frame.color_trc) in HDR_LIGHT,
         "is_interlaced": bool(frame.interlaced_frame),
         "has_sound": bool(container.streams.audio),
     }
 
 
-def _small(frame: VideoFrame, size: tuple[int, int]) -> Image.Image:
+def _thumbnail(frame: VideoFrame, size: tuple[int, int]) -> Image.Image:
     """Return the frame upright, in sRGB and in this size."""
-    width, height = reversed(size) if is_turned(frame) else size
-    return turn_upright(as_shown(as_image(frame, size=(width, height)), frame), frame)
+    width, height = reversed(size) if is_rotated_sideways(frame) else size
+    return turn_upright(apply_colour_tags(as_image(frame, size=(width, height)), frame), frame)

@@ -12,14 +12,22 @@ from av.video.frame import VideoFrame
 from av.video.stream import VideoStream
 from PIL import Image
 
-from aiprod_components.media.readers.colours import as_rgb, as_shown
+from aiprod_components.media.readers.colours import apply_colour_tags, as_rgb
 from aiprod_components.media.readers.image_decoder import fit_image, fit_mask, on_white
-from aiprod_components.media.readers.video_probe import MAX_DECODED, damaged, decoder_of, display_matrix, is_turned, open_video, too_large
+from aiprod_components.media.readers.video_probe import (
+    MAX_DECODED_PIXELS,
+    damaged_file_error,
+    decoder_of,
+    display_matrix,
+    is_rotated_sideways,
+    open_video,
+    too_large,
+)
 
-Picked = Iterator[tuple[Image.Image, int]]  # images, each with the number of consecutive output frames that show it
+PickedFrames = Iterator[tuple[Image.Image, int]]  # images, each with the number of consecutive output frames that show it
 # A function that converts and resizes a frame, given the frame, the target (width, height) and its pixel aspect
 # ratio.
-Fit = Callable[[VideoFrame, tuple[int, int], float], Image.Image]
+ResizeFrame = Callable[[VideoFrame, tuple[int, int], float], Image.Image]
 SKIPPED = Image.new("RGB", (0, 0))  # an empty image that stands in for frames before `start`, which need not be converted
 
 
@@ -28,20 +36,20 @@ def fit_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image
 
     Resizing comes first, since fewer pixels are quicker to convert and rotate.
     """
-    width, height = reversed(size) if is_turned(frame) else size
+    width, height = reversed(size) if is_rotated_sideways(frame) else size
     image = fit_image(as_image(frame), height=height, width=width, stretch=stretch)
-    return turn_upright(as_shown(image, frame), frame)
+    return turn_upright(apply_colour_tags(image, frame), frame)
 
 
 def fit_mask_frame(frame: VideoFrame, size: tuple[int, int], stretch: float) -> Image.Image:
     """Resize and rotate a frame of a mask video, with `fit_mask`."""
-    width, height = reversed(size) if is_turned(frame) else size
+    width, height = reversed(size) if is_rotated_sideways(frame) else size
     return turn_upright(fit_mask(_with_alpha(frame), height=height, width=width, stretch=stretch), frame)
 
 
 def pick_frames(
-    data: bytes, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0, fit: Fit = fit_frame
-) -> Picked:
+    data: bytes, *, field: str, num_frames: int, period: Fraction, size: tuple[int, int], start: int = 0, fit: ResizeFrame = fit_frame
+) -> PickedFrames:
     """Resample a video to `num_frames` frames that are `period` seconds apart, by picking the nearest frame for each.
 
     Yields images of `size` (width, height), each with the number of consecutive output frames that show it. An image
@@ -62,8 +70,8 @@ def pick_nearest(
     period: Fraction,
     size: tuple[int, int],
     start: int = 0,
-    fit: Fit = fit_frame,
-) -> Picked:
+    fit: ResizeFrame = fit_frame,
+) -> PickedFrames:
     """Do what `pick_frames` does with decoded frames."""
     stretch = float(stream.sample_aspect_ratio or 1)
     done = 0
@@ -76,7 +84,7 @@ def _nearest_frames(frames: Iterator[VideoFrame], *, field: str, num_frames: int
     """Yield frames with the number of output times they are nearest to. A tie goes to the earlier frame."""
     current = next(frames, None)
     if current is None:
-        raise damaged(field, "no frame of it can be decoded")
+        raise damaged_file_error(field, "no frame of it can be decoded")
     start, done = _time(current), 0
     for coming in frames:
         halfway = (_time(current) + _time(coming)) / 2 - start
@@ -96,12 +104,12 @@ def _time(frame: VideoFrame) -> Fraction:
 
 def decode_frames(container: InputContainer, stream: VideoStream, *, field: str) -> Iterator[VideoFrame]:
     """Yield frames in display order. Pixels are counted here again, since a stream may change its size midway."""
-    left, decoder = MAX_DECODED, decoder_of(stream)
+    left, decoder = MAX_DECODED_PIXELS, decoder_of(stream)
     for packet in container.demux(stream):
         for frame in decoder.decode(packet):
             left -= frame.width * frame.height
             if left < 0:
-                raise too_large(field, f"more than {MAX_DECODED} pixels in all frames")
+                raise too_large(field, f"more than {MAX_DECODED_PIXELS} pixels in all frames")
             if frame.pts is not None:
                 yield frame
 
@@ -123,7 +131,7 @@ def turn_upright(image: Image.Image, frame: VideoFrame) -> Image.Image:
     """Rotate and mirror an image as the frame's display matrix says."""
     (a, b), (c, d) = display_matrix(frame)
     across, down = a, d
-    if is_turned(frame):
+    if is_rotated_sideways(frame):
         image, across, down = image.transpose(Image.Transpose.TRANSPOSE), c, b
     if across < 0:
         image = image.transpose(Image.Transpose.FLIP_LEFT_RIGHT)

@@ -28,8 +28,8 @@ from aiprod_components.media.readers.jpeg_segments import JPEG_START, count_scan
 
 FORMATS = ("PNG", "JPEG", "WEBP", "AVIF", "HEIF", "GIF")
 # The largest accepted image, in pixels per side and in total: a phone's 64-megapixel photo or panorama.
-PHOTO_SIDE = 16384
-PHOTO_PIXELS = 8192 * 8192
+MAX_PHOTO_SIDE = 16384
+MAX_PHOTO_PIXELS = 8192 * 8192
 # An image that exceeds MAX_SIDE or MAX_PIXELS is read at half its width and height.
 MAX_SIDE = 8192
 MAX_PIXELS = 7680 * 4320  # an 8K frame
@@ -38,7 +38,7 @@ MAX_BYTES = 32_000_000
 MAX_SCANS = 100  # in a JPEG: each scan decodes all pixels again; progressive files have about ten
 
 # For each EXIF orientation, the transpose that makes the image upright.
-TURNS = {
+EXIF_TRANSPOSES = {
     2: Image.Transpose.FLIP_LEFT_RIGHT,
     3: Image.Transpose.ROTATE_180,
     4: Image.Transpose.FLIP_TOP_BOTTOM,
@@ -52,7 +52,13 @@ TURNS = {
 # the sandbox that is too late, since no file can be opened there. So load them all now.
 Image.preinit()  # PNG, JPEG and GIF
 AvifImagePlugin.DEFAULT_MAX_THREADS = 1  # the sandbox allows no other threads
-PARTS = (copy, ImageColor, ImagePalette, TiffImagePlugin, WebPImagePlugin)  # listed so that these imports do not count as unused
+PRELOADED_MODULES = (
+    copy,
+    ImageColor,
+    ImagePalette,
+    TiffImagePlugin,
+    WebPImagePlugin,
+)  # listed so that these imports do not count as unused
 
 
 def load_heic() -> None:
@@ -67,8 +73,8 @@ def decode_image(data: bytes, *, field: str, max_pixels: int = MAX_PIXELS) -> Im
     with _refusing_damage(field):
         image, metadata = _decode_upright(data, field=field, max_pixels=max_pixels)
         if image.mode in ("RGB", "RGBA") and "transparency" not in image.info:
-            image = _reduced(image)  # before its colours are converted, which takes longer
-        return _reduced(_as_rgb(image, profile=metadata.profile or image.info.get("icc_profile")))
+            image = _halve_if_large(image)  # before its colours are converted, which takes longer
+        return _halve_if_large(_as_rgb(image, profile=metadata.profile or image.info.get("icc_profile")))
 
 
 def decode_mask(data: bytes, *, field: str, height: int, width: int) -> tuple[Image.Image, bool]:
@@ -104,13 +110,13 @@ def _decode_upright(data: bytes, *, field: str, max_pixels: int) -> tuple[Image.
     if any(other.tobytes() != image.tobytes() for other in others):
         raise ValueError("it ends before its last pixels")
     exif = metadata.exif or image.info.get("exif", b"")  # Pillow states the orientation of an AVIF so
-    turn = TURNS.get(orientation_of(exif=exif, xmp=metadata.xmp))
+    turn = EXIF_TRANSPOSES.get(orientation_of(exif=exif, xmp=metadata.xmp))
     return image if turn is None else image.transpose(turn), metadata
 
 
 def _load(data: bytes, *, field: str, max_pixels: int) -> Image.Image:
     image = Image.open(io.BytesIO(data), formats=[name for name in FORMATS if name in Image.OPEN])
-    if max(image.size) > PHOTO_SIDE or image.width * image.height > PHOTO_PIXELS:
+    if max(image.size) > MAX_PHOTO_SIDE or image.width * image.height > MAX_PHOTO_PIXELS:
         raise _too_large(field, f"{image.width}x{image.height}")
     if image.width * image.height / _reduction(image) ** 2 > max_pixels:
         raise InvalidMediaError(
@@ -171,13 +177,13 @@ def _reduction(image: Image.Image) -> int:
     return 2 if max(image.size) > MAX_SIDE or image.width * image.height > MAX_PIXELS else 1
 
 
-def _reduced(image: Image.Image) -> Image.Image:
+def _halve_if_large(image: Image.Image) -> Image.Image:
     factor = _reduction(image)
     return image.reduce(factor) if factor > 1 else image
 
 
 def _too_large(field: str, size: str) -> InvalidMediaError:
-    limits = f"at most {PHOTO_SIDE} pixels a side and {PHOTO_PIXELS} in all"
+    limits = f"at most {MAX_PHOTO_SIDE} pixels a side and {MAX_PHOTO_PIXELS} in all"
     return InvalidMediaError.about(field, f"must be {limits}, got {size}", hint="make it smaller")
 
 

@@ -11,7 +11,7 @@ SEGMENT = re.compile(rb"\xff([^\x00\x01\xd0-\xd7\xff])")
 SCAN, END, FIRST_RESTART = 0xDA, 0xD9, 0xD0  # marker codes: start of scan, end of image, and the first restart marker
 SEQUENTIAL, PROGRESSIVE = (0xC0, 0xC1, 0xC9), (0xC2, 0xCA)  # marker codes of a frame header, by the kind of JPEG
 COEFFICIENTS, RESTARTS = 64, 8  # DCT coefficients per block, and the number of different restart markers
-UNWRITTEN = bytes(64)  # zeros, which end a file that was preallocated but not fully written
+PREALLOCATED_ZEROS = bytes(64)  # zeros, which end a file that was preallocated but not fully written
 # Two different paddings without markers, for a decoder that reads past the end of the data. See `with_endings`.
 FILLERS = tuple(bytes((step * index + start) % 251 for index in range(256)) for step, start in ((37, 5), (101, 203)))
 
@@ -52,7 +52,7 @@ def with_endings(data: bytes) -> list[bytes]:
         return [data]
     if not _has_all_scans(parts):
         raise ValueError("it ends before its last scan")
-    data = (data.rstrip(b"\0") if data.endswith(UNWRITTEN) else data).rstrip(b"\xff")
+    data = (data.rstrip(b"\0") if data.endswith(PREALLOCATED_ZEROS) else data).rstrip(b"\xff")
     # A decoder that waits for a restart marker passes over all else.
     restarts = sum(data.count(bytes((0xFF, FIRST_RESTART + number)), parts[-1].end) for number in range(RESTARTS))
     restart = bytes((0xFF, FIRST_RESTART + restarts % RESTARTS))

@@ -26,7 +26,7 @@ from av.video.frame import VideoFrame
 from av.video.stream import VideoStream
 
 from aiprod_components.errors import InvalidMediaError, UndecodableError
-from aiprod_components.media.frame_rates import count_crowded, measure_rate
+from aiprod_components.media.frame_rates import count_dropped_frames, measure_rate
 from aiprod_components.media.readers.boxes import walk_boxes
 from aiprod_components.media.readers.image_decoder import MAX_PIXELS, MAX_SIDE
 from aiprod_components.values import FootageShape, exact_rate
@@ -37,32 +37,32 @@ T = TypeVar("T")
 # there. So they are imported now, and listed here so that the imports do not count as unused.
 PRELOADED_CLASSES = (SubtitleCodecContext, SubtitleStream)
 
-ACCEPTED = "an mp4, mov or webm"  # the accepted formats, as error messages list them
+ACCEPTED_VIDEO = "an mp4, mov or webm"  # the accepted formats, as error messages list them
 # The accepted codecs: FFmpeg's name, and the name that messages show.
 CODECS = {"h264": "H.264", "hevc": "H.265", "vp8": "VP8", "vp9": "VP9", "av1": "AV1"}
 DECODERS = (*CODECS, "libdav1d")  # libdav1d decodes AV1
-SEE_THROUGH = {"vp8": "libvpx", "vp9": "libvpx-vp9"}  # decoders for transparent videos: FFmpeg's built-in ones ignore alpha
+ALPHA_DECODERS = {"vp8": "libvpx", "vp9": "libvpx-vp9"}  # decoders for transparent videos: FFmpeg's built-in ones ignore alpha
 # The limits on uploads are high enough for every video that the served models make.
 MAX_BYTES = 500_000_000  # a minute at 66 Mbit a second
 MAX_SECONDS = 600  # models make up to 481 frames at one a second
 MAX_RATE = 240  # frames per second
 MAX_FRAMES = 60 * MAX_RATE
-MAX_DECODED = 60 * 120 * 4096 * 2304  # pixels in all frames: a minute of 4K at 120 frames a second
+MAX_DECODED_PIXELS = 60 * 120 * 4096 * 2304  # pixels in all frames: a minute of 4K at 120 frames a second
 MAX_PACKETS = 4 * MAX_FRAMES  # of all streams together
 MAX_STREAMS = 50  # cameras write ten at most
-MAX_ENTRIES = 60 * 48_000  # in an mp4's index; uncompressed audio has one for each sample
-END_SLACK = 0.5  # seconds by which a Matroska header may overstate the length
+MAX_INDEX_ENTRIES = 60 * 48_000  # in an mp4's index; uncompressed audio has one for each sample
+END_SLACK_SECONDS = 0.5  # seconds by which a Matroska header may overstate the length
 IO_SECONDS = 10  # timeout of one read by FFmpeg, which takes milliseconds; a last resort if the limits above do not stop a file
 # Titles are often not in UTF-8. PyAV 18 fails on them without this argument, which later versions neither need nor take.
-ANY_METADATA: dict[str, Any] = {"metadata_errors": "replace"} if av.__version__.startswith("18.") else {}
+LENIENT_METADATA_OPTIONS: dict[str, Any] = {"metadata_errors": "replace"} if av.__version__.startswith("18.") else {}
 
 # An mp4 or mov starts with the size of its first box, then its type. A Matroska file (webm) starts with a magic number.
 MP4_START = re.compile(rb".{4}(?:ftyp|moov|mdat|free|skip|wide)", re.DOTALL)
 MATROSKA_START = b"\x1aE\xdf\xa3"
-READERS = ("mov", "matroska")  # names of FFmpeg's demuxers
+DEMUXERS = ("mov", "matroska")  # names of FFmpeg's demuxers
 # Matches the mp4 boxes that state the number of entries in the index (`all` for the file, `run` for one fragment),
 # and a compressed header, which would hide that number.
-ENTRIES = re.compile(rb"st(?:sz|z2).{8}(?P<all>.{4})|trun.{4}(?P<run>.{4})|(?P<hidden>cmvd)", re.DOTALL)
+INDEX_ENTRY_COUNTS = re.compile(rb"st(?:sz|z2).{8}(?P<all>.{4})|trun.{4}(?P<run>.{4})|(?P<hidden>cmvd)", re.DOTALL)
 
 
 def measure_video(data: bytes, *, field: str) -> FootageShape:
@@ -82,9 +82,9 @@ def measure_video(data: bytes, *, field: str) -> FootageShape:
                 whole += packet.size > 0 and not packet.is_corrupt
                 shown += [(packet.pts, packet.duration or 0)] if packet.pts is not None and not packet.is_discard else []
                 frame = frame or next(iter(stream.decode(packet)), None)
-        check_whole(container, stream, whole=whole, end=float(end), field=field)
+        check_not_truncated(container, stream, whole=whole, end=float(end), field=field)
         if frame is None or not shown:
-            raise damaged(field, "no frame of it can be decoded")
+            raise damaged_file_error(field, "no frame of it can be decoded")
         return _shape_of(stream, frame, sorted(shown), field=field)
 
 
@@ -96,13 +96,13 @@ def limit_packets(packets: Iterator[T], *, field: str) -> Iterator[T]:
         yield packet
 
 
-def check_whole(container: InputContainer, stream: VideoStream, *, whole: int, end: float, field: str) -> None:
+def check_not_truncated(container: InputContainer, stream: VideoStream, *, whole: int, end: float, field: str) -> None:
     """Raise InvalidMediaError for a truncated file: an mp4's index lists all packets, a Matroska header states the end of the last one."""
     if container.format.name.startswith("mov"):
         if whole < len(stream.index_entries):
-            raise damaged(field, f"only {whole} of its {len(stream.index_entries)} frames are whole")
-    elif container.duration and end < container.duration / av.time_base - END_SLACK:
-        raise damaged(field, f"it ends after {end:.2f} of its {container.duration / av.time_base:.2f} s")
+            raise damaged_file_error(field, f"only {whole} of its {len(stream.index_entries)} frames are whole")
+    elif container.duration and end < container.duration / av.time_base - END_SLACK_SECONDS:
+        raise damaged_file_error(field, f"it ends after {end:.2f} of its {container.duration / av.time_base:.2f} s")
 
 
 def _shape_of(stream: VideoStream, frame: VideoFrame, shown: list[tuple[int, int]], *, field: str) -> FootageShape:
@@ -118,16 +118,18 @@ def _shape_of(stream: VideoStream, frame: VideoFrame, shown: list[tuple[int, int
     if not 0 < rate <= MAX_RATE:
         rate = Fraction(len(shown) / seconds)
     frames = round((last - first) * unit * rate) + max(round(duration * unit * rate), 1)
-    return FootageShape(*shown_size(frame, stream), float(frames / rate), float(rate), crowded_frames=count_crowded(times, float(rate)))
+    return FootageShape(
+        *shown_size(frame, stream), float(frames / rate), float(rate), crowded_frames=count_dropped_frames(times, float(rate))
+    )
 
 
 def shown_size(frame: VideoFrame, stream: VideoStream) -> tuple[int, int]:
     """Return width and height as players show a frame: upright and with square pixels."""
     width, height = round(frame.width * (stream.sample_aspect_ratio or 1)), frame.height
-    return (height, width) if is_turned(frame) else (width, height)
+    return (height, width) if is_rotated_sideways(frame) else (width, height)
 
 
-def is_turned(frame: VideoFrame) -> bool:
+def is_rotated_sideways(frame: VideoFrame) -> bool:
     """Return whether players show the frame on its side."""
     (a, b), _ = display_matrix(frame)
     return abs(b) > abs(a)
@@ -143,9 +145,9 @@ def display_matrix(frame: VideoFrame) -> tuple[tuple[int, int], tuple[int, int]]
 @contextmanager
 def open_video(data: bytes, *, field: str) -> Iterator[tuple[InputContainer, VideoStream]]:
     """Open a video file and its first video stream, with all limits applied. Whatever FFmpeg fails on is refused."""
-    check_bytes(data, field=field, accepted=ACCEPTED)
+    check_bytes(data, field=field, accepted=ACCEPTED_VIDEO)
     check_index(data, field=field)
-    with open_container(io.BytesIO(data), field=field, reader=reader_of(data, field=field), readers=READERS, codecs=DECODERS) as container:
+    with open_container(io.BytesIO(data), field=field, reader=reader_of(data, field=field), readers=DEMUXERS, codecs=DECODERS) as container:
         stream = find_video(container, field=field)
         _check_announced(container, stream, field=field)
         yield container, stream
@@ -168,21 +170,23 @@ def open_container(
         "protocol_whitelist": "none",
     }
     try:
-        with av.open(file, "r", format=reader, options=limits, timeout=IO_SECONDS, io_open=_open_nothing, **ANY_METADATA) as container:
+        with av.open(
+            file, "r", format=reader, options=limits, timeout=IO_SECONDS, io_open=_open_nothing, **LENIENT_METADATA_OPTIONS
+        ) as container:
             yield container
     except FFmpegMemoryError as error:  # FFmpeg reports too many streams in the same way
-        raise damaged(field, f"it needs more memory than is allowed, or has more than {MAX_STREAMS} tracks") from error
+        raise damaged_file_error(field, f"it needs more memory than is allowed, or has more than {MAX_STREAMS} tracks") from error
     except (FFmpegError, ArithmeticError, ValueError, OSError) as error:
-        raise damaged(field, getattr(error, "strerror", None) or str(error)) from error
+        raise damaged_file_error(field, getattr(error, "strerror", None) or str(error)) from error
 
 
 def reader_of(beginning: bytes, *, field: str) -> str:
     """Return the name of the demuxer by the first bytes. FFmpeg's own guess would try playlists, scripts and 300 other formats."""
     if MP4_START.match(beginning):
-        return READERS[0]
+        return DEMUXERS[0]
     if beginning.startswith(MATROSKA_START):
-        return READERS[1]
-    raise InvalidMediaError.about(field, "is not a video", hint=f"use {ACCEPTED}")
+        return DEMUXERS[1]
+    raise InvalidMediaError.about(field, "is not a video", hint=f"use {ACCEPTED_VIDEO}")
 
 
 def check_bytes(data: bytes, *, field: str, accepted: str) -> None:
@@ -197,11 +201,11 @@ def check_index(data: bytes, *, field: str) -> None:
     """Refuse an mp4 whose index claims millions of entries: FFmpeg would allocate gigabytes for them when it opens the file."""
     if not MP4_START.match(data):
         return
-    found = [match for part in _headers(data) for match in ENTRIES.finditer(part)]
+    found = [match for part in _headers(data) for match in INDEX_ENTRY_COUNTS.finditer(part)]
     entries = sum(int.from_bytes(match["all"] or match["run"] or b"") for match in found)
-    if entries > MAX_ENTRIES or any(match["hidden"] for match in found):
-        claim = f"{entries} entries" if entries > MAX_ENTRIES else "a compressed one"
-        error = f"must have an index of at most {MAX_ENTRIES} entries, got {claim}"
+    if entries > MAX_INDEX_ENTRIES or any(match["hidden"] for match in found):
+        claim = f"{entries} entries" if entries > MAX_INDEX_ENTRIES else "a compressed one"
+        error = f"must have an index of at most {MAX_INDEX_ENTRIES} entries, got {claim}"
         raise InvalidMediaError.about(field, error, hint="save it again, with compressed sound such as AAC")
 
 
@@ -224,7 +228,7 @@ def find_video(container: InputContainer, *, field: str, codecs: Mapping[str, st
     """Return the first video stream that is no cover image, ready to be decoded. Raises InvalidMediaError for other codecs."""
     streams = [stream for stream in container.streams.video if not stream.disposition & Disposition.attached_pic]
     if not streams:
-        raise InvalidMediaError.about(field, "has no video stream", hint=f"use {ACCEPTED} with pictures in it")
+        raise InvalidMediaError.about(field, "has no video stream", hint=f"use {ACCEPTED_VIDEO} with pictures in it")
     stream = streams[0]
     codec: Codec | None = getattr(stream, "codec", None)  # missing when FFmpeg does not know the codec
     name = codec.canonical_name if codec else "something unknown"
@@ -237,7 +241,7 @@ def find_video(container: InputContainer, *, field: str, codecs: Mapping[str, st
 
 def decoder_of(stream: VideoStream) -> VideoCodecContext:
     """Return the decoder for a stream's packets, one that reads transparency where there is any."""
-    name = SEE_THROUGH.get(stream.codec.canonical_name) if stream.metadata.get("alpha_mode") == "1" else None
+    name = ALPHA_DECODERS.get(stream.codec.canonical_name) if stream.metadata.get("alpha_mode") == "1" else None
     if name is None:
         return stream.codec_context
     decoder = cast(VideoCodecContext, CodecContext.create(name, "r"))
@@ -263,14 +267,14 @@ def _check_length(seconds: float, *, count: int, field: str) -> None:
 def _check_size(width: int, height: int, *, count: int, field: str) -> None:
     if max(width, height) > MAX_SIDE or width * height > MAX_PIXELS:
         raise too_large(field, f"{width}x{height}")
-    if width * height * count > MAX_DECODED:
+    if width * height * count > MAX_DECODED_PIXELS:
         raise too_large(field, f"{count} frames of {width}x{height}")
 
 
 def too_large(field: str, size: str) -> InvalidMediaError:
-    limits = f"at most {MAX_SIDE} pixels a side, {MAX_PIXELS} in a frame and {MAX_DECODED} in all frames"
+    limits = f"at most {MAX_SIDE} pixels a side, {MAX_PIXELS} in a frame and {MAX_DECODED_PIXELS} in all frames"
     return InvalidMediaError.about(field, f"must have {limits}, got {size}", hint="make it smaller or shorter")
 
 
-def damaged(field: str, what: str) -> UndecodableError:
+def damaged_file_error(field: str, what: str) -> UndecodableError:
     return UndecodableError.about(field, f"is damaged or truncated ({what})", hint="save it again")

@@ -37,9 +37,9 @@ INTACT_IMAGE = Path(__file__).with_name("intact.png")
 INTACT_VIDEO = Path(__file__).with_name("intact.mp4")  # H.264 and AAC, so that it serves the readers of audio too
 # Signals that mean that a decoder crashed on its input. Any other signal was sent from outside.
 CRASH_SIGNALS = (signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGABRT, signal.SIGILL, signal.SIGTRAP)
-REPEAT = "repeat the command or request"  # the hint in errors for which the file is not at fault
+RETRY_HINT = "repeat the command or request"  # the hint in errors for which the file is not at fault
 # The child's program, for `python -c`. Its argument is JSON: the parent's `sys.path`, and the arguments of `serve`.
-CHILD = """
+CHILD_PROGRAM = """
 import json, sys
 sys.path[:], limits = json.loads(sys.argv[1])
 from aiprod_components.media.sandbox.child import serve
@@ -65,8 +65,8 @@ class Limits:
 
 
 # Several times what the largest allowed media need: checking two 8K images and a video, and reading an 8K video.
-CHECKING = Limits(cpu_seconds=15, wall_seconds=60.0)
-READING = Limits(cpu_seconds=300, wall_seconds=600.0)
+CHECK_LIMITS = Limits(cpu_seconds=15, wall_seconds=60.0)
+READ_LIMITS = Limits(cpu_seconds=300, wall_seconds=600.0)
 
 
 @dataclass(frozen=True)
@@ -154,9 +154,9 @@ class Answers:
             return _broken(task, f"its process gave no answer, exit status {code}")
         name = signal.Signals(-code).name
         if -code not in CRASH_SIGNALS:
-            return DecoderKilledError(f"the process that read {task.field} was killed ({name}), perhaps for lack of RAM; {REPEAT}")
+            return DecoderKilledError(f"the process that read {task.field} was killed ({name}), perhaps for lack of RAM; {RETRY_HINT}")
         self._acquit_reader(task, name)
-        return unreadable(task, name)
+        return unreadable_file_error(task, name)
 
 
 @contextmanager
@@ -176,7 +176,7 @@ def try_reader(kind: str, arguments: Mapping[str, Any]) -> None:
         own = {"descriptor": file.fileno(), "start": 0}
         trial = Task(kind, path.name, path.read_bytes(), "", {name: own.get(name, value) for name, value in arguments.items()}, True)
         # Other refusals say only that the file does not suit the arguments.
-        with _converse([trial], limits=CHECKING, descriptors=[file.fileno()]) as answers, suppress(InvalidMediaError):
+        with _converse([trial], limits=CHECK_LIMITS, descriptors=[file.fileno()]) as answers, suppress(InvalidMediaError):
             answers.header(trial)
 
 
@@ -207,7 +207,7 @@ def start_child(
         "only_images": only_images,
         "has_heic": has_heic,
     }
-    command = [sys.executable, "-I", "-S", "-c", CHILD, json.dumps([import_path(), arguments])]
+    command = [sys.executable, "-I", "-S", "-c", CHILD_PROGRAM, json.dumps([import_path(), arguments])]
     pipe = subprocess.PIPE
     try:
         process = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, env=ENVIRONMENT, cwd="/", pass_fds=descriptors)
@@ -273,7 +273,7 @@ def send_tasks(process: subprocess.Popen[bytes], tasks: Sequence[Task]) -> None:
         source.close()
 
 
-def unreadable(task: Task, how: str) -> InvalidMediaError:
+def unreadable_file_error(task: Task, how: str) -> InvalidMediaError:
     """Return an error for a file that crashed a working decoder, or gave impossible values."""
     return _refusal(task, f"is damaged and could not be decoded ({how})")
 

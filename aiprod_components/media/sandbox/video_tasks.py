@@ -10,7 +10,7 @@ from av.audio.frame import AudioFrame
 
 from aiprod_components.media.readers.archive_reader import TimedAudio, read_archive
 from aiprod_components.media.readers.audio_probe import SAMPLE_BYTES, decode_audio, measure_audio, measure_audio_of_video
-from aiprod_components.media.readers.film_reader import decode_film_audio, pick_film_frames, watch_film
+from aiprod_components.media.readers.film_reader import decode_film_audio, pick_film_frames, scan_video_file
 from aiprod_components.media.readers.frame_picker import fit_mask_frame, pick_frames
 from aiprod_components.media.readers.video_probe import measure_video
 from aiprod_components.media.sandbox.image_tasks import Answer, ImageReaders, Upload
@@ -46,7 +46,7 @@ class Readers(ImageReaders):
             yield {"times": times}, image.tobytes()
 
     def watch_film(self, upload: Upload, *, descriptor: int, side: int) -> Iterator[Answer]:
-        yield from watch_film(descriptor, field=upload.field, side=side)
+        yield from scan_video_file(descriptor, field=upload.field, side=side)
 
     def read_film(
         self, upload: Upload, *, descriptor: int, num_frames: int, height: int, width: int, period: str, start: int

@@ -9,7 +9,7 @@ from pydantic import AfterValidator, Field
 
 from aiprod_components.calls import EncodeFlow, Guide
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.media.flow_files import LONGEST, read_flow
+from aiprod_components.media.flow_files import MAX_FLOW_CHARACTERS, read_flow
 from aiprod_components.pipelines.features.chunks import Chunk
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import VideoShape
@@ -21,7 +21,7 @@ def _check_file(text: str) -> str:
     return text
 
 
-FlowField = Annotated[str, Field(max_length=LONGEST), AfterValidator(_check_file)]
+FlowField = Annotated[str, Field(max_length=MAX_FLOW_CHARACTERS), AfterValidator(_check_file)]
 
 
 def check_flow(flow: str, video: VideoShape) -> None:

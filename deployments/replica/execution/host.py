@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 
-from aiprod_components.stage_table import HOST_CALLS
+from aiprod_components.stage_table import MAX_HOST_CALLS
 from deployments.config.settings import HOST_BYTES, StageConfig
 from deployments.replica.execution.host_threads import HostThreads
 from deployments.replica.execution.output_queue import OutputFinishers
@@ -52,7 +52,7 @@ class Host:
         """Wait until a call of the stage `place` may use `nbytes` of RAM to be prepared. Return the function that frees them."""
         is_light = nbytes <= LIGHT_FRACTION * self._max_bytes
         gate = self._gates[place, priority.job_class, is_light]
-        size = max(nbytes, self._max_bytes // HOST_CALLS)  # so at most HOST_CALLS calls pass a gate at once
+        size = max(nbytes, self._max_bytes // MAX_HOST_CALLS)  # so at most MAX_HOST_CALLS calls pass a gate at once
         await gate.enter(priority, cost=nbytes, size=size)
         return partial(gate.leave, size)
 

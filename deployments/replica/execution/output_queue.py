@@ -17,7 +17,7 @@ import torch
 from torch import Tensor
 
 from aiprod_components.errors import CancelledError
-from aiprod_components.stage_table import HOST_CALLS
+from aiprod_components.stage_table import MAX_HOST_CALLS
 from aiprod_components.stages.base import Unfinished
 from deployments.config.settings import HOST_BYTES
 from deployments.replica.execution.host_threads import HostThreads, signal_host_watchdog
@@ -39,7 +39,7 @@ class OutputFinishers:
 
     def __init__(self, *, niceness: int = 0) -> None:
         self.max_bytes = HOST_BYTES
-        self.threads = HostThreads("finish", HOST_CALLS, niceness=niceness)
+        self.threads = HostThreads("finish", MAX_HOST_CALLS, niceness=niceness)
         self._held_bytes = 0  # total size of the queued pieces
         self._receiving: Future[Any] | None = None  # the future result of the call that the compute thread works on
         self._changed = threading.Condition()

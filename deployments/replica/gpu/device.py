@@ -13,7 +13,7 @@ from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.local import best_device
-from aiprod_components.stage_table import WITH_VAE
+from aiprod_components.stage_table import VAE_STAGES
 from aiprod_components.stages import stages_on_ranks
 from aiprod_components.stages.vae_memory import budget_in_group, budget_of_replica, total_memory
 from deployments.machine import has_gpu
@@ -72,7 +72,7 @@ def granted_vae_memory(
     family: Family, stage: str, *, process: Sequence[tuple[Family, str]], device: torch.device, ranks: int = 1
 ) -> MemoryBudget | None:
     """Return the GPU memory budget for the VAE tiles of one of this process's stages, or None without a VAE or a GPU."""
-    if device.type == "cpu" or stage not in WITH_VAE:
+    if device.type == "cpu" or stage not in VAE_STAGES:
         return None
     if (stated := read_vae_memory(os.environ.get(VAE_MEMORY))) is not None:
         return stated

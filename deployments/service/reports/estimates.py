@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from aiprod_components.errors import DatabaseUnavailableError
 from aiprod_components.plan import Plan
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 from deployments.jobs.db.threads import in_database_thread
 from deployments.jobs.live import CompletedJob, LiveJobs
 from deployments.jobs.work import Task, from_text, graph_of
@@ -50,7 +50,7 @@ class Estimator:
             self._learn(await in_database_thread(read, seconds=READ_SECONDS))
         tasks = graph_of(plan).tasks
         # The steps that dominate the time: those that run a sampler, and the largest one.
-        heavy = [task for task in tasks if task.stage in SAMPLING]
+        heavy = [task for task in tasks if task.stage in SAMPLING_STAGES]
         heavy.append(max(tasks, key=lambda task: task.units))
         if any(task.deployment not in self._samples for task in heavy):
             return None

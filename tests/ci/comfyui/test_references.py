@@ -143,4 +143,4 @@ def test_the_cancel_button_stops_the_encoding(pack: Any) -> None:
 def test_the_pack_knows_the_servers_limits(pack: Any) -> None:
     assert set(video_probe.CODECS) == pack.CODECS
     assert pack.MAX_BYTES <= video_probe.MAX_BYTES and pack.MAX_SECONDS <= video_probe.MAX_SECONDS
-    assert tuple(name.partition(",")[0] for name in pack.MEDIA_TYPES) == video_probe.READERS
+    assert tuple(name.partition(",")[0] for name in pack.MEDIA_TYPES) == video_probe.DEMUXERS

@@ -27,8 +27,8 @@ from tests.support.published import published
 @pytest.fixture(autouse=True)
 def _small_clips(monkeypatch: pytest.MonkeyPatch) -> None:
     """As many, and as large, as show the difference."""
-    monkeypatch.setattr(evaluation, "FRAMES", 5)
-    monkeypatch.setattr(evaluation, "SIDE", 96)
+    monkeypatch.setattr(evaluation, "CLIP_FRAMES", 5)
+    monkeypatch.setattr(evaluation, "INPUT_SIDE", 96)
 
 
 @pytest.fixture(scope="module")
@@ -139,7 +139,7 @@ def test_a_folder_that_is_no_dinov2_is_refused(folders: dict[str, Path], tmp_pat
 def test_the_published_dinov2_finds_a_moved_face_near_and_a_uniform_far(filmed: dict[str, Path], monkeypatch: pytest.MonkeyPatch) -> None:
     from transformers import AutoImageProcessor, AutoModel
 
-    monkeypatch.setattr(evaluation, "SIDE", 224)
+    monkeypatch.setattr(evaluation, "INPUT_SIDE", 224)
     folder = published(name := "facebook/dinov2-small")
     same, near, far = (
         json.loads(run("evaluate", str(filmed["face"]), str(filmed[other]), "--dinov2", name, "--json").stdout)

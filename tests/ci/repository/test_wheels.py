@@ -7,7 +7,7 @@ from zipfile import ZipFile
 
 import pytest
 
-from aiprod_components.files.digests import BESIDE
+from aiprod_components.files.digests import DIGESTS_FILE_NAME
 from deployments.version import find_version
 
 ROOT = Path(__file__).parents[3]
@@ -36,7 +36,7 @@ def client(tmp_path_factory: pytest.TempPathFactory) -> dict[str, bytes]:
 
 def in_repository(*folders: str) -> set[str]:
     files = {path for folder in folders for path in (ROOT / folder).rglob("*") if path.is_file()}
-    return {str(path.relative_to(ROOT)) for path in files if "__pycache__" not in path.parts and path.name != BESIDE}
+    return {str(path.relative_to(ROOT)) for path in files if "__pycache__" not in path.parts and path.name != DIGESTS_FILE_NAME}
 
 
 def test_the_servers_wheel_has_every_file_of_its_packages(server: dict[str, bytes]) -> None:

@@ -19,7 +19,7 @@ ZEROS = hashlib.sha256(bytes(SIZE)).hexdigest()
 
 @pytest.fixture
 def file(tmp_path, monkeypatch):
-    monkeypatch.setattr(digests, "LARGE", SIZE)
+    monkeypatch.setattr(digests, "LARGE_FILE_BYTES", SIZE)
     monkeypatch.setenv("AIPROD_START_CACHE", str(tmp_path / "cache"))
     (tmp_path / "model/vae").mkdir(parents=True)
     (file := tmp_path / "model/vae/weights.safetensors").write_bytes(bytes(SIZE))

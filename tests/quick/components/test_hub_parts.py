@@ -7,7 +7,7 @@ import pytest
 from huggingface_hub.utils import WeakFileLock
 
 from aiprod_components.hub import partial_downloads
-from aiprod_components.hub.partial_downloads import clear_parts
+from aiprod_components.hub.partial_downloads import delete_partial_downloads
 from aiprod_components.hub.repositories import cache_of, fetch_folder
 from tests.support.hub import running_hub
 
@@ -48,18 +48,18 @@ def test_a_stalled_download_that_holds_its_lock_stays_and_counts(tmp_path):
     part = write_part(tmp_path / "models--a--b")
     (locks := tmp_path / ".locks/models--a--b").mkdir(parents=True)
     with WeakFileLock(locks / "abc.lock"):
-        assert clear_parts(tmp_path / "models--a--b") == 1000
-    assert clear_parts(tmp_path / "models--a--b") == 0 and not part.exists()
+        assert delete_partial_downloads(tmp_path / "models--a--b") == 1000
+    assert delete_partial_downloads(tmp_path / "models--a--b") == 0 and not part.exists()
 
 
 def test_a_part_that_grows_without_a_visible_lock_stays(tmp_path, clock):
     part = write_part(tmp_path / "models--a--b", written=clock.now)
     clock.meanwhile = lambda: clock.now > 1010 and part.write_bytes(b"x" * 2000)
-    assert clear_parts(tmp_path / "models--a--b") == 2000
+    assert delete_partial_downloads(tmp_path / "models--a--b") == 2000
 
 
 @pytest.mark.parametrize("written", [1000, 9999], ids=["now", "by a clock that is ahead"])
 def test_parts_that_were_just_left_are_deleted_after_one_wait(tmp_path, clock, written):
     parts = [write_part(tmp_path / "models--a--b", f"{name}.0123abcd.incomplete", written=written) for name in "abc"]
-    clear_parts(tmp_path / "models--a--b")
+    delete_partial_downloads(tmp_path / "models--a--b")
     assert not any(part.exists() for part in parts) and clock.now == pytest.approx(1020, abs=1)

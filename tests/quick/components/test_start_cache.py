@@ -108,15 +108,15 @@ def test_a_folder_that_cannot_be_written_keeps_nothing(cache):
 
 def test_a_pod_has_a_cache_only_with_a_limit_of_its_own(monkeypatch):
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
-    monkeypatch.delenv(start_cache.LIMIT)
+    monkeypatch.delenv(start_cache.LIMIT_VARIABLE)
     assert start_cache.start_cache().limit == 0
-    monkeypatch.setenv(start_cache.LIMIT, "60")
+    monkeypatch.setenv(start_cache.LIMIT_VARIABLE, "60")
     assert start_cache.start_cache().limit == 60e9
 
 
 @pytest.mark.parametrize("size", ["50GB", "-1", "nan"])
 def test_a_wrong_limit_is_refused(size, monkeypatch):
-    monkeypatch.setenv(start_cache.LIMIT, size)
+    monkeypatch.setenv(start_cache.LIMIT_VARIABLE, size)
     with pytest.raises(ConfigError, match=size) as caught:
         start_cache.start_cache()
-    assert caught.value.field == start_cache.LIMIT
+    assert caught.value.field == start_cache.LIMIT_VARIABLE

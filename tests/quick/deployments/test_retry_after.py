@@ -6,7 +6,7 @@ import socket
 import pytest
 
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.retry_after import LONGEST_PAUSE, read_retry_after
+from aiprod_components.retry_after import MAX_RETRY_AFTER_SECONDS, read_retry_after
 from deployments.failures import is_transient, requested_pause
 from deployments.outgoing import Outgoing
 from tests.support.deployments.listening import LOCAL, fetched, saying, serving, silence
@@ -20,7 +20,7 @@ HEADERS = {
     "Sunday, 06-Nov-94 08:02:00 GMT": 120,
     "Sun Nov  6 08:02:00 1994": 120,
     "Sun, 06 Nov 1994 07:00:00 GMT": 0,
-    "1e999": LONGEST_PAUSE,
+    "1e999": MAX_RETRY_AFTER_SECONDS,
     **dict.fromkeys(("", "soon", "-5", "nan"), 0),
 }
 
@@ -28,7 +28,7 @@ HEADERS = {
 def test_retry_after_is_seconds_or_a_date_on_the_senders_clock():
     sent = {"date": "Sun, 06 Nov 1994 08:00:00 GMT"}
     assert {value: read_retry_after({**sent, "retry-after": value}) for value in HEADERS} == HEADERS
-    assert read_retry_after({"retry-after": "Fri, 31 Dec 9999 00:00:00 GMT"}) == LONGEST_PAUSE
+    assert read_retry_after({"retry-after": "Fri, 31 Dec 9999 00:00:00 GMT"}) == MAX_RETRY_AFTER_SECONDS
 
 
 async def hang_up(writer):

@@ -12,7 +12,7 @@ import torch
 from torch import Tensor
 
 from aiprod_components.errors import CheckpointError, repair_hint
-from aiprod_components.files.file_changes import SeenFiles, cut_off_error
+from aiprod_components.files.file_changes import FileSnapshot, truncated_file_error
 from aiprod_components.files.unfinished_downloads import check_download
 from aiprod_components.models.tensor_file import read_tensor
 
@@ -23,7 +23,7 @@ HEAD = 1 << 24  # bytes copied as the header; enough, since a diffusion transfor
 def read_gguf(file: Path) -> dict[str, Tensor]:
     """Return a file's tensors in the form that diffusers expects. Raises CheckpointError."""
     check_download(file)
-    with SeenFiles([file]).reading():
+    with FileSnapshot([file]).reading():
         try:
             return {entry.name: _read_entry(file, entry) for entry in _list_entries(file)}
         except (ValueError, LookupError, OSError) as error:
@@ -44,7 +44,7 @@ def _list_entries(file: Path) -> list[Any]:
         except (ValueError, LookupError) as error:
             # A file that begins like GGUF, but cannot be parsed, is reported as cut off.
             if MAGIC.startswith(head[: len(MAGIC)]):
-                raise cut_off_error(file, _describe_error(file, error), way_out=_hint_for(file)) from error
+                raise truncated_file_error(file, _describe_error(file, error), way_out=_hint_for(file)) from error
             raise
 
 

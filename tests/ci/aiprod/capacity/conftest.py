@@ -7,5 +7,5 @@ from aiprod.capacity.layouts import latency
 
 @pytest.fixture(autouse=True)
 def few_arrivals(monkeypatch):
-    monkeypatch.setattr(latency, "ARRIVALS", 40)
-    monkeypatch.setattr(latency, "ARRIVALS_A_GPU", 1)
+    monkeypatch.setattr(latency, "MIN_ARRIVALS", 40)
+    monkeypatch.setattr(latency, "ARRIVALS_PER_GPU", 1)

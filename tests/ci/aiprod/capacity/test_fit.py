@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 
 from aiprod.capacity.gpus import GPUKind, find_gpu
 from aiprod.capacity.rehearsal.runner import Meter, Rehearsal
-from aiprod.capacity.timing.computed_times import completed
+from aiprod.capacity.timing.computed_times import with_estimated_times
 from aiprod.cli.main import app
 from aiprod.cli.serving import generated_config
 from aiprod.cli.videos.inprocess import plan_request
@@ -158,10 +158,10 @@ def test_an_unknown_gpu_is_refused_with_those_there_are(text: str):
 def test_the_planner_computes_the_times_that_nobody_measured():
     known = times()
     measured = known.model_copy(update={"stages": {"miniature": {"denoiser": known.of("miniature", "denoiser")}}})
-    found = completed(measured, traffic(), {"miniature": make_family("miniature")}, gpu_pools())
+    found = with_estimated_times(measured, traffic(), {"miniature": make_family("miniature")}, gpu_pools())
     assert found.of("miniature", "denoiser") == known.of("miniature", "denoiser")
     assert 0 < found.of("miniature", "refiner").seconds(100) < 1 and "computed for" in found.source
-    assert completed(known, traffic(), {"miniature": make_family("miniature")}, cpu_pools()) is known
+    assert with_estimated_times(known, traffic(), {"miniature": make_family("miniature")}, cpu_pools()) is known
 
 
 def test_steps_of_another_model_are_not_rehearsed_as_the_plans_own():

@@ -11,7 +11,7 @@ from aiprod.capacity.memory.fit import OFFLOAD, fit, time_lone_video, with_savin
 from aiprod.capacity.pools import Pools
 from aiprod.capacity.rehearsal.operations import Operation
 from aiprod.capacity.rehearsal.runner import StageNeeds
-from aiprod.capacity.timing.computed_times import completed
+from aiprod.capacity.timing.computed_times import with_estimated_times
 from aiprod.cli.main import app
 from aiprod_components.architectures import family_without_weights, make_family
 from aiprod_components.errors import InvalidRequestError
@@ -92,7 +92,7 @@ def test_a_simulation_names_a_report_that_is_missing(tmp_path):
     pools = [pool.model_copy(update={"accelerator": str(tmp_path / "lost.json")}) for pool in gpu_pools().pools]
     unknown = times().model_copy(update={"stages": {}})
     with pytest.raises(InvalidRequestError, match=r"lost\.json"):
-        completed(unknown, traffic(), {"miniature": make_family("miniature")}, Pools(pools=pools))
+        with_estimated_times(unknown, traffic(), {"miniature": make_family("miniature")}, Pools(pools=pools))
 
 
 def test_kubernetes_needs_the_name_of_a_gpu(tmp_path):

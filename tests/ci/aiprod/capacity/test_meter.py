@@ -12,7 +12,7 @@ from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.rehearsal.meter import Meter
 from aiprod.capacity.rehearsal.operations import Operation
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds, cut_after
-from aiprod.capacity.timing.speeds import CONVOLUTION_FRACTION, FLOAT8_FRACTION, OF_ARITHMETIC
+from aiprod.capacity.timing.speeds import ARITHMETIC_EFFICIENCY, CONVOLUTION_FRACTION, FLOAT8_FRACTION
 from aiprod_components.architectures import make_family
 from aiprod_components.kernels.fused import Kernel
 from aiprod_components.pipelines import parse_request
@@ -55,7 +55,7 @@ def scaled_product(x: Tensor, weight: Tensor) -> Tensor:
 def test_a_product_is_priced_at_the_speed_of_its_numbers(product: Callable[..., Any], dtype: torch.dtype, tflops: float):
     operation, _ = one_kernel(product, empty(ROWS, INPUTS, dtype=dtype), empty(OUTPUTS, INPUTS, dtype=dtype))
     assert operation.flops == 2 * ROWS * INPUTS * OUTPUTS
-    reached = H100.sustained * OF_ARITHMETIC * tflops * 1e12
+    reached = H100.sustained * ARITHMETIC_EFFICIENCY * tflops * 1e12
     assert operation.seconds(H100) == pytest.approx(operation.flops / reached)
 
 

@@ -12,7 +12,7 @@ import yaml
 from ray.serve._private import constants as serve_constants
 from typer.main import get_command
 
-from aiprod.capacity.pools import LABEL as POOL
+from aiprod.capacity.pools import POOL_LABEL as POOL
 from aiprod.capacity.pools import Pools
 from aiprod.cli.main import app
 from aiprod.kubernetes.overlay.config_check import check_service

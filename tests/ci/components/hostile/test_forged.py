@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from aiprod_components.media.sandbox.client import CHECKING, Limits
+from aiprod_components.media.sandbox.client import CHECK_LIMITS, Limits
 from tests.support.components.hostile.forged_images import IMAGES, OTHERS, PNGS, Forgeries, drawn
 from tests.support.components.hostile.forged_videos import VIDEOS, film, noise
 from tests.support.components.hostile.sandbox_verdicts import AS_FOOTAGE, AS_IMAGE, read, verdict, verdicts
@@ -63,7 +63,7 @@ REAL = {
 @pytest.mark.parametrize(("kind", "forged"), [(AS_IMAGE, PNGS), (AS_IMAGE, OTHERS), (AS_FOOTAGE, VIDEOS)])
 def test_forged_files_are_refused_or_harmless(kind: str, forged: Forgeries) -> None:
     """One child reads them all, with no more time and memory than it has for the files of one request."""
-    refusals = dict(zip(forged, verdicts(kind, [make() for make, _ in forged.values()], limits=CHECKING), strict=True))
+    refusals = dict(zip(forged, verdicts(kind, [make() for make, _ in forged.values()], limits=CHECK_LIMITS), strict=True))
     assert {name: refusal for name, refusal in refusals.items() if not _is_expected(refusal, forged[name][1])} == {}
 
 
@@ -130,7 +130,7 @@ def test_decompression_bombs_take_memory_only_in_the_child(kind: str, name: str)
     verdict(kind, data)
     assert _peak() - before < 16 << 10
     # This is the largest child of the whole test session so far; ours must not have exceeded its limit.
-    assert resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss <= max(others, CHECKING.memory_bytes >> 10)
+    assert resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss <= max(others, CHECK_LIMITS.memory_bytes >> 10)
 
 
 def _peak() -> int:

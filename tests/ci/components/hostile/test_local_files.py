@@ -65,7 +65,7 @@ def test_a_file_that_ffmpeg_would_open_stays_closed(
         monkeypatch.setattr(video_probe, "reader_of", lambda data, field, reader=reader: reader or None)
         with pytest.raises(InvalidMediaError, match="damaged"):
             measure_video(data, field="reference_video")
-    monkeypatch.setattr(video_probe, "READERS", (*video_probe.READERS, kind))
+    monkeypatch.setattr(video_probe, "DEMUXERS", (*video_probe.DEMUXERS, kind))
     with pytest.raises(InvalidMediaError, match="damaged"):
         measure_video(data, field="reference_video")
     assert canary.stat().st_atime == 1_000_000_000

@@ -27,7 +27,7 @@ BREAKAGES = {
 def break_libraries(monkeypatch, statement="raise TypeError('no such argument')"):
     """Make PyAV and Pillow run this statement whenever the sandbox opens a file with them."""
     broken = f"import av, ctypes, os, PIL.Image\ndef broken(*_, **__): {statement}\nav.open = PIL.Image.open = broken\nserve("
-    monkeypatch.setattr(client, "CHILD", client.CHILD.replace("serve(", broken))
+    monkeypatch.setattr(client, "CHILD_PROGRAM", client.CHILD_PROGRAM.replace("serve(", broken))
 
 
 @pytest.mark.parametrize(("statement", "named"), BREAKAGES.items())

@@ -19,10 +19,10 @@ from PIL import Image
 
 from aiprod_components.errors import DecoderError, InvalidMediaError, UnavailableError
 from aiprod_components.media.footage import check_footage, footage_from_answer, footage_task, read_footage
-from aiprod_components.media.images import REMEDY, check_image, image_task, read_image
+from aiprod_components.media.images import UNREADABLE_HINT, check_image, image_task, read_image
 from aiprod_components.media.readers.image_decoder import FORMATS, load_heic
 from aiprod_components.media.sandbox import client
-from aiprod_components.media.sandbox.client import CHECKING, Answers, Limits, Task, read_in_sandbox
+from aiprod_components.media.sandbox.client import CHECK_LIMITS, Answers, Limits, Task, read_in_sandbox
 from aiprod_components.media.sandbox.messages import MAX_HEADER, send
 from aiprod_components.media.uploads import check_media
 from aiprod_components.values import Footage, FootageShape, InputImage
@@ -80,7 +80,7 @@ def test_the_child_has_no_environment_no_open_files_and_no_torch(monkeypatch: py
     monkeypatch.setenv("AIPROD_SECRET", "swordfish")
     with (tmp_path / "open").open("w") as file:
         os.set_inheritable(file.fileno(), True)
-        with client.start_child(CHECKING) as process:
+        with client.start_child(CHECK_LIMITS) as process:
             client.await_ready(process)
             at = Path(f"/proc/{process.pid}")
             environment = (at / "environ").read_bytes()
@@ -132,8 +132,11 @@ def read_all(tasks: list[Task], answers: Answers) -> None:
 )
 def test_the_error_at_a_limit_names_field_limit_and_advice(limits: Limits, says: str):
     data = large()
-    tasks = [Task("read_image", f"d{index}", data, REMEDY, {"height": 8, "width": 8}) for index in range(9)]
-    with pytest.raises(InvalidMediaError, match=rf"^{says}.*; {REMEDY}$") as caught, read_in_sandbox(tasks, limits=limits) as answers:
+    tasks = [Task("read_image", f"d{index}", data, UNREADABLE_HINT, {"height": 8, "width": 8}) for index in range(9)]
+    with (
+        pytest.raises(InvalidMediaError, match=rf"^{says}.*; {UNREADABLE_HINT}$") as caught,
+        read_in_sandbox(tasks, limits=limits) as answers,
+    ):
         read_all(tasks, answers)
     assert caught.value.message.startswith(f"{caught.value.field} ")
 
@@ -141,7 +144,7 @@ def test_the_error_at_a_limit_names_field_limit_and_advice(limits: Limits, says:
 @pytest.mark.parametrize("number", [signal.SIGSEGV, signal.SIGABRT])
 def test_a_working_decoder_that_crashes_means_a_damaged_file(number: signal.Signals, others: set[int]):
     task = image_task(large(), field="input_reference")
-    with read_in_sandbox([task], limits=CHECKING) as answers:
+    with read_in_sandbox([task], limits=CHECK_LIMITS) as answers:
         (child,) = children() - others
         os.kill(child, number)
         with pytest.raises(InvalidMediaError, match=rf"could not be decoded \({number.name}\)") as caught:
@@ -152,7 +155,7 @@ def test_a_working_decoder_that_crashes_means_a_damaged_file(number: signal.Sign
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
 def test_a_child_that_is_killed_is_a_reason_to_try_again(number: signal.Signals, others: set[int]):
     task = image_task(large(), field="input_reference")
-    with read_in_sandbox([task], limits=CHECKING) as answers:
+    with read_in_sandbox([task], limits=CHECK_LIMITS) as answers:
         (child,) = children() - others
         os.kill(child, number)
         with pytest.raises(UnavailableError, match=number.name):
@@ -194,14 +197,14 @@ def test_impossible_answers_of_a_hijacked_child_are_refused(lie: bytes):
         process.stdin.close()
         task = footage_task(b"", field="reference_video")
         with pytest.raises((DecoderError, InvalidMediaError), match="reference_video"):
-            footage_from_answer(task, Answers(process, CHECKING, late=threading.Event()))
+            footage_from_answer(task, Answers(process, CHECK_LIMITS, late=threading.Event()))
 
 
 def test_a_sandbox_that_cannot_start_is_not_blamed_on_the_file(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(client, "CHILD", "import there_is_no_such_library")
+    monkeypatch.setattr(client, "CHILD_PROGRAM", "import there_is_no_such_library")
     with pytest.raises(UnavailableError, match=r"not be started.*'there_is_no_such_library'"):
         check_image(picture(), field="a")
-    monkeypatch.setattr(client, "CHILD", "import time; time.sleep(60)")
+    monkeypatch.setattr(client, "CHILD_PROGRAM", "import time; time.sleep(60)")
     monkeypatch.setattr(client, "START_SECONDS", 0.5)
     with pytest.raises(UnavailableError, match=r"not ready after 0\.5 s"):
         check_image(picture(), field="a")
@@ -226,7 +229,7 @@ def test_cancelled_work_ends_the_child_at_once():
     with pytest.raises(CancelledByTestError):
         read_footage(Footage(footage()), num_frames=9, height=64, width=64, frame_rate=16.0, watch=watch)
     assert seen == 3
-    with pytest.raises(KeyboardInterrupt), read_in_sandbox([image_task(large(), field="a")], limits=CHECKING):
+    with pytest.raises(KeyboardInterrupt), read_in_sandbox([image_task(large(), field="a")], limits=CHECK_LIMITS):
         raise KeyboardInterrupt
 
 
@@ -254,7 +257,7 @@ def test_a_child_ends_with_its_parent():
     script = """
 import sys, time
 from aiprod_components.media.sandbox import client as sandbox
-with sandbox.start_child(sandbox.CHECKING) as process:
+with sandbox.start_child(sandbox.CHECK_LIMITS) as process:
     sandbox.await_ready(process)
     print(process.pid, flush=True)
     time.sleep(60)

@@ -28,7 +28,7 @@ from aiprod_components.media.output.encode import encode_mp4
 from aiprod_components.models import tiling
 from aiprod_components.tensors import Frames, Latents
 from aiprod_components.values import VideoShape
-from aiprod_components.watermarks import DETECTED, WATERMARKS, Invisible, Visible, Watermark, detect, make_watermark
+from aiprod_components.watermarks import DETECTION_THRESHOLD, WATERMARKS, Invisible, Visible, Watermark, detect, make_watermark
 from tests.support.seeds import seeded as seeded
 
 MIX = SceneMix(two_objects=0.5, patterns=0.5, cameras=0.5, pairs="all")
@@ -137,10 +137,10 @@ def test_the_invisible_mark_is_found_in_the_finished_video_and_only_there(side: 
     for clip in clips(count, side=side, num_frames=num_frames).split(1):
         marked = shown(Invisible("ours").apply(clip, start=0))
         plain = shown(clip)
-        assert detect(marked, key="ours") > 3 * DETECTED
+        assert detect(marked, key="ours") > 3 * DETECTION_THRESHOLD
         assert abs(detect(marked, key="theirs")) < 4
         assert abs(detect(plain, key="ours")) < 4
-        assert detect(marked[7:9], key="ours") > DETECTED  # two frames will do
+        assert detect(marked[7:9], key="ours") > DETECTION_THRESHOLD  # two frames will do
 
 
 @pytest.mark.slow
@@ -149,21 +149,21 @@ def test_frames_without_the_mark_score_like_a_standard_normal_variable() -> None
     scores = torch.tensor([detect(frames, key=f"key {number}") for frames in plain for number in range(100)])
     assert abs(float(scores.mean())) < 0.2
     assert 0.85 < float(scores.std()) < 1.15
-    assert float(scores.abs().max()) < DETECTED - 1.5
+    assert float(scores.abs().max()) < DETECTION_THRESHOLD - 1.5
 
 
 @pytest.mark.parametrize(("side", "rate_factor"), [(128, 23), (256, 28)])
 def test_the_invisible_mark_outlives_another_encoder(side: int, rate_factor: int) -> None:
     for clip in clips(2, side=side, num_frames=17).split(1):
         marked = shown(Invisible("ours").apply(clip, start=0))
-        assert detect(recompressed(marked, rate_factor=rate_factor), key="ours") > DETECTED
+        assert detect(recompressed(marked, rate_factor=rate_factor), key="ours") > DETECTION_THRESHOLD
 
 
 def test_the_invisible_mark_is_faint() -> None:
     frames = clips(3, side=128, num_frames=3)
     marked = torch.cat([Invisible("ours").apply(clip, start=0) for clip in frames.split(1)])
     assert psnr(marked, frames) > 42
-    assert int((marked.int() - frames.int()).abs().max()) == watermarks.LEVELS
+    assert int((marked.int() - frames.int()).abs().max()) == watermarks.MARK_AMPLITUDE
 
 
 def test_frames_without_anything_in_them_have_no_mark() -> None:

@@ -7,7 +7,7 @@ import pytest
 import yaml
 from ray.serve.schema import ServeDeploySchema
 
-from aiprod.capacity.pools import LABEL as POOL
+from aiprod.capacity.pools import POOL_LABEL as POOL
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError
 from aiprod_components.stages import stages_of

@@ -8,11 +8,11 @@ import pytest
 
 from aiprod.capacity.calibration import calibrate_from_jobs, calibrate_from_result
 from aiprod.capacity.pools import Pools
-from aiprod.capacity.serve_config import Served
+from aiprod.capacity.serve_config import ServedConfig
 from aiprod.capacity.simulation.model import Model
-from aiprod.capacity.simulation.scenario import Setting
+from aiprod.capacity.simulation.scenario import Scenario
 from aiprod.capacity.simulation.simulator import simulate
-from aiprod.capacity.time_fit import Sample, line_through, stage_time
+from aiprod.capacity.time_fit import Sample, fit_line, stage_time
 from aiprod.capacity.timing.times import Contention, Hop, Overhead, StageTime
 from aiprod.capacity.traffic import Traffic
 from aiprod_components.architectures import make_family
@@ -24,7 +24,7 @@ from deployments.service.parsing.request_reader import RequestReader
 from tests.support.aiprod.capacity.settings import DRAFT, STAGES, cpu_pools, gpu_pools, setting, times
 
 FAMILY = make_family("miniature").without_audio()
-SERVED = Served(ServeConfig({"applications": []}), {"miniature": FAMILY}, {}, 2)
+SERVED = ServedConfig(ServeConfig({"applications": []}), {"miniature": FAMILY}, {}, 2)
 # First requests that run alone, then a crowd.
 TIMES = [*range(0, 400, 40), *(400 + 3.1 * number for number in range(40))]
 ROW = {"class": "small", "at": 0, "latency": 1, "status": "completed"}
@@ -60,7 +60,7 @@ def measured(traffic: Traffic, pools: Pools, *, exponent: float) -> dict[str, An
     return {"rows": [_row(whole, model, int(kind), *of) for kind, *of in zip(columns.kind, columns.at, latency, stretch, strict=True)]}
 
 
-def _row(whole: Setting, model: Model, kind: int, at: float, latency: float, stretch: float) -> dict[str, Any]:
+def _row(whole: Scenario, model: Model, kind: int, at: float, latency: float, stretch: float) -> dict[str, Any]:
     steps = zip(whole.graphs[kind].tasks, model.jobs[kind], strict=True)
     lines = [
         {"step": task.step, "stage": task.stage, "queued_seconds": 0.05, "run_seconds": visit.seconds * stretch} for task, visit in steps
@@ -175,11 +175,11 @@ def test_videos_with_hidden_settings_are_skipped() -> None:
 
 
 def test_a_line_is_fitted_only_when_amounts_of_work_differ_enough() -> None:
-    assert line_through([Sample(10, 3.0), Sample(20, 5.0), Sample(30, 7.0)]) == pytest.approx((1.0, 0.2))
-    assert line_through([Sample(10, 3.0), Sample(11, 3.3)]) == pytest.approx((0.0, 0.3))
-    assert line_through([Sample(10, 1.0), Sample(100, 20.0)]) == pytest.approx((0.0, 21 / 110))
-    assert line_through([Sample(10, 5.0), Sample(100, 4.0)]) == (4.5, 0.0)
-    assert line_through([Sample(0, 2.0), Sample(0, 4.0)]) == (3.0, 0.0)
+    assert fit_line([Sample(10, 3.0), Sample(20, 5.0), Sample(30, 7.0)]) == pytest.approx((1.0, 0.2))
+    assert fit_line([Sample(10, 3.0), Sample(11, 3.3)]) == pytest.approx((0.0, 0.3))
+    assert fit_line([Sample(10, 1.0), Sample(100, 20.0)]) == pytest.approx((0.0, 21 / 110))
+    assert fit_line([Sample(10, 5.0), Sample(100, 4.0)]) == (4.5, 0.0)
+    assert fit_line([Sample(0, 2.0), Sample(0, 4.0)]) == (3.0, 0.0)
 
 
 def test_the_spread_is_measured() -> None:

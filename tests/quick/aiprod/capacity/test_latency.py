@@ -10,10 +10,10 @@ from aiprod.capacity.layouts.costs import Variant
 from aiprod.capacity.layouts.latency import plan_for_goal, with_latencies
 from aiprod.capacity.layouts.layout import Machine
 from aiprod.capacity.layouts.planner import plan_groups, plan_layout
-from aiprod.capacity.layouts.queues import model_of
+from aiprod.capacity.layouts.queues import queueing_model_of
 from aiprod.capacity.layouts.report import check_goal, describe_choice, lines_of
 from aiprod.capacity.pools import Pool, parse_gpus
-from aiprod.capacity.simulation.model import Line, Model, Seat, Visit
+from aiprod.capacity.simulation.model import Model, ReplicaGPUs, StageQueue, StageVisit
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import parse_slo
 from aiprod_components.errors import AiprodError, InvalidRequestError
@@ -34,8 +34,8 @@ EIGHT = parse_gpus("H100:8")
 
 @pytest.fixture(autouse=True)
 def few_arrivals(monkeypatch):
-    monkeypatch.setattr(latency, "ARRIVALS", 40)
-    monkeypatch.setattr(latency, "ARRIVALS_A_GPU", 1)
+    monkeypatch.setattr(latency, "MIN_ARRIVALS", 40)
+    monkeypatch.setattr(latency, "ARRIVALS_PER_GPU", 1)
 
 
 def ends(model, at, **more):
@@ -43,8 +43,8 @@ def ends(model, at, **more):
 
 
 def group(min_ranks=1):
-    line = Line("group", 1, accepts=20, seats=(Seat(tuple(range(8))),), min_ranks=min_ranks)
-    return Model((line,), ((Visit(0, 80, steps=10, on_ranks={1: 1, **EVEN}),),), (0,))
+    line = StageQueue("group", 1, accepts=20, seats=(ReplicaGPUs(tuple(range(8))),), min_ranks=min_ranks)
+    return Model((line,), ((StageVisit(0, 80, steps=10, on_ranks={1: 1, **EVEN}),),), (0,))
 
 
 def stages_of(applications):
@@ -53,8 +53,8 @@ def stages_of(applications):
 
 @pytest.mark.parametrize(("card", "expected"), [(0, [14, 10]), (1, [10, 6])])
 def test_stages_on_one_gpu_get_equal_slices_of_it(card, expected):
-    lines = (Line("long", 1, seats=(Seat((0,)),)), Line("short", 1, seats=(Seat((card,)),)))
-    model = Model(lines, ((Visit(0, 10),), (Visit(1, 4),)), (0, 0))
+    lines = (StageQueue("long", 1, seats=(ReplicaGPUs((0,)),)), StageQueue("short", 1, seats=(ReplicaGPUs((card,)),)))
+    model = Model(lines, ((StageVisit(0, 10),), (StageVisit(1, 4),)), (0, 0))
     assert ends(model, [0, 2], kind=[0, 1]) == pytest.approx(expected)
 
 
@@ -80,25 +80,25 @@ def test_a_cancelled_video_leaves_its_ranks_to_the_other():
 
 def test_a_neighbour_on_one_gpu_slows_the_whole_step():
     alone = group()
-    beside = Line("decoder", 1, seats=(Seat((3,)),))
-    model = replace(alone, lines=(*alone.lines, beside), jobs=(*alone.jobs, (Visit(1, 2),)), family=(0, 0))
+    beside = StageQueue("decoder", 1, seats=(ReplicaGPUs((3,)),))
+    model = replace(alone, lines=(*alone.lines, beside), jobs=(*alone.jobs, (StageVisit(1, 2),)), family=(0, 0))
     assert ends(model, [0, 1], kind=[0, 1]) == pytest.approx([12, 5])
 
 
 def test_a_lone_video_in_a_shared_process_waits_for_the_weights_that_move():
     costs = with_requests(costs_by_hand(denoiser=(45, 2), refiner=(45, 3)))
-    model = model_of(costs, plan_layout(costs, parse_gpus("H100"), form="shared").layout)
+    model = queueing_model_of(costs, plan_layout(costs, parse_gpus("H100"), form="shared").layout)
     assert ends(model, [0, 100]) == pytest.approx([14, 114])  # 90 GB at 10 GB/s
 
 
 def test_a_slower_gpu_takes_longer():
     costs = with_requests(costs_by_hand(text_encoder=(15, 0.1), denoiser=(70, 40)))
-    model = model_of(costs, plan_layout(costs, parse_gpus("H100:4,L4:1")).layout)
+    model = queueing_model_of(costs, plan_layout(costs, parse_gpus("H100:4,L4:1")).layout)
     assert ends(model, [0]) == pytest.approx([0.1 * 989 / 121 + 40])
 
 
 def test_one_gpu_has_the_waits_of_queueing_theory(monkeypatch):
-    monkeypatch.setattr(latency, "ARRIVALS", 3000)
+    monkeypatch.setattr(latency, "MIN_ARRIVALS", 3000)
     costs = with_requests(costs_by_hand(denoiser=(10, 10)))
     light, medium, _ = with_latencies(plan_layout(costs, parse_gpus("H100")), costs).latencies
     # Erlang's M/D/1 at the load r: a wait of at most t < 10 s has the chance (1 - r) exp(r t / 10).
@@ -152,7 +152,7 @@ def test_each_half_of_a_split_denoiser_takes_its_share_of_the_time():
     split = halves.models[0].variants[0].model_copy(update={"options": {"split": True}})
     model = whole.models[0].model_copy(update={"variants": (*whole.models[0].variants, split), "second": 0.7})
     costs = whole.model_copy(update={"models": (model,)})
-    assert ends(model_of(costs, plan_layout(costs, parse_gpus("H100:2"), form="pools").layout), [0, 0]) == pytest.approx([10, 17])
+    assert ends(queueing_model_of(costs, plan_layout(costs, parse_gpus("H100:2"), form="pools").layout), [0, 0]) == pytest.approx([10, 17])
 
 
 def test_groups_are_no_larger_than_the_nodes_of_a_pool():

@@ -4,7 +4,7 @@ import pytest
 
 from aiprod.capacity.layouts.applications import cluster_applications
 from aiprod.capacity.layouts.costs import Costs
-from aiprod.capacity.layouts.layout import HOST, Machine
+from aiprod.capacity.layouts.layout import HOST_BOTTLENECK, Machine
 from aiprod.capacity.layouts.planner import plan_layout
 from aiprod.capacity.layouts.report import describe_choice, lines_of
 from aiprod.capacity.layouts.user_configs import keep_user_configs
@@ -67,7 +67,7 @@ def test_slower_gpus_sample_only_where_they_add_much(gpus, unused):
 
 def test_too_few_cores_are_the_bottleneck():
     on_machine = planned(SMALL, "H100:4", machine=Machine(cores=2))
-    assert (on_machine.bottleneck, on_machine.videos_per_hour) == (HOST, pytest.approx(2 * 3600 / 6))
+    assert (on_machine.bottleneck, on_machine.videos_per_hour) == (HOST_BOTTLENECK, pytest.approx(2 * 3600 / 6))
     nodes = Pool(name="few", accelerator="B200", gpus=2, max=2, cpus=2)
     assert plan_layout(SMALL, [nodes]).layout.videos_per_hour == pytest.approx(4 * 3600 / 6)
 

@@ -6,16 +6,16 @@ from typing import Any
 import numpy as np
 import pytest
 
-from aiprod.capacity.plan import NEVER, Plan, Search, densest_part, make_plan, smallest
+from aiprod.capacity.plan import UNLIMITED_REPLICAS, Plan, Search, densest_part, make_plan, smallest
 from aiprod.capacity.pools import Pools, count_gpus, hourly_cost
 from aiprod.capacity.report import report_of
-from aiprod.capacity.serve_config import Served
+from aiprod.capacity.serve_config import ServedConfig
 from aiprod.capacity.simulation.graph import graphs_of
-from aiprod.capacity.simulation.model import Line, Model, Visit
-from aiprod.capacity.simulation.scenario import ReplicaLimits, Setting, work_of
+from aiprod.capacity.simulation.model import Model, StageQueue, StageVisit
+from aiprod.capacity.simulation.scenario import ReplicaLimits, Scenario, work_of
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.slo import parse_slo
-from aiprod.capacity.timing.computed_times import completed
+from aiprod.capacity.timing.computed_times import with_estimated_times
 from aiprod.capacity.timing.times import Overhead, StageTime
 from aiprod.capacity.traffic import Columns, Traffic
 from aiprod_components.architectures import make_family
@@ -28,15 +28,19 @@ from tests.support.wording import mentions
 
 MONOLITH = {"accelerator": "H200", "price_per_hour": 6.0, "memory_gb": 141}
 ONE_CALL = {("miniature", stage): ReplicaLimits(accepts=1) for stage in STAGES}
-NOBODY = Served(ServeConfig({"applications": []}), {}, {}, 2)
+NOBODY = ServedConfig(ServeConfig({"applications": []}), {}, {}, 2)
 
 
 def planned(slo: str = "p95=12s", **options: Any) -> Plan:
     return make_plan(setting(**options), parse_slo(slo))
 
 
-def holds(of: Setting, slo: str, replicas: tuple[int, ...]) -> bool:
-    return Search(of.model(), parse_slo(slo), of.traffic.columns(), of.traffic.seconds, [NEVER] * len(replicas)).judge(replicas).holds
+def holds(of: Scenario, slo: str, replicas: tuple[int, ...]) -> bool:
+    return (
+        Search(of.model(), parse_slo(slo), of.traffic.columns(), of.traffic.seconds, [UNLIMITED_REPLICAS] * len(replicas))
+        .judge(replicas)
+        .holds
+    )
 
 
 @pytest.mark.parametrize("slo", [pytest.param("p95=8s", marks=pytest.mark.slow), "p95=12s", "p95=60s", "p50=8s,p99=20s"])
@@ -137,7 +141,7 @@ def test_an_slo_that_shared_cores_cannot_meet_gives_the_best_possible_plan() -> 
 
 
 def test_long_traffic_is_searched_at_its_densest_part_and_checked_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("aiprod.capacity.plan.EXCERPT", 60)
+    monkeypatch.setattr("aiprod.capacity.plan.SEARCH_ARRIVALS", 60)
     busy = traffic(seconds=300)
     part = densest_part(busy.columns())
     assert len(part) == 60 and part.at[0] == 0 and 60 / part.at[-1] > len(busy.columns()) / 300
@@ -154,12 +158,12 @@ def two_kinds(cheap: list[float], long: list[float]) -> Columns:
 
 
 def searching(slo: str, columns: Columns, *, seconds: float) -> Search:
-    model = Model((Line("cheap"), Line("long")), ((Visit(0, 0.01),), (Visit(1, 60.0),)), (0, 0))
-    return Search(model, parse_slo(slo), columns, seconds, max_replicas=[NEVER] * 2)
+    model = Model((StageQueue("cheap"), StageQueue("long")), ((StageVisit(0, 0.01),), (StageVisit(1, 60.0),)), (0, 0))
+    return Search(model, parse_slo(slo), columns, seconds, max_replicas=[UNLIMITED_REPLICAS] * 2)
 
 
 def test_work_outside_the_densest_part_gets_its_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("aiprod.capacity.plan.EXCERPT", 300)
+    monkeypatch.setattr("aiprod.capacity.plan.SEARCH_ARRIVALS", 300)
     columns = two_kinds([second / 150 for second in range(300)], [10.0 + 10 * number for number in range(200)])
     search = searching("p95=90s", columns, seconds=2010)
     # A job of 60 s every 10 s keeps six busy.
@@ -167,21 +171,21 @@ def test_work_outside_the_densest_part_gets_its_replicas(monkeypatch: pytest.Mon
 
 
 def test_a_burst_does_not_count_as_the_load_of_the_whole_traffic(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("aiprod.capacity.plan.EXCERPT", 300)
+    monkeypatch.setattr("aiprod.capacity.plan.SEARCH_ARRIVALS", 300)
     burst = two_kinds([second / 150 for second in range(299)], [1.0, *(10.0 + 10 * number for number in range(199))])
     search = searching("p95=90s", burst, seconds=2010)
     assert search.min_replicas == search.fewest([1.0, 1.0]) == (1, 6)
 
 
 def test_a_densest_part_that_breaks_the_slo_alone_does_not_refuse_the_traffic(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("aiprod.capacity.plan.EXCERPT", 20)
+    monkeypatch.setattr("aiprod.capacity.plan.SEARCH_ARRIVALS", 20)
     columns = two_kinds([10.0 + number for number in range(980)], [number / 10 for number in range(20)])
     assert searching("p95=30s", columns, seconds=1000).fewest([1.0, 1.0]) == (1, 2)
 
 
 def test_a_cancelled_job_counts_as_work_until_its_cancellation() -> None:
     overhead = Overhead(before=0.5, held=0.5)
-    model = tandem([4.0, 2.0, 1.0], [NEVER] * 3, hop=0.25, overhead=overhead)
+    model = tandem([4.0, 2.0, 1.0], [UNLIMITED_REPLICAS] * 3, hop=0.25, overhead=overhead)
     columns = arrivals([0.0, 10.0, 20.0, 30.0], cancelled_at={1: 10.5, 2: 22.25, 3: 36.5})
     assert work_of(model, columns) == pytest.approx([4 + 0 + 1 + 4, 2 + 0 + 0 + 1, 1])
     assert work_of(model, columns) == pytest.approx(simulate(model, columns).busy.tolist())
@@ -191,7 +195,13 @@ def test_jobs_that_are_cancelled_early_need_few_replicas() -> None:
     at = np.arange(0.0, 3000.0, 5.0)
     columns = Columns(at, np.zeros(len(at), dtype=np.int64), np.where(np.arange(len(at)) % 10, at + 0.6, np.inf))
     # A tenth works 60 s, the others 0.6 s: 1.3 seconds of work a second.
-    search = Search(Model((Line("long"),), ((Visit(0, 60.0),),), (0,)), parse_slo("p95=120s"), columns, 3000, max_replicas=[NEVER])
+    search = Search(
+        Model((StageQueue("long"),), ((StageVisit(0, 60.0),),), (0,)),
+        parse_slo("p95=120s"),
+        columns,
+        3000,
+        max_replicas=[UNLIMITED_REPLICAS],
+    )
     assert search.min_replicas == (2,) and search.fewest([1.0]) <= (3,)
 
 
@@ -248,7 +258,7 @@ def test_a_request_that_the_server_would_refuse_is_refused_by_its_class() -> Non
     with pytest.raises(InvalidRequestError, match=r"classes\.0\.request.*num_frames.*1 to 241"):
         planned(of=bad)
     with pytest.raises(InvalidRequestError, match=r"classes\.0\.request would be refused"):
-        completed(times(), bad, {"miniature": make_family("miniature")}, gpu_pools())
+        with_estimated_times(times(), bad, {"miniature": make_family("miniature")}, gpu_pools())
 
 
 def test_ltx2_is_planned_without_its_folder() -> None:

@@ -6,13 +6,15 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from aiprod.capacity.simulation.model import Line, Machine, Model, Visit
+from aiprod.capacity.simulation.model import Machine, Model, StageQueue, StageVisit
 from aiprod.capacity.simulation.simulator import simulate
 from aiprod.capacity.timing.times import Overhead
 from aiprod.capacity.traffic import Columns, Traffic
 from tests.support.aiprod.capacity.lines import arrivals, poisson, tandem
 
-SHARED = Model((Line("a", 2, machine=0), Line("b", 1, machine=0)), ((Visit(0, 2.0), Visit(1, 1.0, inputs=(0,))),), (0,))
+SHARED = Model(
+    (StageQueue("a", 2, machine=0), StageQueue("b", 1, machine=0)), ((StageVisit(0, 2.0), StageVisit(1, 1.0, inputs=(0,))),), (0,)
+)
 
 
 def test_consecutive_stages_are_simulated_exactly() -> None:
@@ -24,15 +26,15 @@ def test_consecutive_stages_are_simulated_exactly() -> None:
 
 
 def test_the_job_that_is_ready_first_is_served_first() -> None:
-    slow, fast = (Visit(0, 5.0), Visit(2, 1.0, inputs=(0,))), (Visit(1, 1.0), Visit(2, 1.0, inputs=(0,)))
-    model = Model(tuple(Line(name, 1) for name in "abc"), (slow, fast), (0, 0))
+    slow, fast = (StageVisit(0, 5.0), StageVisit(2, 1.0, inputs=(0,))), (StageVisit(1, 1.0), StageVisit(2, 1.0, inputs=(0,)))
+    model = Model(tuple(StageQueue(name, 1) for name in "abc"), (slow, fast), (0, 0))
     outcome = simulate(model, arrivals([0.0, 1.0, 1.5], kind=[0, 1, 1]))
     assert outcome.done.tolist() == [6.0, 3.0, 4.0]
 
 
 def test_a_step_waits_for_all_of_its_inputs() -> None:
-    job = (Visit(0, 1.0), Visit(1, 4.0), Visit(2, 1.0, inputs=(0, 1)))
-    assert simulate(Model(tuple(Line(name, 1) for name in "abc"), (job,), (0,)), arrivals([2.0])).done.tolist() == [7.0]
+    job = (StageVisit(0, 1.0), StageVisit(1, 4.0), StageVisit(2, 1.0, inputs=(0, 1)))
+    assert simulate(Model(tuple(StageQueue(name, 1) for name in "abc"), (job,), (0,)), arrivals([2.0])).done.tolist() == [7.0]
 
 
 def test_overhead_is_added_before_between_and_after_steps() -> None:
@@ -52,7 +54,7 @@ def test_waiting_times_follow_erlangs_formula(replicas: int) -> None:
         def service(self, columns: Columns) -> list[list[np.ndarray]]:
             return [[drawn]]
 
-    outcome = simulate(Drawn((Line("a", replicas),), ((Visit(0, mean),),), (0,)), columns)
+    outcome = simulate(Drawn((StageQueue("a", replicas),), ((StageVisit(0, mean),),), (0,)), columns)
     load = rate * mean
     last = load**replicas / math.factorial(replicas) / (1 - load / replicas)
     waits = last / (sum(load**k / math.factorial(k) for k in range(replicas)) + last)  # Erlang's C
@@ -77,9 +79,14 @@ def test_turns_batches_and_cancellations_lose_no_job() -> None:
         {"name": "b", "request": {}, "arrival": {"kind": "bursts", "every": 20, "size": 15}},
     ]
     columns = Traffic.model_validate({"name": "x", "seconds": 300, "classes": classes}).columns()
-    first = (Visit(0, 0.4, 0.3, hop=0.01), Visit(1, 1.1, 0.3, (0,), 0.01, 8, "a", 0.5), Visit(3, 0.3, 0.1, (1,), 0.01))
-    second = (Visit(0, 0.2, 0.2), Visit(0, 0.3, 0.2), Visit(1, 2.5, 0.2, (0,), 0.02, 4), Visit(3, 0.5, 0.1, (1, 2), 0.01))
-    lines = tuple(Line(name, count, accepts=4, batch=4) for name, count in zip("abcd", (2, 5, 1, 2), strict=True))
+    first = (StageVisit(0, 0.4, 0.3, hop=0.01), StageVisit(1, 1.1, 0.3, (0,), 0.01, 8, "a", 0.5), StageVisit(3, 0.3, 0.1, (1,), 0.01))
+    second = (
+        StageVisit(0, 0.2, 0.2),
+        StageVisit(0, 0.3, 0.2),
+        StageVisit(1, 2.5, 0.2, (0,), 0.02, 4),
+        StageVisit(3, 0.5, 0.1, (1, 2), 0.01),
+    )
+    lines = tuple(StageQueue(name, count, accepts=4, batch=4) for name, count in zip("abcd", (2, 5, 1, 2), strict=True))
     outcome = simulate(Model(lines, (first, second), (0, 1), Overhead(before=0.1, held=0.1, after=0.1)), columns)
     assert outcome.completed[np.isinf(columns.cancelled_at)].all() and not outcome.completed.all()
     assert not (outcome.done - 0.1 > columns.cancelled_at).any()
@@ -114,13 +121,13 @@ def test_slots_limit_the_jobs_in_progress() -> None:
 
 
 def test_each_family_has_slots_of_its_own() -> None:
-    model = Model((Line("a", 9), Line("b", 9)), ((Visit(0, 1.0),), (Visit(1, 1.0),)), (0, 1), slots=1)
+    model = Model((StageQueue("a", 9), StageQueue("b", 9)), ((StageVisit(0, 1.0),), (StageVisit(1, 1.0),)), (0, 1), slots=1)
     assert simulate(model, arrivals([0.0] * 4, kind=[0, 0, 0, 1])).done.tolist() == [1.0, 2.0, 3.0, 1.0]
 
 
 def test_jobs_that_return_to_a_stage_queue_again() -> None:
-    chunks = (Visit(0, 1.0), Visit(1, 1.0, inputs=(0,)), Visit(0, 1.0, inputs=(1,)))
-    model = Model((Line("a", 1), Line("b", 1)), (chunks,), (0,))
+    chunks = (StageVisit(0, 1.0), StageVisit(1, 1.0, inputs=(0,)), StageVisit(0, 1.0, inputs=(1,)))
+    model = Model((StageQueue("a", 1), StageQueue("b", 1)), (chunks,), (0,))
     # The second job's first visit comes between the first job's two.
     assert simulate(model, arrivals([0.0, 0.5])).done.tolist() == [3.0, 4.0]
 
@@ -138,29 +145,29 @@ def test_two_threads_on_two_cores_do_not_slow_down() -> None:
 
 
 def test_a_later_job_slows_only_the_remaining_work() -> None:
-    lines = (Line("a", 2, machine=0),)
-    model = Model(lines, ((Visit(0, 2.0),),), (0,), machines=(Machine(1.0),))
+    lines = (StageQueue("a", 2, machine=0),)
+    model = Model(lines, ((StageVisit(0, 2.0),),), (0,), machines=(Machine(1.0),))
     # Alone until 1; then two share the core, and the first is over when it has had one second's worth more.
     assert simulate(model, arrivals([0.0, 1.0])).done.tolist() == [3.0, 4.0]
 
 
 @pytest.mark.parametrize(("exponent", "ends"), [(0.0, 2.0), (1.0, 4.0), (2.0, 8.0)])
 def test_the_exponent_sets_the_slow_down(exponent: float, ends: float) -> None:
-    model = Model((Line("a", 2, machine=0),), ((Visit(0, 2.0),),), (0,), machines=(Machine(1.0, exponent),))
+    model = Model((StageQueue("a", 2, machine=0),), ((StageVisit(0, 2.0),),), (0,), machines=(Machine(1.0, exponent),))
     assert simulate(model, arrivals([0.0, 0.0])).done == pytest.approx([ends, ends])
 
 
 def test_a_cancelled_job_releases_its_cores() -> None:
-    model = Model((Line("a", 2, machine=0),), ((Visit(0, 2.0),),), (0,), machines=(Machine(1.0),))
+    model = Model((StageQueue("a", 2, machine=0),), ((StageVisit(0, 2.0),),), (0,), machines=(Machine(1.0),))
     assert simulate(model, arrivals([0.0, 0.0], cancelled_at={1: 1.0})).done[0] == pytest.approx(2.5)
 
 
-def one_replica(*visits: Visit, accepts: int = 8, batch: int = 1) -> Model:
+def one_replica(*visits: StageVisit, accepts: int = 8, batch: int = 1) -> Model:
     """A class of jobs for each visit."""
-    return Model((Line("denoiser", 1, accepts=accepts, batch=batch),), tuple((visit,) for visit in visits), (0,) * len(visits))
+    return Model((StageQueue("denoiser", 1, accepts=accepts, batch=batch),), tuple((visit,) for visit in visits), (0,) * len(visits))
 
 
-LONG, SHORT = Visit(0, 10.0, steps=10), Visit(0, 0.5, steps=2)
+LONG, SHORT = StageVisit(0, 10.0, steps=10), StageVisit(0, 0.5, steps=2)
 
 
 def test_a_short_call_overtakes_between_two_steps() -> None:
@@ -180,30 +187,30 @@ def test_only_accepted_calls_overtake() -> None:
 @pytest.mark.parametrize(("shared", "batch", "seconds"), [(0.75, 4, 1.75), (0.75, 2, 2.5), (0.75, 1, 4.0), (0.05, 4, 4.0)])
 def test_calls_share_steps_where_that_pays(shared: float, batch: int, seconds: float) -> None:
     """Four videos of a second each. The first steps find out what pays."""
-    outcome = simulate(one_replica(Visit(0, 1.0, steps=400, kind="small", shared=shared), batch=batch), arrivals([0.0] * 4))
+    outcome = simulate(one_replica(StageVisit(0, 1.0, steps=400, kind="small", shared=shared), batch=batch), arrivals([0.0] * 4))
     assert outcome.done.max() == pytest.approx(seconds, rel=0.02)
 
 
 def test_no_call_waits_beside_an_idle_replica() -> None:
-    outcome = simulate(Model((Line("a", 8, accepts=4),), ((Visit(0, 1.0),),), (0,)), arrivals([0.0] * 8))
+    outcome = simulate(Model((StageQueue("a", 8, accepts=4),), ((StageVisit(0, 1.0),),), (0,)), arrivals([0.0] * 8))
     assert outcome.done.tolist() == [1.0] * 8
 
 
 def test_a_call_goes_to_the_replica_with_the_least_work_left() -> None:
     """At 9 s the long call has one second left, and the short one five."""
-    kinds = tuple((Visit(0, seconds, steps=int(seconds)),) for seconds in (10.0, 6.0, 20.0))
-    outcome = simulate(Model((Line("a", 2, accepts=4),), kinds, (0, 0, 0)), arrivals([0.0, 8.0, 9.0], kind=[0, 1, 2]))
+    kinds = tuple((StageVisit(0, seconds, steps=int(seconds)),) for seconds in (10.0, 6.0, 20.0))
+    outcome = simulate(Model((StageQueue("a", 2, accepts=4),), kinds, (0, 0, 0)), arrivals([0.0, 8.0, 9.0], kind=[0, 1, 2]))
     assert outcome.done.tolist() == [10.0, 14.0, 30.0]
 
 
 @pytest.mark.parametrize(("accepts", "done"), [(1, [4.0, 8.0, 12.0]), (2, [4.0, 5.0, 8.0]), (4, [4.0, 5.0, 6.0])])
 def test_the_hosts_work_keeps_a_place_in_the_replica_but_not_its_device(accepts, done):
-    model = Model((Line("a", 1, accepts=accepts),), ((Visit(0, 1.0, host=3.0),),), (0,))
+    model = Model((StageQueue("a", 1, accepts=accepts),), ((StageVisit(0, 1.0, host=3.0),),), (0,))
     outcome = simulate(model, arrivals([0.0, 0.0, 0.0]))
     assert sorted(outcome.done) == done
     assert outcome.busy.tolist() == [3.0]
 
 
 def test_a_call_that_is_cancelled_on_the_host_frees_its_place():
-    model = Model((Line("a", 1),), ((Visit(0, 1.0, host=3.0),),), (0,))
+    model = Model((StageQueue("a", 1),), ((StageVisit(0, 1.0, host=3.0),),), (0,))
     assert simulate(model, arrivals([0.0, 0.0], cancelled_at={0: 2.0})).done[1] == 6.0

@@ -8,7 +8,7 @@ import yaml
 
 from aiprod.capacity.plan import Plan, make_plan
 from aiprod.capacity.report import sizes_of
-from aiprod.capacity.serve_config import Served, Sizes, read_served, with_sizes, write_config
+from aiprod.capacity.serve_config import PlannedSizes, ServedConfig, read_served, with_sizes, write_config
 from aiprod.capacity.simulation.model import UNLIMITED
 from aiprod.capacity.simulation.scenario import ReplicaLimits
 from aiprod.capacity.slo import parse_slo
@@ -25,7 +25,7 @@ EXAMPLES = ROOT / "examples/capacity"
 
 
 @pytest.fixture(scope="module")
-def served() -> Served:
+def served() -> ServedConfig:
     return read_served(BASE)
 
 
@@ -35,7 +35,7 @@ def plan() -> Plan:
 
 
 @pytest.fixture(scope="module")
-def path(served: Served, plan: Plan, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def path(served: ServedConfig, plan: Plan, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The path of a written config."""
     path = tmp_path_factory.mktemp("written") / "serve_config.yaml"
     write_config(with_sizes(served, sizes_of(plan), gpu_pools()), path, comment="Written.\nBy a test.")
@@ -53,9 +53,9 @@ def deployment(config: dict[str, Any], application: str, name: str) -> dict[str,
     return found
 
 
-def sizes(replicas: int = 1, *, at_once: int = 2) -> Sizes:
+def sizes(replicas: int = 1, *, at_once: int = 2) -> PlannedSizes:
     keys = [("miniature", stage) for stage in STAGES]
-    return Sizes(dict.fromkeys(keys, replicas), dict.fromkeys(keys, 1.0), dict.fromkeys(keys, 1), at_once)
+    return PlannedSizes(dict.fromkeys(keys, replicas), dict.fromkeys(keys, 1.0), dict.fromkeys(keys, 1), at_once)
 
 
 def test_the_written_config_is_valid_and_has_the_planned_replicas(config: dict[str, Any], plan: Plan, path: Path) -> None:
@@ -108,21 +108,21 @@ def test_slots_and_queues_are_large_enough_for_the_peak(config: dict[str, Any], 
     assert all(with_defaults(deployment(config, "miniature", stage))["max_queued_requests"] >= slots for stage in STAGES)
 
 
-def test_many_slots_are_spread_over_several_dispatchers(served: Served) -> None:
+def test_many_slots_are_spread_over_several_dispatchers(served: ServedConfig) -> None:
     config = with_sizes(served, sizes(at_once=4000), gpu_pools())
     dispatcher = deployment(config, "api", "dispatcher")
     assert (dispatcher["num_replicas"], dispatcher["user_config"]["slots"]) == (5, 1000)
 
 
-def test_slots_and_resources_stay_where_cores_are_shared(served: Served) -> None:
+def test_slots_and_resources_stay_where_cores_are_shared(served: ServedConfig) -> None:
     config = with_sizes(served, sizes(), cpu_pools())
     assert deployment(config, "api", "dispatcher")["user_config"]["slots"] == served.slots
     assert deployment(config, "miniature", "denoiser")["ray_actor_options"] == {"num_cpus": 0.1}
 
 
-def test_the_shutdown_timeout_is_long_enough_for_the_longest_step(served: Served) -> None:
+def test_the_shutdown_timeout_is_long_enough_for_the_longest_step(served: ServedConfig) -> None:
     slow = sizes()
-    config = with_sizes(served, Sizes(slow.replicas, dict.fromkeys(slow.seconds, 170.0), slow.visits, 2), gpu_pools())
+    config = with_sizes(served, PlannedSizes(slow.replicas, dict.fromkeys(slow.seconds, 170.0), slow.visits, 2), gpu_pools())
     assert deployment(config, "miniature", "vae_decoder")["graceful_shutdown_timeout_s"] == 340
 
 
@@ -132,7 +132,7 @@ def test_missing_stages_are_added_and_autoscaling_is_removed() -> None:
     family["deployments"] = [
         {"name": "denoiser", "autoscaling_config": {"min_replicas": 1, "max_replicas": 4}, "ray_actor_options": {"accelerator_type": "L4"}}
     ]
-    config = with_sizes(Served(ServeConfig(base), {}, {}, 2), sizes(3), gpu_pools())
+    config = with_sizes(ServedConfig(ServeConfig(base), {}, {}, 2), sizes(3), gpu_pools())
     denoiser = deployment(config, "miniature", "denoiser")
     assert denoiser["num_replicas"] == 3 and "autoscaling_config" not in denoiser
     assert "accelerator_type" not in denoiser["ray_actor_options"]
@@ -144,7 +144,7 @@ def test_families_that_share_their_deployments_are_sized_apart() -> None:
     base = yaml.safe_load(BASE.read_text())
     miniature, api = base["applications"]
     base["applications"] = [miniature, {**miniature, "name": "aiprod", "args": {"name": "aiprod", "weights": "random"}}, api]
-    config = with_sizes(Served(ServeConfig(base), {}, {}, 2), sizes(3), gpu_pools())
+    config = with_sizes(ServedConfig(ServeConfig(base), {}, {}, 2), sizes(3), gpu_pools())
     assert deployment(config, "miniature", "denoiser")["num_replicas"] == 3
     assert deployment(config, "aiprod", "denoiser") == deployment(base, "aiprod", "denoiser")
 
@@ -180,7 +180,7 @@ def test_a_stage_with_several_gpus_per_replica_is_refused() -> None:
     base = yaml.safe_load(BASE.read_text())
     deployment(base, "miniature", "denoiser")["placement_group_bundles"] = [{"CPU": 1, "GPU": 1}] * 2
     with pytest.raises(InvalidRequestError, match=r"^config: miniature\.denoiser has placement_group_bundles.*leave --output out"):
-        with_sizes(Served(ServeConfig(base), {}, {}, 2), sizes(), gpu_pools())
+        with_sizes(ServedConfig(ServeConfig(base), {}, {}, 2), sizes(), gpu_pools())
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from ray.autoscaler._private.kuberay.autoscaling_config import _derive_autoscaling_config_from_ray_cr
 
-from aiprod.capacity.pools import LABEL as POOL
+from aiprod.capacity.pools import POOL_LABEL as POOL
 from aiprod.cli.serving.local_server import ENVIRONMENT
 from aiprod_components.architectures import make_family
 from aiprod_components.stage_table import STAGES

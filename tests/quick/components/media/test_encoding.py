@@ -26,7 +26,7 @@ from aiprod_components.media.output.codec_names import media_type_of
 from aiprod_components.media.output.encoders import MAX_SESSIONS, Encoder
 from aiprod_components.media.output.options import CODECS, PRESETS, Encoding
 from aiprod_components.media.output.thumbnails import thumbnail_and_sheet
-from aiprod_components.media.samples import sample_made
+from aiprod_components.media.samples import sample_generated
 from aiprod_components.stages.vae_decoder import VideoDecoder
 from aiprod_components.stages.video_file import make_part, make_video
 from aiprod_components.values import VideoShape
@@ -95,7 +95,7 @@ def test_a_video_can_be_uploaded_again(codec, count):
 def test_moderation_sees_exactly_the_frames_that_a_player_shows(codec):
     data = video_of(moving(20), Encoder(Encoding(codec))).data
     shown = decode_video(data)
-    sampled = {round(at * RATE): image for at, image in sample_made(data, "video/mp4", per_second=3)}
+    sampled = {round(at * RATE): image for at, image in sample_generated(data, "video/mp4", per_second=3)}
     assert list(sampled) == [0, 6, 11, 16, 19]
     assert all(np.array_equal(image, shown[number].numpy()) for number, image in sampled.items())
 

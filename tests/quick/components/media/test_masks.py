@@ -8,8 +8,8 @@ import pytest
 from PIL import Image
 
 from aiprod_components.media.films import read_film_mask
-from aiprod_components.media.mask_meaning import HALF, find_meaning
-from aiprod_components.media.masks import judge_mask, read_mask
+from aiprod_components.media.mask_meaning import MIN_SELECTED_WEIGHT, interpret_mask
+from aiprod_components.media.masks import read_mask, validate_mask
 from aiprod_components.media.readers.colour_profiles import make_profile
 from aiprod_components.media.readers.colour_tags import BT709, PRIMARIES
 from aiprod_components.values import Footage, InputImage, VideoShape
@@ -49,8 +49,8 @@ def filmed(frames, *, codec="libx264", pixels="yuv420p", kind="mp4"):
 
 def read(mask):
     found = read_mask(mask, VIDEO, field="mask")
-    assert judge_mask(mask, VIDEO, field="mask") == found.warnings
-    return np.stack(found.frames) >= HALF, found.warnings
+    assert validate_mask(mask, VIDEO, field="mask") == found.warnings
+    return np.stack(found.frames) >= MIN_SELECTED_WEIGHT, found.warnings
 
 
 HOLED = np.dstack([PHOTO, painted(0, 255)])
@@ -141,7 +141,7 @@ def test_the_sandbox_reads_masks_of_training(tmp_path):
     files = {"a.png": PLAIN["0 and 1 in 16 bits"], "b.webm": filmed([painted(WHITE, CLEAR)] * 3, **SEE_THROUGH)}
     for name, data in files.items():
         (tmp_path / name).write_bytes(data)
-        assert ((np.stack(read_film_mask(tmp_path / name, VIDEO).frames) >= HALF) == SPOT).all()
+        assert ((np.stack(read_film_mask(tmp_path / name, VIDEO).frames) >= MIN_SELECTED_WEIGHT) == SPOT).all()
 
 
 def test_any_mask_that_selects_all_or_nothing_has_a_doubt():
@@ -151,5 +151,5 @@ def test_any_mask_that_selects_all_or_nothing_has_a_doubt():
         for _ in range(source.integers(1, 5)):
             alpha, level = source.choice([0, 1, 31, 32, 127, 128, 255], 2)
             counts[alpha, level] += source.integers(1, 1000)
-        meaning = find_meaning(counts)
-        assert meaning.doubt or 0 < counts[meaning.weights >= HALF].sum() < counts.sum()
+        meaning = interpret_mask(counts)
+        assert meaning.doubt or 0 < counts[meaning.weights >= MIN_SELECTED_WEIGHT].sum() < counts.sum()

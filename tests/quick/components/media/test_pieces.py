@@ -18,7 +18,7 @@ from aiprod_components.media.audio import read_audio
 from aiprod_components.media.controls import CONTROLS
 from aiprod_components.media.flow_images import draw_flow, draw_grids
 from aiprod_components.media.footage import check_footage, read_footage
-from aiprod_components.media.frames import split_frames, widen
+from aiprod_components.media.frames import split_frames, write_normalized
 from aiprod_components.media.image_cache import MIN_BYTES, ImageCache
 from aiprod_components.media.readers import video_probe
 from aiprod_components.stages import reference
@@ -34,7 +34,7 @@ VIDEO = VideoShape(5, 32, 48, 16.0)
 @pytest.fixture
 def prepare(monkeypatch):
     monkeypatch.setattr(reference, "read_reference", lambda *_: NOISE.clone())
-    monkeypatch.setattr(reference, "HOST_PIXELS", 2 * 32 * 48)
+    monkeypatch.setattr(reference, "PIXELS_PER_CPU_CHUNK", 2 * 32 * 48)
     family = make_family("miniature")
     return lambda control, progress: reference.prepare_frames(EncodeFootage(Footage(b""), 0, VIDEO, control), progress, family=family)
 
@@ -52,7 +52,7 @@ def test_a_control_can_be_cancelled(prepare):
 @pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])
 def test_widened_pieces_have_the_values_of_the_clip(dtype):
     wide = torch.empty(NOISE[0].shape, dtype=dtype)
-    widen(split_frames(NOISE[0], pixels=2 * 32 * 48), into=wide)
+    write_normalized(split_frames(NOISE[0], pixels=2 * 32 * 48), into=wide)
     assert torch.equal(wide, (2 * (NOISE[0] / 255) - 1).to(dtype))
 
 
@@ -104,7 +104,7 @@ def test_the_limits_admit_the_largest_and_the_longest_video_of_every_model():
     for family in [*own, ltx2_without_weights("2.3", "distilled")]:
         limits = family.limits
         doubled = 2 * limits.max_frames - 1
-        assert doubled <= video_probe.MAX_FRAMES and doubled * limits.max_pixels <= video_probe.MAX_DECODED
+        assert doubled <= video_probe.MAX_FRAMES and doubled * limits.max_pixels <= video_probe.MAX_DECODED_PIXELS
         assert limits.max_side <= video_probe.MAX_SIDE
         assert min(limits.max_frames, limits.max_seconds) <= video_probe.MAX_SECONDS  # at one frame a second
     for kind in KINDS:

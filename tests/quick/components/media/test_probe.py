@@ -143,7 +143,7 @@ def test_a_frame_beyond_the_limits_is_refused(tmp_path: Path, monkeypatch: pytes
     monkeypatch.setattr(video_probe, "MAX_PIXELS", 64 * 48 - 1)
     assert "3071 in a frame" in refusal(data) and "got 64x48" in refusal(data)
     monkeypatch.undo()
-    monkeypatch.setattr(video_probe, "MAX_DECODED", 2 * 64 * 48)
+    monkeypatch.setattr(video_probe, "MAX_DECODED_PIXELS", 2 * 64 * 48)
     assert "got 3 frames of 64x48" in refusal(data)
 
 
@@ -154,7 +154,7 @@ def test_a_frame_rate_above_the_limit_is_refused(tmp_path: Path):
 
 def test_decoding_stops_at_the_pixel_limit_whatever_the_header_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     with video_probe.open_video(encoded(corner(10), tmp_path), field=FIELD) as (container, stream):
-        monkeypatch.setattr(frame_picker, "MAX_DECODED", 5 * 64 * 48)
+        monkeypatch.setattr(frame_picker, "MAX_DECODED_PIXELS", 5 * 64 * 48)
         decoded = frame_picker.decode_frames(container, stream, field=FIELD)
         with pytest.raises(InvalidMediaError, match="pixels in all frames"):
             assert [next(decoded) for _ in range(5)] and next(decoded)

@@ -11,7 +11,7 @@ from pydantic import ValidationError
 from aiprod_components.errors import ConfigError, ModeratorError
 from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.media.output.previews import encode_preview
-from aiprod_components.media.samples import sample_made, sample_upload
+from aiprod_components.media.samples import sample_generated, sample_upload
 from aiprod_components.values import Footage
 from deployments.config.moderation import ModerationArgs, ScorerArgs
 from deployments.moderation.scorers import make_scorer
@@ -107,10 +107,10 @@ def test_samples_are_the_first_frame_of_each_period_and_the_last():
     def numbers(sampled):
         return [round(image.getpixel((0, 0))[1] / 6) for _, image in sampled]
 
-    assert numbers(sample_made(video, "video/mp4", per_second=1.0)) == [0, 16, 32, 39]
-    assert numbers(sample_made(video, "video/mp4", per_second=240.0)) == list(range(40))
+    assert numbers(sample_generated(video, "video/mp4", per_second=1.0)) == [0, 16, 32, 39]
+    assert numbers(sample_generated(video, "video/mp4", per_second=240.0)) == list(range(40))
     preview = encode_preview(pixels[0, ::4])  # lossy, and 120 ms a frame
-    assert numbers(sample_made(preview, "image/webp", per_second=2.0)) == pytest.approx([0, 20, 36], abs=1)
+    assert numbers(sample_generated(preview, "image/webp", per_second=2.0)) == pytest.approx([0, 20, 36], abs=1)
     assert numbers(sample_upload(Footage(video), per_second=1.0, seconds=60.0)) == [0, 13, 26, 39]
     assert numbers(sample_upload(Footage(video), per_second=1.0, seconds=0.5)) == [0, 8]
 
@@ -125,7 +125,7 @@ def test_real_classifiers_by_name_pass_and_refuse_jobs(tmp_path):
         tmp_path, moderation={"text": text, "pictures": {"model": IMAGENET, "refuse": {"revolver, six-gun, six-shooter": 0.5}}}
     ) as server:
         good, bad = (server.make({**SHORT, "prompt": prompt}) for prompt in ("a lovely red ball", hateful))
-        frame = next(sample_made(server.client.download(good["id"]).data, "video/mp4", per_second=1.0))[1]
+        frame = next(sample_generated(server.client.download(good["id"]).data, "video/mp4", per_second=1.0))[1]
     assert (good["status"], good["stages"][-1]["verdict"]["checked"], bad["error"]["code"]) == ("completed", 2, "moderation_blocked")
     (expected,) = pipeline("text-classification", str(folders[0]))(hateful)
     assert bad["stages"][0]["verdict"]["scores"] == {

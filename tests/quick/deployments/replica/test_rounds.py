@@ -84,7 +84,7 @@ def test_a_long_draft_lets_in_other_stages_of_its_model_but_no_other_model(place
         began.set()
         if states[0].done == 2:
             arrived.wait(10)
-            monkeypatch.setattr(policy, "TIMEOUT_SECONDS", 0.0)
+            monkeypatch.setattr(policy, "MIN_UNFAIR_SECONDS", 0.0)
 
     arrived = threading.Event()
     draft = thread.answer(turn_of(Counter(step), Counting("a", 6), place="a.denoiser"))

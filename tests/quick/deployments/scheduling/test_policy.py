@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from deployments.scheduling.job_priority import JobClass, JobPriority
-from deployments.scheduling.policy import LINGER_SECONDS, SLICE_SECONDS, TIMEOUT_SECONDS, charge, choose
+from deployments.scheduling.policy import LINGER_SECONDS, MIN_UNFAIR_SECONDS, SLICE_SECONDS, charge, choose
 from deployments.scheduling.state import Device, History, Round
 
 PLACES = ("x.denoiser", "x.vae_decoder", "y.denoiser", "y.vae_decoder")
@@ -104,7 +104,7 @@ def test_tenants_share_by_weight_whatever_the_priorities_of_one(seed, move_secon
     device = Simulated(move_seconds=move_seconds, jobs_per_round=2)
     weights = {tenant: random.choice([1, 2, 4]) for tenant in "abc"}
     # A step takes at most 2 s, and a job 8 s.
-    tolerance = TIMEOUT_SECONDS + 2 * 8 if move_seconds else SLICE_SECONDS + 2
+    tolerance = MIN_UNFAIR_SECONDS + 2 * 8 if move_seconds else SLICE_SECONDS + 2
     for _ in range(400):
         for tenant, weight in weights.items():
             while device.count(tenant) < (6 if tenant == "a" else 2):
@@ -151,7 +151,7 @@ def test_joining_the_steps_of_another_tenant_brings_a_limited_lead():
     for _ in range(7):
         device.add(JobPriority("b"), steps=50)
     device.finish(video)
-    assert 7 < device.served["b"] - device.served["a"] <= TIMEOUT_SECONDS + 7
+    assert 7 < device.served["b"] - device.served["a"] <= MIN_UNFAIR_SECONDS + 7
 
 
 @pytest.mark.parametrize("head_start", [-3600, 0, 3600])

@@ -3,11 +3,11 @@
 from collections import defaultdict
 
 from aiprod.capacity.gpus import GPUS, find_gpu
-from aiprod.capacity.layouts.costs import CallCost, Costs, ModelCost, RequestCost, StageCost, Variant, Way
+from aiprod.capacity.layouts.costs import CallCost, Costs, ModelCost, RequestCost, RunMode, StageCost, Variant
 from aiprod.capacity.layouts.variants import estimate_costs
-from aiprod.capacity.pools import LABEL
+from aiprod.capacity.pools import POOL_LABEL
 from aiprod.cli.serving.generated_config import make_config
-from aiprod_components.stage_table import SAMPLING
+from aiprod_components.stage_table import SAMPLING_STAGES
 
 WHOLE = 10_000  # Ray counts a GPU in so many parts
 
@@ -17,7 +17,7 @@ def costs_by_hand(**stages):
 
     def cost(stage, gigabytes, seconds, host=0.0):
         times = {gpu.name: seconds * find_gpu("H100").tflops / gpu.tflops for gpu in GPUS}
-        return StageCost(networks={stage: gigabytes * 1e9}, ways=[Way(working=0, seconds=times)], host_seconds=host)
+        return StageCost(networks={stage: gigabytes * 1e9}, ways=[RunMode(working=0, seconds=times)], host_seconds=host)
 
     variant = Variant(options={}, stages={stage: cost(stage, *each) for stage, each in stages.items()})
     return Costs(models=[ModelCost(args={"name": "it"}, variants=[variant])], source="by hand")
@@ -32,7 +32,7 @@ def with_requests(costs, *, steps=1, on_ranks=None, has_tiles=False):
     calls = []
     for stage, cost in model.variants[0].stages.items():
         seconds = cost.ways[0].seconds
-        sampling = {"steps": steps, "on_ranks": dict.fromkeys(seconds, on_ranks or {})} if stage in SAMPLING else {}
+        sampling = {"steps": steps, "on_ranks": dict.fromkeys(seconds, on_ranks or {})} if stage in SAMPLING_STAGES else {}
         if has_tiles and stage == "vae_decoder":
             sampling = {"on_ranks": dict.fromkeys(seconds, on_ranks)}
         calls.append(CallCost(stage=stage, inputs=[len(calls) - 1] if calls else [], seconds=seconds, **sampling))
@@ -43,7 +43,7 @@ def with_requests(costs, *, steps=1, on_ranks=None, has_tiles=False):
 def with_fewer_steps(costs, share):
     record = costs.model_dump()
     for variant in record["models"][0]["variants"]:
-        for cost in filter(None, map(variant["stages"].get, SAMPLING)):
+        for cost in filter(None, map(variant["stages"].get, SAMPLING_STAGES)):
             cost["streamed"] *= share
             for way in cost["ways"]:
                 way["seconds"] = {gpu: share * each for gpu, each in way["seconds"].items()}
@@ -85,7 +85,7 @@ def place_on_nodes(replicas, pools, random):
     free = {(pool.name, number): WHOLE for pool in pools for number in range(pool.max)}
     placed = defaultdict(list)
     for name, options in replicas:
-        labels = options["ray_actor_options"]["label_selector"][LABEL].removeprefix("in(").removesuffix(")").split(",")
+        labels = options["ray_actor_options"]["label_selector"][POOL_LABEL].removeprefix("in(").removesuffix(")").split(",")
         maximum = options.get("max_replicas_per_node", WHOLE)
         nodes = [
             node for node, room in free.items() if node[0] in labels and room >= _asked(options) and placed[node].count(name) < maximum

@@ -5,14 +5,14 @@ from typing import Any
 
 import numpy as np
 
-from aiprod.capacity.simulation.model import Line, Model, Visit
+from aiprod.capacity.simulation.model import Model, StageQueue, StageVisit
 from aiprod.capacity.traffic import Columns
 
 
 def tandem(seconds: Sequence[float], replicas: Sequence[int], *, hop: float = 0.0, spread: float = 0.0, **options: Any) -> Model:
     """One class of jobs that visits all lines in order."""
-    lines = tuple(Line(f"line {place}", count) for place, count in enumerate(replicas))
-    visits = tuple(Visit(place, takes, spread, (place - 1,) if place else (), hop) for place, takes in enumerate(seconds))
+    lines = tuple(StageQueue(f"line {place}", count) for place, count in enumerate(replicas))
+    visits = tuple(StageVisit(place, takes, spread, (place - 1,) if place else (), hop) for place, takes in enumerate(seconds))
     return Model(lines, (visits,), (0,), **options)
 
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from aiprod.capacity.pools import Pools
-from aiprod.capacity.simulation.scenario import Setting
+from aiprod.capacity.simulation.scenario import Scenario
 from aiprod.capacity.timing.times import Times
 from aiprod.capacity.traffic import Traffic
 from aiprod_components.architectures import make_family
@@ -43,5 +43,5 @@ def cpu_pools(*, cores: int = 2, threads: int = 2) -> Pools:
     return Pools.model_validate({"pools": [{"name": "cpu", "cores": cores, "price_per_hour": 0.5, "stages": stages}]})
 
 
-def setting(*, of: Traffic | None = None, pools: Pools | None = None, at: Times | None = None, slots: int = 2) -> Setting:
-    return Setting(of or traffic(), {"miniature": make_family("miniature")}, at or times(), pools or gpu_pools(), slots)
+def setting(*, of: Traffic | None = None, pools: Pools | None = None, at: Times | None = None, slots: int = 2) -> Scenario:
+    return Scenario(of or traffic(), {"miniature": make_family("miniature")}, at or times(), pools or gpu_pools(), slots)

@@ -13,5 +13,5 @@ def take_100_seconds_to_sample(monkeypatch):
 
     monkeypatch.setattr(StageNeeds, "gpu_seconds", gpu_seconds)
     monkeypatch.setattr(StageNeeds, "launch_seconds", lambda *_: 0.0)
-    monkeypatch.setattr(latency, "ARRIVALS", 40)
-    monkeypatch.setattr(latency, "ARRIVALS_A_GPU", 1)
+    monkeypatch.setattr(latency, "MIN_ARRIVALS", 40)
+    monkeypatch.setattr(latency, "ARRIVALS_PER_GPU", 1)

@@ -7,7 +7,7 @@ from typing import Any
 
 from ray.serve._private import constants as serve_constants
 
-from aiprod.capacity.pools import LABEL as POOL
+from aiprod.capacity.pools import POOL_LABEL as POOL
 from deployments.head.unplaced import matches
 from tests.support.aiprod.kubernetes.manifests import Document, cluster, deployments, groups, of_kind, pod_templates
 

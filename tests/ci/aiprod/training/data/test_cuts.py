@@ -13,7 +13,7 @@ from aiprod.cli.main import app
 from aiprod.training.data.check import check_clips
 from aiprod.training.data.cuts import CutFinder
 from aiprod.training.data.rows import Row
-from aiprod_components.media.films import watch_film
+from aiprod_components.media.films import scan_video_file
 from aiprod_components.values import VideoShape
 from tests.support.footage import CLIPS, footage
 
@@ -23,7 +23,7 @@ BIKES = [30, 76, 137, 187, 242]  # the first frames of its shots, as they are se
 @cache
 def frames_of(name):
     frames = []
-    watch_film(footage(name), side=64, see=lambda at, image: frames.append(image))
+    scan_video_file(footage(name), side=64, see=lambda at, image: frames.append(image))
     return np.array(frames)
 
 

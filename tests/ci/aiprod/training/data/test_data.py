@@ -21,7 +21,7 @@ from aiprod.training.data.rows import Row, read_rows
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.decode import decode_video
-from aiprod_components.media.films import Film
+from aiprod_components.media.films import VideoFileInfo
 from aiprod_components.media.readers.audio_probe import CODEC_NAMES
 from aiprod_components.values import VideoShape
 from tests.support.aiprod.training.awkward import moving, tone, write, write_awkward
@@ -29,8 +29,8 @@ from tests.support.aiprod.training.awkward import moving, tone, write, write_awk
 BUCKETS = make_buckets(make_family("miniature"))
 
 
-def film(width: int, height: int, seconds: float) -> Film:
-    return Film(width, height, seconds, max(round(24 * seconds), 1), 24.0)
+def film(width: int, height: int, seconds: float) -> VideoFileInfo:
+    return VideoFileInfo(width, height, seconds, max(round(24 * seconds), 1), 24.0)
 
 
 def test_every_awkward_clip_is_named_with_its_reason_and_the_sum_is_right(tmp_path: Path) -> None:
@@ -175,7 +175,7 @@ def test_a_row_that_stands_twice_in_a_table_counts_once_unless_its_reference_dif
         (film(64, 64, 0.0), 64, 64, 1),
     ],
 )
-def test_a_clip_goes_into_the_bucket_that_keeps_most_of_it(source: Film, width: int, height: int, frames: int) -> None:
+def test_a_clip_goes_into_the_bucket_that_keeps_most_of_it(source: VideoFileInfo, width: int, height: int, frames: int) -> None:
     assert choose_bucket(source, BUCKETS) == VideoShape(frames, height, width, 16.0)
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from aiprod.capacity.pools import LABEL as POOL
+from aiprod.capacity.pools import POOL_LABEL as POOL
 from aiprod_components.architectures import make_family
 from aiprod_components.stages import stages_of
 from deployments.config.serve_config import check_config

@@ -22,7 +22,7 @@ from aiprod.capacity.rehearsal import meter
 from aiprod.capacity.rehearsal.meter import Meter
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds, cut_after
 from aiprod.capacity.sample_requests import default_request, smallest_request
-from aiprod.capacity.timing.computed_times import completed
+from aiprod.capacity.timing.computed_times import with_estimated_times
 from aiprod.capacity.timing.exchanges import sharing_of
 from aiprod.cli.main import app
 from aiprod.cli.serving.planned_start import MAX_WORKING_BYTES
@@ -229,7 +229,7 @@ def test_the_planner_computes_the_times_of_both_pools(folder_of: FolderOf):
     stages = {stage: {"gpus": 1} for stage in ("text_encoder", "denoiser", "denoiser_2", "vae_decoder")}
     pools = Pools.model_validate({"pools": [{"name": "all", "accelerator": "H100", "price_per_hour": 3, "stages": stages}]})
     asked = traffic(request={"model": "it", "size": "32x32", "num_frames": 1})
-    assert completed(times(), asked, {"it": family}, pools).stages["it"].keys() == stages.keys()
+    assert with_estimated_times(times(), asked, {"it": family}, pools).stages["it"].keys() == stages.keys()
 
 
 @pytest.mark.slow

@@ -4,7 +4,7 @@ import pytest
 import torch
 
 from aiprod.capacity.gpus import find_gpu
-from aiprod.capacity.layouts.rehearsed_costs import Rehearsed, work_of
+from aiprod.capacity.layouts.rehearsed_costs import RehearsedRequest, work_of
 from aiprod.capacity.rehearsal.runner import Rehearsal, outlined, rehearse
 from aiprod_components.calls import DecodeTiny
 from aiprod_components.errors import CheckpointError, ConfigError
@@ -76,7 +76,7 @@ def test_a_layout_for_accelerated_traffic_has_the_tiny_decoders_seconds_and_room
     gpu, ways = find_gpu("H100"), []
     for acceleration in ("none", "regular"):
         asked = served.read(acceleration=acceleration, num_inference_steps=2)
-        typical = Rehearsed(asked.request, Rehearsal(served.family, asked.plan, gpu))
+        typical = RehearsedRequest(asked.request, Rehearsal(served.family, asked.plan, gpu))
         ways.append(work_of({}, served.family, [typical], [gpu]).stages["vae_decoder"].ways[0])
     exact, fast = ways
     assert fast.working == exact.working > typical.rehearsal.steps["video"].working
