@@ -41,7 +41,7 @@ def calibrated_step(plan: Plan, family: Family) -> Step:
 
     Raises InvalidRequestError if the plan cannot be calibrated.
     """
-    if other := next((step.place for step in plan.steps if step.other is not None), None):
+    if other := next((step.stage_id for step in plan.steps if step.other is not None), None):
         raise InvalidRequestError(f"{other} is another model's stage; leave first_frame_model out", field="first_frame_model")
     step = next((step for step in plan.steps if isinstance(step.call, Denoise | Sample)), None)
     if step is None:
@@ -87,7 +87,7 @@ def _with_inputs(sampled: Step, plan: Plan, stages: LocalStages) -> Denoise | Sa
     """Run the steps before the sampled one, and return its call with their results."""
     results: dict[str, Any] = {}
     for step in plan.steps[: plan.steps.index(sampled)]:
-        results[step.name] = stages[step.place].run(fill(step.call, results), NoProgress())
+        results[step.name] = stages[step.stage_id].run(fill(step.call, results), NoProgress())
     return cast(Denoise | Sample, fill(sampled.call, results))
 
 

@@ -22,7 +22,7 @@ class NoProgress:
 
 
 class StageTable(Protocol):
-    """Looks up a loaded stage by its name, as `Step.place` gives it."""
+    """Looks up a loaded stage by its name, as `Step.stage_id` gives it."""
 
     def __getitem__(self, name: str) -> Stage[Any, Any]: ...
 
@@ -53,7 +53,7 @@ def run_plan(
         call = fill(step.call, results)
         # Some `DenoiseAgain` calls know their result without computing anything; the stage is then not called.
         known = call.answer() if isinstance(call, DenoiseAgain) else None
-        results[step.name] = stages[step.place].run(call, watch(step)) if known is None else known
+        results[step.name] = stages[step.stage_id].run(call, watch(step)) if known is None else known
         if isinstance(result := results[step.name], UnenhancedPrompt):
             warn(result.warning)
     return results[plan.output]

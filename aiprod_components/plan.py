@@ -75,7 +75,7 @@ class Step:
     after: tuple[str, ...] = ()  # names of the `is_aside` steps that must finish first; they do not affect this step's identity
 
     @property
-    def place(self) -> str:
+    def stage_id(self) -> str:
         """The stage that runs the step, prefixed by its family if that is not the plan's: `denoiser` or
         `flux.denoiser`.
         """
@@ -127,9 +127,9 @@ class PlanBuilder:
         return Plan(self._family, self._pipeline, self._grid, tuple(self._steps.values()))
 
 
-def split_place(place: str, *, family: str) -> tuple[str, str]:
-    """Return family and stage of a `Step.place`; `family` is the plan's."""
-    other, _, stage = place.rpartition(".")
+def split_stage_id(stage_id: str, *, family: str) -> tuple[str, str]:
+    """Return family and stage of a `Step.stage_id`; `family` is the plan's."""
+    other, _, stage = stage_id.rpartition(".")
     return other or family, stage
 
 
@@ -190,11 +190,11 @@ def identify(plan: Plan, *, fingerprint: str, own: Mapping[str, str] = EMPTY_MAP
     """Return each step's identity: a hash of its stage's fingerprint, its call, and the identities of its inputs.
 
     Steps with equal identities have equal results, whatever their plans and names. `own` holds the fingerprints of stages that do not have
-    the family's, by their `place`.
+    the family's, by their `stage_id`.
     """
     identities: dict[str, str] = {}
     for step in plan.steps:
-        content = json.dumps([own.get(step.place, fingerprint), step.call.stage, _as_content(step.call, identities)])
+        content = json.dumps([own.get(step.stage_id, fingerprint), step.call.stage, _as_content(step.call, identities)])
         identities[step.name] = hashlib.sha256(content.encode()).hexdigest()
     return identities
 

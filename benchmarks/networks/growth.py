@@ -68,8 +68,8 @@ def _batches(family: Family, stages: LocalStages, *, stage: str, size: int, repe
     """Let several requests take a sampler step together. The seconds are measured in turns, since their ratios matter."""
     results: dict[str, Any] = {}
     steps = plan_of(family, height=size, width=size).steps
-    for step in takewhile(lambda step: step.place != stage, steps):
-        results[step.name] = stages[step.place].run(fill(step.call, results), NoProgress())
+    for step in takewhile(lambda step: step.stage_id != stage, steps):
+        results[step.name] = stages[step.stage_id].run(fill(step.call, results), NoProgress())
     stepped: Any = stages[stage]
     states = [stepped.start(fill(steps[len(results)].call, results)) for _ in range(max(BATCHES))]
     works = [partial(stepped.step, states[:count]) for count in BATCHES]

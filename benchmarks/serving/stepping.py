@@ -61,7 +61,7 @@ def main() -> None:
 def _draft_of(family: Family, stages: LocalStages, **fields: int) -> Any:
     """Return a request's call of the denoiser, with its prompt encoded."""
     prompt, draft, *_ = parse_request({"prompt": "a red ball", "seed": 7, **fields}, family=family).plan(family).steps
-    return fill(draft.call, {prompt.name: stages[prompt.place].run(prompt.call, NoProgress())})
+    return fill(draft.call, {prompt.name: stages[prompt.stage_id].run(prompt.call, NoProgress())})
 
 
 def _in_passes(transformer: type, work: Any, *arguments: Any) -> float:

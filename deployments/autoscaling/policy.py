@@ -71,9 +71,9 @@ def _span_of(stage: str, work: LiveWork, spans: list[float], *, replicas: float)
     """Return the shortest span in which this many replicas can serve the stage's jobs. Groups with a longer span keep theirs."""
     groups = sorted((span, group.seconds[stage]) for group, span in zip(work, spans, strict=True) if stage in group.seconds)
     load, seconds = _load(stage, work, spans), 0.0  # replicas for groups that keep their span; work of the others
-    for place, (span, spent) in enumerate(groups):
+    for index, (span, spent) in enumerate(groups):
         load, seconds = load - spent / span, seconds + spent
-        next_span = groups[place + 1][0] if place + 1 < len(groups) else math.inf
+        next_span = groups[index + 1][0] if index + 1 < len(groups) else math.inf
         if load < replicas and seconds <= (replicas - load) * next_span:
             return seconds / (replicas - load)
     return groups[-1][0]
@@ -163,12 +163,12 @@ class WorkPolicy:
         wanted = self._decide(scaled, work) if scaled else {}
         counts: dict[Any, float] = {}
         states: dict[Any, dict[str, Any]] = {}
-        for place, context in contexts.items():
+        for deployment_id, context in contexts.items():
             if context.deployment_name in wanted:
-                counts[place], need = wanted[context.deployment_name]
-                states[place] = {NEED_KEY: need, NEED_TIME_KEY: context.current_time}
+                counts[deployment_id], need = wanted[context.deployment_name]
+                states[deployment_id] = {NEED_KEY: need, NEED_TIME_KEY: context.current_time}
             else:
-                counts[place] = default_autoscaling_policy(context)[0]
+                counts[deployment_id] = default_autoscaling_policy(context)[0]
         return counts, states
 
     def _decide(self, contexts: Contexts, work: LiveWork | None) -> dict[str, tuple[int, float]]:

@@ -38,8 +38,8 @@ class LiveWorkPublisher:
         work = self._live_work()
         # The families whose stages each application runs. A family's own application has the family's name.
         served = {family: {family} for family in self._families}
-        for place, host in hosts.items():
-            served.setdefault(host, set()).add(family_of(place))
+        for stage_id, host in hosts.items():
+            served.setdefault(host, set()).add(family_of(stage_id))
         for application, families in served.items():
             if any(map(self._rates.know, families)):
                 groups = [

@@ -8,7 +8,7 @@ from enum import Enum, auto
 from typing import Any
 
 from aiprod_components.errors import NotReadyError
-from aiprod_components.plan import split_place
+from aiprod_components.plan import split_stage_id
 from deployments.dispatcher.job_run import JobRun
 from deployments.jobs.records import Claim, Job, StepReceipt
 from deployments.scheduling.job_priority import JobClass, JobPriority
@@ -53,8 +53,8 @@ class Attempt:
     def awaited_stages(self) -> set[str]:
         """The stages that the attempt waits for, as FAMILY.STAGE."""
         # During planning, that is the stage that is being asked. Afterwards, the stages that were called and have not begun.
-        places = [self.queried_stage] if self.queried_stage else [] if self.run is None else self.run.awaited_stages()
-        return {".".join(split_place(place, family=self.job.family)) for place in places}
+        stage_ids = [self.queried_stage] if self.queried_stage else [] if self.run is None else self.run.awaited_stages()
+        return {".".join(split_stage_id(stage_id, family=self.job.family)) for stage_id in stage_ids}
 
     @asynccontextmanager
     async def interruptible_calls(self) -> AsyncIterator[None]:

@@ -18,7 +18,7 @@ from prometheus_client.metrics_core import Metric
 from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import UnavailableError
-from aiprod_components.plan import split_place
+from aiprod_components.plan import split_stage_id
 from deployments.batches.feeder import Feeder
 from deployments.config.defaults import INGRESS
 from deployments.config.families import load_families
@@ -161,9 +161,9 @@ class Dispatcher(UnhealthyAfterShutdown):
         runs = self._runs().values()
         activity = self._load.measure(run.times for run in runs)
         for run in runs:
-            for what, places in zip(("running", "queued"), run.active_stages(), strict=True):
-                for place in places:
-                    family, name = split_place(place, family=run.job.family)
+            for what, stage_ids in zip(("running", "queued"), run.active_stages(), strict=True):
+                for stage_id in stage_ids:
+                    family, name = split_stage_id(stage_id, family=run.job.family)
                     stage = activity.setdefault(family, {}).setdefault(name, {})
                     stage[what] = stage.get(what, 0) + 1
         return activity
@@ -283,8 +283,8 @@ class Dispatcher(UnhealthyAfterShutdown):
         stages = self._stages.now
         for attempt in self._attempts.values():
             attempt.limit_wait(self._config.max_wait_hours)
-            for place in attempt.awaited_stages & stages.absent.keys():
-                attempt.interrupt_calls(f"stage {place} has no replica: {stages.absent[place]}")
+            for stage_id in attempt.awaited_stages & stages.absent.keys():
+                attempt.interrupt_calls(f"stage {stage_id} has no replica: {stages.absent[stage_id]}")
         if not self._claims.free_slots():  # then no look at the queue tells of batches, which must still be cancelled and expire
             self._feeder.note_live_batch()
         self._claims.wake()

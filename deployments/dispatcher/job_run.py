@@ -86,7 +86,7 @@ class JobRun:
         whose = ForJob(
             Claim.of(job),
             self._storage.artifacts.url,
-            self._results.weights.of(step.place),
+            self._results.weights.of(step.stage_id),
             self._results.keys[name].identity,
             self._results.keys[name].scope,
             publish=to,
@@ -163,22 +163,22 @@ class JobRun:
         self.progress, self.is_dirty = {**self.progress, "preview": self.progress.get("preview", 0) + 1}, True
 
     def active_stages(self) -> tuple[list[str], list[str]]:
-        """The stages that compute for the job, and those in whose queue it waits, by `place`. A step says late that it has begun."""
+        """The stages that compute for the job, and those in whose queue it waits, by `stage_id`. A step says late that it has begun."""
         there = self._ended | self._cached
-        running = [step.place for step in self.plan.steps if step.name in self._begun - self._ended]
+        running = [step.stage_id for step in self.plan.steps if step.name in self._begun - self._ended]
         waiting = [step for step in steps_to_run(self.plan, cached=self._cached) if step.name not in self._begun]
-        return running, [step.place for step in waiting if there.issuperset((*step.inputs, *step.after))]
+        return running, [step.stage_id for step in waiting if there.issuperset((*step.inputs, *step.after))]
 
     def was_bystander(self, error: Exception) -> bool:
         """Return whether the last try of a suspect has lost only calls that waited in their replica, or had left it."""
         if not (self.is_suspect and isinstance(error, ReplicaLostError)):
             return False
-        checks = {step.name for step in self.plan.steps if step.place == MODERATOR}  # which does not say that it begins
+        checks = {step.name for step in self.plan.steps if step.stage_id == MODERATOR}  # which does not say that it begins
         return (checks | (self._begun - self._left)).isdisjoint(error.steps)
 
     def awaited_stages(self) -> list[str]:
-        """The stages that were called and have not said that they began, by `place`."""
-        return [step.place for step in self.plan.steps if step.name in self._sent - self._begun]
+        """The stages that were called and have not said that they began, by `stage_id`."""
+        return [step.stage_id for step in self.plan.steps if step.name in self._sent - self._begun]
 
     def pin(self) -> dict[str, CachedResult] | None:
         """Store the job's weights in its row, and return the steps whose results are cached. None: the claim is lost.
@@ -238,11 +238,11 @@ class JobRun:
         return self._output
 
     async def _call(self, cached: Mapping[str, CachedStep | Sealed]) -> None:
-        places = {step.name: step.place for step in self.plan.steps}
+        stage_ids = {step.name: step.stage_id for step in self.plan.steps}
 
         def send(step: Step) -> Order:
             self._sent.add(step.name)
-            self.times.note_sent(step.name, step.place, [places[name] for name in step.inputs])
+            self.times.note_sent(step.name, step.stage_id, [stage_ids[name] for name in step.inputs])
             return self.order(step)
 
         self._carriers = {source: step.name for step in reversed(steps_to_run(self.plan, cached=cached)) for source in step.inputs}
@@ -270,10 +270,10 @@ class JobRun:
             self.times.note_receipt(receipt)
         if step.name == self.plan.output:
             self._output = asdict(sealed.open())
-        elif step.place == MODERATOR and (verdict := sealed.receipts[-1]["verdict"])["flagged"]:  # type: ignore[typeddict-item]
+        elif step.stage_id == MODERATOR and (verdict := sealed.receipts[-1]["verdict"])["flagged"]:  # type: ignore[typeddict-item]
             reason = f" ({', '.join(verdict['categories'])})" if verdict["categories"] else ""
             raise ModerationError(f"moderation has refused {verdict['subject']}{reason}; ask for something else")
-        elif sealed.kind is StreamPart and (step.place == MODERATOR or not self._args.checks_frames):
+        elif sealed.kind is StreamPart and (step.stage_id == MODERATOR or not self._args.checks_frames):
             await in_store_thread(self._results.add_part, sealed.open())
 
     def _copy_video(self, cached: CachedResult) -> dict[str, Any]:
@@ -307,8 +307,8 @@ class JobRun:
             if warning := cached[name].meta.get("warning"):
                 hit["warning"] = warning
             self.hits.append(hit)
-        places = {name: place for place, name in enumerate(calls)}
-        self.receipts = sorted(merge_receipts(self.receipts, self.hits), key=lambda receipt: places.get(receipt["step"], -1))
+        positions = {name: index for index, name in enumerate(calls)}
+        self.receipts = sorted(merge_receipts(self.receipts, self.hits), key=lambda receipt: positions.get(receipt["step"], -1))
 
 
 def merge_receipts(known: Sequence[StepReceipt], more: Iterable[StepReceipt]) -> list[StepReceipt]:

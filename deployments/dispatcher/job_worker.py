@@ -81,10 +81,10 @@ class JobWorker:
         # The moderator's handle, as a mapping that is merged into each job's stage handles.
         self._moderator = {} if moderator is None else {MODERATOR: cluster.connected(moderator)}
         self._weights = {name: KnownWeights(name, stages_of(family), cluster) for name, family in families.items()}
-        # Limits the calls of batch jobs at each stage (`place`, as FAMILY.STAGE), so that interactive calls find free slots.
+        # Limits the calls of batch jobs at each stage (`stage_id`, as FAMILY.STAGE), so that interactive calls find free slots.
         self._gates = BatchGates(
-            lambda place: stages.now.spare.get(place, 1),
-            host_of=lambda place: stages.now.hosts.get(place),  # noqa: PLW0108 - `now` changes
+            lambda stage_id: stages.now.spare.get(stage_id, 1),
+            host_of=lambda stage_id: stages.now.hosts.get(stage_id),  # noqa: PLW0108 - `now` changes
         )
         # The memory budget for uploads. Each job class has its own, since a batch job holds its uploads while it
         # waits behind interactive jobs.
@@ -223,7 +223,7 @@ class JobWorker:
         self._on_settled(attempt)
 
     async def _find_family(self, attempt: Attempt) -> tuple[dict[str, DeploymentHandle], Weights]:
-        """Return the stages that a job may need, and their weights, by the `place` of its steps."""
+        """Return the stages that a job may need, and their weights, by the `stage_id` of its steps."""
         job = attempt.job
         handles = self._stages.handles(job.family)
         weights = await self._fetch_weights(attempt, job.family, handles)

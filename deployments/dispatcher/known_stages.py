@@ -24,7 +24,7 @@ SILENT_SECONDS = 10.0  # Ray's head counts as lost after this long without a res
 
 @dataclass(frozen=True)
 class StageAvailability:
-    """Describes which stages are available. A stage is named FAMILY.STAGE, which the code calls its `place`.
+    """Describes which stages are available. A stage is named FAMILY.STAGE, which the code calls its `stage_id`.
 
     absent    the stages that cannot respond, each with the reason; a job that waits for such a stage is requeued
     missing   the absent stages, plus those that are loading for the first time; a job that needs such a stage is not claimed
@@ -84,27 +84,29 @@ class KnownStages:
                 with suppress(UnavailableError):  # its application is still being built
                     self._handles[family] = self._cluster.find_stages(family, stages=self._stages[family], hosts=hosts)
                     self._hosts[family] = hosts
-        places = {f"{family}.{stage}": family for family, stages in self._stages.items() for stage in stages}
-        there = {place for place in survey.serving | survey.loading if places.get(place) in self._handles}
+        stage_ids = {f"{family}.{stage}": family for family, stages in self._stages.items() for stage in stages}
+        there = {stage_id for stage_id in survey.serving | survey.loading if stage_ids.get(stage_id) in self._handles}
         self._started |= there & survey.serving
         # A stage that has served and loads again is waited for: without calls, autoscaling could stop it before it is ready.
         usable = there & self._started
         return StageAvailability(
-            absent={place: survey.why_unplaced(place) or "it is not deployed, or fails to start" for place in places.keys() - there},
-            missing=frozenset(places.keys() - usable),
+            absent={
+                stage_id: survey.why_unplaced(stage_id) or "it is not deployed, or fails to start" for stage_id in stage_ids.keys() - there
+            },
+            missing=frozenset(stage_ids.keys() - usable),
             empty=frozenset(there - survey.replicas.keys()),
-            families=tuple(sorted({places[place] for place in usable})),
+            families=tuple(sorted({stage_ids[stage_id] for stage_id in usable})),
             is_draining=self._cluster.is_draining(),
-            spare={place: _spare(place, survey) for place in (*places, f"{API}.{MODERATOR}")},
+            spare={stage_id: _spare(stage_id, survey) for stage_id in (*stage_ids, f"{API}.{MODERATOR}")},
             hosts=survey.hosts,
         )
 
 
-def _spare(place: str, survey: Survey) -> int:
+def _spare(stage_id: str, survey: Survey) -> int:
     """Return how many batch calls this dispatcher may send to a stage at once.
 
     Batch jobs may use half of each replica's `max_ongoing_requests`, divided among the dispatchers. The result is at least 1, so
     that a call can start a stage that has no replica.
     """
-    calls = survey.replicas.get(place, 0) * max(survey.accepted.get(place, 1) // 2, 1)
+    calls = survey.replicas.get(stage_id, 0) * max(survey.accepted.get(stage_id, 1) // 2, 1)
     return max(math.ceil(calls / survey.replicas.get(f"{API}.{DISPATCHER}", 1)), 1)

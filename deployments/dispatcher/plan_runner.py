@@ -14,7 +14,7 @@ from ray.serve.exceptions import BackPressureError, RayServeException, ReplicaUn
 from ray.serve.handle import DeploymentHandle
 
 from aiprod_components.errors import CancelledError, NotReadyError, ReplicaLostError
-from aiprod_components.plan import Plan, Step, call_cost, parts_of, split_place
+from aiprod_components.plan import Plan, Step, call_cost, parts_of, split_stage_id
 from aiprod_components.values import Upload
 from deployments import ray_internals
 from deployments.config.defaults import API, MODERATOR
@@ -33,7 +33,7 @@ def order_without_job(step: Step) -> Order:
     return Order(step.name, step.call)
 
 
-async def admit_at_once(place: str, cost: float) -> Callable[[], None]:
+async def admit_at_once(stage_id: str, cost: float) -> Callable[[], None]:
     """Admit a call without waiting. Batch jobs use `BatchGates.enter` instead."""
     return lambda: None
 
@@ -50,7 +50,7 @@ async def run_plan(
 ) -> Sealed:
     """Run a plan on Ray Serve, whose router chooses a replica for each call.
 
-    `handles` are the stages' Serve handles, keyed by `Step.place` (the stage's name, prefixed by its family if that
+    `handles` are the stages' Serve handles, keyed by `Step.stage_id` (the stage's name, prefixed by its family if that
     is not the plan's). `cached` has the results that already exist, by step name.
 
     The callbacks, in the order in which a step meets them:
@@ -78,10 +78,10 @@ async def run_plan(
                 if not _can_send(step, beside=(sent for sent, _ in calls.values())):
                     continue
                 unsent.remove(step)
-                place = _deployment_of(step, plan)
-                leave = await admit(place, call_cost(step.call, plan.work_of(step)) or 1.0)
+                stage_id = _deployment_of(step, plan)
+                leave = await admit(stage_id, call_cost(step.call, plan.work_of(step)) or 1.0)
                 try:
-                    response = handles[step.place].run.remote(order(step), **{name: results[name] for name in step.inputs})
+                    response = handles[step.stage_id].run.remote(order(step), **{name: results[name] for name in step.inputs})
                 except BaseException:
                     leave()
                     raise
@@ -97,7 +97,7 @@ async def run_plan(
                     if take is not None:
                         await take(step, results[step.name])
                 unsent, refused = [*refused, *unsent], []
-            elif isinstance(failure, BackPressureError) and any(other.place == step.place for other, _ in calls.values()):
+            elif isinstance(failure, BackPressureError) and any(other.stage_id == step.stage_id for other, _ in calls.values()):
                 refused.append(step)  # until a call of this plan frees a slot: a plan may be wider than a stage's queue
             else:
                 lost.append(step.name)
@@ -135,8 +135,8 @@ def _upload_bytes(step: Step) -> int:
 
 def _deployment_of(step: Step, plan: Plan) -> str:
     """Return APPLICATION.DEPLOYMENT for a step. All families share the API's moderator."""
-    application = API if step.place == MODERATOR else plan.family
-    return ".".join(split_place(step.place, family=application))
+    application = API if step.stage_id == MODERATOR else plan.family
+    return ".".join(split_stage_id(step.stage_id, family=application))
 
 
 async def _end_of(response: Any) -> BaseException | None:

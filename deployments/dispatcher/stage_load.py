@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import NamedTuple
 
-from aiprod_components.plan import split_place
+from aiprod_components.plan import split_stage_id
 from deployments.jobs.records import StepReceipt
 from deployments.messages.activity import WINDOW_SECONDS, Activity, SentStep, StepState
 
@@ -88,14 +88,14 @@ class StepTimer:
         self._clock = clock
         self._latest: dict[str, TimedStep] = {}  # a further try sends a step again
 
-    def note_sent(self, name: str, place: str, sources: Iterable[str] = ()) -> None:
-        """Note that a step goes to a place, with inputs from the places `sources`."""
+    def note_sent(self, name: str, stage_id: str, sources: Iterable[str] = ()) -> None:
+        """Note that a step goes to a stage, with inputs from the stages `sources`."""
         self.note_end(name)
-        family, stage = split_place(place, family=self._family)
+        family, stage = split_stage_id(stage_id, family=self._family)
         self._latest[name] = TimedStep(name, family, stage, self._clock())
         self.steps.append(self._latest[name])
-        for source in set(sources) - {place}:
-            self.paths.add((split_place(source, family=self._family), (family, stage)))
+        for source in set(sources) - {stage_id}:
+            self.paths.add((split_stage_id(source, family=self._family), (family, stage)))
 
     def note_progress(self, name: str, worked: float) -> None:
         step = self._latest.get(name)

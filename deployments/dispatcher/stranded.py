@@ -73,8 +73,8 @@ class StrandedJobs:
                 )
             elif family not in stages.families:
                 yield MissingModelOrStage(NotReadyError.code, f"model {family} does not start", of_family, config.max_wait_hours)
-        for place in stages.missing:
-            yield MissingModelOrStage(NotReadyError.code, f"stage {place} has no replica", needs_stage(place), config.max_wait_hours)
+        for stage_id in stages.missing:
+            yield MissingModelOrStage(NotReadyError.code, f"stage {stage_id} has no replica", needs_stage(stage_id), config.max_wait_hours)
 
     def _fail(self, lack: MissingModelOrStage) -> Iterator[Job]:
         error = {"code": lack.code, "message": f"{lack.reason}, and this job has waited {lack.hours:g} h for it; ask the server's operator"}

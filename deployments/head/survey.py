@@ -22,7 +22,7 @@ SERVING = ("RUNNING", "UPDATING", "RECOVERING", "PENDING_MIGRATION")
 class Survey:
     """Holds a snapshot of the cluster. Deployments are named APPLICATION.DEPLOYMENT.
 
-    A stage with its own deployment is thus named FAMILY.STAGE, which the methods call a `place`. Families and
+    A stage with its own deployment is thus named FAMILY.STAGE, which the methods call a `stage_id`. Families and
     stages that run in a shared process are listed under such names too.
 
     applications  Serve's status of each application, such as RUNNING
@@ -44,17 +44,17 @@ class Survey:
     hosts: Mapping[str, str] = field(default_factory=dict[str, str])
     accepted: Mapping[str, int] = field(default_factory=dict[str, int])
 
-    def deployment_of(self, place: str) -> str:
+    def deployment_of(self, stage_id: str) -> str:
         """Return the deployment that serves a FAMILY.STAGE."""
-        return f"{self.hosts[place]}.{SHARED}" if place in self.hosts else place
+        return f"{self.hosts[stage_id]}.{SHARED}" if stage_id in self.hosts else stage_id
 
     def hosts_of(self, family: str, stages: Iterable[str]) -> dict[str, str]:
         """Return the application of each of these stages that is in a shared process."""
         return {stage: host for stage in stages if (host := self.hosts.get(f"{family}.{stage}"))}
 
-    def why_unplaced(self, place: str) -> str | None:
+    def why_unplaced(self, stage_id: str) -> str | None:
         """Return why a stage's replicas have no node, or None."""
-        return self.unplaced.get(self.deployment_of(place))
+        return self.unplaced.get(self.deployment_of(stage_id))
 
 
 def take_survey() -> Survey:
@@ -68,9 +68,9 @@ def build_survey(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, A
     deployments = {f"{name}.{each}": details for name, app in applications.items() for each, details in app["deployments"].items()}
     reasons = dict(unplaced(applications, nodes, now=now))
     hosts = _hosts(applications)
-    shared = {place: name for place, host in hosts.items() if (name := f"{host}.{SHARED}") in deployments}
-    deployments |= {place: deployments[name] for place, name in shared.items()}
-    nodeless = {place for place in deployments if shared.get(place, place) in reasons}
+    shared = {stage_id: name for stage_id, host in hosts.items() if (name := f"{host}.{SHARED}") in deployments}
+    deployments |= {stage_id: deployments[name] for stage_id, name in shared.items()}
+    nodeless = {stage_id for stage_id in deployments if shared.get(stage_id, stage_id) in reasons}
     failing = {name for name, details in deployments.items() if details["status_trigger"] == "REPLICA_STARTUP_FAILED"}
     at_zero = {name for name, details in deployments.items() if not details["target_num_replicas"]}
     replicas = Counter(name for name, details in deployments.items() for replica in details["replicas"] if replica["state"] in SERVING)
@@ -81,7 +81,7 @@ def build_survey(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, A
     # A family gets the worst status among the applications that run its stages. `parts` pairs each name with such
     # an application, and is sorted so that the worst comes last and wins in the dict.
     parts = [(name, name) for name, state in states.items() if state != "DELETING"]
-    parts += [(family_of(place), host) for place, host in hosts.items()]
+    parts += [(family_of(stage_id), host) for stage_id, host in hosts.items()]
     parts.sort(key=lambda part: (states[part[1]] != "RUNNING", part[1] not in weakened))
     worst = {name: name for name in states} | dict(parts)
     return Survey(

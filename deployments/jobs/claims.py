@@ -177,18 +177,18 @@ def end_busy_period(connection: Connection, job_class: JobClass, last_finish_tag
     connection.execute(END_BUSY_PERIOD, {"of_class": job_class.value, "tag": last_finish_tag})
 
 
-def count_waiting_for(connection: Connection, places: Sequence[str]) -> dict[str, int]:
+def count_waiting_for(connection: Connection, stage_ids: Sequence[str]) -> dict[str, int]:
     """Count the queued jobs that need each FAMILY.STAGE."""
-    counts = select(*(func.count().filter(needs_stage(place)) for place in places)).select_from(jobs).where(is_queued)
-    return dict(zip(places, connection.execute(counts).one(), strict=True))
+    counts = select(*(func.count().filter(needs_stage(stage_id)) for stage_id in stage_ids)).select_from(jobs).where(is_queued)
+    return dict(zip(stage_ids, connection.execute(counts).one(), strict=True))
 
 
-def needs_stage(place: str) -> ColumnElement[bool]:
+def needs_stage(stage_id: str) -> ColumnElement[bool]:
     """Return the condition that a job has a step at FAMILY.STAGE. No index serves it: a claim reads past the jobs that it excludes."""
-    family, _, stage = place.rpartition(".")
+    family, _, stage = stage_id.rpartition(".")
     work = func.coalesce(jobs.c.work, "")  # rows of format 1 may have none
     is_own = and_(jobs.c.family == family, work.contains(stage_search_text(stage), autoescape=True))
-    return or_(is_own, work.contains(stage_search_text(place), autoescape=True))
+    return or_(is_own, work.contains(stage_search_text(stage_id), autoescape=True))
 
 
 def queue_order(connection: Connection) -> list[Waiting]:
@@ -296,7 +296,7 @@ def _runnable(tenant: Any, family: Any, job_class: JobClass, missing: frozenset[
     return (
         select(jobs.c.id)
         .where(is_queued, IS_OF_CLASS[job_class], jobs.c.tenant == tenant, jobs.c.family == family)
-        .where(jobs.c.not_before <= Clock(), *(~needs_stage(place) for place in sorted(missing)))
+        .where(jobs.c.not_before <= Clock(), *(~needs_stage(stage_id) for stage_id in sorted(missing)))
         .order_by(*ORDER[job_class])
     )
 

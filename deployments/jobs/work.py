@@ -1,13 +1,13 @@
 """Describe how much compute each step of a plan needs, and serialize that for a job's row.
 
-The capacity planner and autoscaling use these amounts. A step's "place" is the stage that runs it: STAGE for a stage of
+The capacity planner and autoscaling use these amounts. A step's `stage_id` names the stage that runs it: STAGE for a stage of
 the plan's own family, and FAMILY.STAGE for a stage of another family.
 """
 
 import json
 from dataclasses import dataclass
 
-from aiprod_components.plan import Plan, Step, split_place
+from aiprod_components.plan import Plan, Step, split_stage_id
 
 
 @dataclass(frozen=True)
@@ -36,13 +36,13 @@ class Graph:
 
 
 def graph_of(plan: Plan) -> Graph:
-    places = {step.name: place for place, step in enumerate(plan.steps)}
+    indices = {step.name: index for index, step in enumerate(plan.steps)}
     works = [plan.work_of(step) for step in plan.steps]
 
     def task(step: Step, units: float) -> Task:
-        inputs = tuple(places[name] for name in step.inputs)
-        size = sum(works[place].output_bytes for place in inputs)
-        return Task(step.name, *split_place(step.place, family=plan.family), units, inputs, size)
+        inputs = tuple(indices[name] for name in step.inputs)
+        size = sum(works[index].output_bytes for index in inputs)
+        return Task(step.name, *split_stage_id(step.stage_id, family=plan.family), units, inputs, size)
 
     units = [step.call.weight * work.network_calls * work.tokens for step, work in zip(plan.steps, works, strict=True)]
     return Graph(plan.family, plan.pipeline, tuple(task(step, amount) for step, amount in zip(plan.steps, units, strict=True)))
@@ -50,15 +50,17 @@ def graph_of(plan: Plan) -> Graph:
 
 def to_text(graph: Graph) -> str:
     """Return the text for a job's row. Jobs with equal work have equal texts, so that the database can group them."""
-    places = [task.stage if task.family == graph.family else task.deployment for task in graph.tasks]
-    return json.dumps([[task.step, place, task.units] for task, place in zip(graph.tasks, places, strict=True)], separators=(",", ":"))
+    stage_ids = [task.stage if task.family == graph.family else task.deployment for task in graph.tasks]
+    return json.dumps(
+        [[task.step, stage_id, task.units] for task, stage_id in zip(graph.tasks, stage_ids, strict=True)], separators=(",", ":")
+    )
 
 
 def from_text(family: str, text: str) -> tuple[Task, ...]:
     """Read the tasks from a job's row; their inputs are not stored."""
-    return tuple(Task(step, *split_place(place, family=family), units, (), 0) for step, place, units in json.loads(text))
+    return tuple(Task(step, *split_stage_id(stage_id, family=family), units, (), 0) for step, stage_id, units in json.loads(text))
 
 
-def stage_search_text(place: str) -> str:
-    """Return a substring that the result of `to_text` contains exactly if one of its tasks has this place. SQL searches for it."""
-    return f'",{json.dumps(place)},'
+def stage_search_text(stage_id: str) -> str:
+    """Return a substring that the result of `to_text` contains exactly if one of its tasks has this `stage_id`. SQL searches for it."""
+    return f'",{json.dumps(stage_id)},'

@@ -17,15 +17,15 @@ from deployments.messages import head_store
 class Weights:
     """Holds the fingerprints of the weights that a job uses.
 
-    A `place` names a step's stage: `denoiser`, or `flux.denoiser` if the stage belongs to another family than the job.
+    A `stage_id` names a step's stage: `denoiser`, or `flux.denoiser` if the stage belongs to another family than the job.
     """
 
     family: str  # the fingerprint of the family's weights
-    own: Mapping[str, str] = field(default_factory=dict[str, str])  # by place: fingerprints of the stages with other weights
+    own: Mapping[str, str] = field(default_factory=dict[str, str])  # by `stage_id`: fingerprints of the stages with other weights
 
-    def of(self, place: str) -> str:
+    def of(self, stage_id: str) -> str:
         """Return the fingerprint of the weights that a stage uses."""
-        return self.own.get(place, self.family)
+        return self.own.get(stage_id, self.family)
 
     def with_other_family(self, other: str, weights: "Weights", *, stages: Iterable[str]) -> "Weights":
         """Return these fingerprints, extended by those of the `stages` of the family `other`, which has `weights`."""

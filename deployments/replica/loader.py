@@ -54,9 +54,9 @@ def _load(stage: SwappableStage, weights: str | None, *, thread: StageThread, gp
     shown_name = f"{stage.family.name}/{stage.name}"
     send_event(StageState(shown_name, is_ready=False))
     prepared = stage.prepare(weights)
-    gpu.add(stage.place, lambda: stage.stage)
+    gpu.add(stage.stage_id, lambda: stage.stage)
     # In the stage's own thread, since another would start a second OpenMP pool.
-    loaded = thread.submit(gpu.load, stage.place, partial(stage.load, prepared, weights))
+    loaded = thread.submit(gpu.load, stage.stage_id, partial(stage.load, prepared, weights))
     # Compute and cache the fingerprints now. Hashing the files on first use would delay the replica's health checks.
     _ = prepared.fingerprint, stage.family.fingerprint
     if is_out_of_memory(error := loaded.exception()):

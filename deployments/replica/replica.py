@@ -168,7 +168,7 @@ class Replica:
 
     async def record_routing_stats(self) -> dict[str, Any]:
         """Tell the callers' routers of this replica's load. Serve asks for it every few seconds."""
-        unloaded = frozenset(stage.place for stage in self._stages if not self._gpu.has_weights(stage.place))
+        unloaded = frozenset(stage.stage_id for stage in self._stages if not self._gpu.has_weights(stage.stage_id))
         work = sum(call.work_left for call in self._calls)
         return Load(len(self._calls), work, self._last_loras, unloaded).to_stats()
 
@@ -216,7 +216,7 @@ class Replica:
         for stage in (each for each in self._stages if each.name == EncodePrompt.stage):
             presets = self._presets[stage]
             for call in presets.choose(config.prompts):
-                encode = partial(self._gpu.run, stage.place, partial(presets.encode, call), call=call)
+                encode = partial(self._gpu.run, stage.stage_id, partial(presets.encode, call), call=call)
                 await asyncio.wrap_future(self._thread.submit_between_steps(encode))
 
     def _publish_weights(self, asked: Any, fault: str | None = None) -> None:

@@ -28,7 +28,7 @@ class SwappableStage:
     def __init__(
         self, family: Family, name: str, *, device: torch.device, ranks: Ranks | None, vae_budget: MemoryBudget | None = None
     ) -> None:
-        self.family, self.name, self.place = family, name, f"{family.name}.{name}"
+        self.family, self.name, self.stage_id = family, name, f"{family.name}.{name}"
         self._device, self._ranks = device, ranks
         self._vae_budget = vae_budget
         self._served = family  # the family with this stage's current weights in place of its own

@@ -71,8 +71,8 @@ class JobResults:
         scopes = {name: own if has_upload else of_texts for name, has_upload in uses_uploads(plan).items()}
         scopes |= dict.fromkeys(self._parts, self.job.id)
         # We cannot tell when a remote server gets new weights. So its results are reused only for the same video.
-        remote = {step.place: self._first_job() for step in plan.steps if isinstance(step.call, RequestVideo)}
-        own_weights = {place: f"{self.weights.own.get(place, self.weights.family)} {job}" for place, job in remote.items()}
+        remote = {step.stage_id: self._first_job() for step in plan.steps if isinstance(step.call, RequestVideo)}
+        own_weights = {stage_id: f"{self.weights.own.get(stage_id, self.weights.family)} {job}" for stage_id, job in remote.items()}
         identities = identify(plan, fingerprint=self.weights.family, own={**self.weights.own, **own_weights})
         return {name: Key(scopes[name], identity) for name, identity in identities.items()}
 

@@ -1,7 +1,7 @@
 """Limit how many calls of batch jobs are sent to a stage, so that its replicas have free slots for interactive calls.
 
 A replica prioritizes only the calls that it has accepted. Further calls wait in Serve's router, first come, first served.
-So batch calls wait here instead, ordered by the scheduling policy. A `place` is a stage's full name, FAMILY.STAGE.
+So batch calls wait here instead, ordered by the scheduling policy. A `stage_id` is a stage's full name, FAMILY.STAGE.
 """
 
 import asyncio
@@ -17,32 +17,32 @@ POLL_SECONDS = 1.0  # interval between checks for new replicas
 class BatchGates:
     """Holds one gate (a fair semaphore) for each stage.
 
-    `size_of(place)` returns how many batch calls the stage may have at once.
-    `host_of(place)` returns the application of the shared process that runs the stage, or None if the stage has its own.
+    `size_of(stage_id)` returns how many batch calls the stage may have at once.
+    `host_of(stage_id)` returns the application of the shared process that runs the stage, or None if the stage has its own.
     The stages of one shared process have the same replicas, so they share one gate.
     """
 
     def __init__(
         self,
         size_of: Callable[[str], int],
-        host_of: Callable[[str], str | None] = lambda place: None,
+        host_of: Callable[[str], str | None] = lambda stage_id: None,
     ) -> None:
         self._host_of = host_of
         self._size_of = size_of
         self._gates = defaultdict[str, Gate](lambda: Gate(0))
 
-    async def enter(self, priority: JobPriority, place: str, cost: float) -> Callable[[], None]:
+    async def enter(self, priority: JobPriority, stage_id: str, cost: float) -> Callable[[], None]:
         """Wait until a call may be sent. Return the function to call when it has ended."""
-        gate = self._gates[self._host_of(place) or place]
-        gate.resize(self._size_of(place))
-        following = asyncio.create_task(self._follow_size(gate, place))
+        gate = self._gates[self._host_of(stage_id) or stage_id]
+        gate.resize(self._size_of(stage_id))
+        following = asyncio.create_task(self._follow_size(gate, stage_id))
         try:
             await gate.enter(priority, cost=cost)
         finally:
             following.cancel()
         return gate.leave
 
-    async def _follow_size(self, gate: Gate, place: str) -> None:
+    async def _follow_size(self, gate: Gate, stage_id: str) -> None:
         while True:
             await asyncio.sleep(POLL_SECONDS)
-            gate.resize(self._size_of(place))
+            gate.resize(self._size_of(stage_id))

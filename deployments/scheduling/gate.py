@@ -21,7 +21,7 @@ class _Waiter:
     size: int  # how much of the gate's size the task occupies
     admitted: asyncio.Event = field(default_factory=asyncio.Event)
     job: Hashable = field(default_factory=object)  # unique, so each task counts as a job of its own
-    place: str = ""  # the policy's name for a stage; unused at a gate
+    stage_id: str = ""  # the policy's name for a stage; unused at a gate
 
 
 class Gate:

@@ -9,7 +9,7 @@ Each rule chooses among the calls that the previous rule has left:
 4. Urgency, within that tenant: the time waited, plus the priority's head start, divided by the work left.
    On a GPU that several stages share, urgency is computed for the whole job; elsewhere for the single call.
 
-A call's `place` is its stage, as FAMILY.STAGE. `state.py` defines the inputs.
+A call's `stage_id` is its stage, as FAMILY.STAGE. `state.py` defines the inputs.
 
 All functions are pure. A caller calls `choose`, does one piece of work, and records it with `charge`.
 Where a replica has several ranks, `ranks.py` divides them among the calls in this order.
@@ -45,12 +45,12 @@ def choose(
     first_class = min(call.priority.job_class for call in calls)
     calls = [call for call in calls if call.priority.job_class == first_class]
     new_history = level_leads(calls, history)
-    if any(call.place in device.unloaded for call in calls):
+    if any(call.stage_id in device.unloaded for call in calls):
         calls, new_history = _choose_in_round(calls, new_history, device, now=now)
         changes_family = new_history.round.family != history.round.family
     else:
         calls = _rank_on(device, calls, new_history, now=now)
-        new_history = replace(new_history, round=Round(family_of(calls[0].place)))
+        new_history = replace(new_history, round=Round(family_of(calls[0].stage_id)))
         changes_family = False
     first, *others = calls
     # A shared GPU idles briefly for the last job's next call, before it turns to a batch job or to another family.
@@ -72,7 +72,7 @@ def charge(history: History, call: Waiting, *, seconds: float, now: float) -> Hi
     lead = _lead_of(call, history) + seconds / call.priority.weight
     return History(
         leads={**history.leads, _account_of(call): lead},
-        worked_at={**history.worked_at, call.place: now},
+        worked_at={**history.worked_at, call.stage_id: now},
         round=Round(history.round.family, history.round.jobs | {call.job}),
         last=Served(call.job, call.priority.job_class, now),
     )
@@ -90,7 +90,7 @@ def _rank_on(device: Device, calls: Sequence[W], history: History, *, now: float
         head_start = call.priority.head_start
         own = _urgency(call, head_start, now)
         of_job = _urgency(device.jobs.get(call.job, call), head_start, now)
-        if call.place.rpartition(".")[2] in SAMPLING_STAGES:
+        if call.stage_id.rpartition(".")[2] in SAMPLING_STAGES:
             return of_job, own
         return max(of_job, own), own  # so jobs gather at a sampler, where they can share steps
 
@@ -156,7 +156,7 @@ def _choose_in_round(
     if not any(_is_in_round(call, history, device) for call in calls):
         by_age = sorted(calls, key=lambda call: call.since - call.priority.head_start)
         opener = _sort_by_account(by_age, history)[0]
-        history = replace(history, round=Round(family_of(opener.place), frozenset({opener.job})))
+        history = replace(history, round=Round(family_of(opener.stage_id), frozenset({opener.job})))
     calls = [call for call in calls if _is_in_round(call, history, device)]
     calls = _prefer_loaded(calls, history, device, now=now)
     ranked = _rank_on(device, calls, history, now=now)
@@ -173,7 +173,7 @@ def _drop_outranked(calls: list[W], *, now: float) -> list[W]:
 
 def _is_in_round(call: Waiting, history: History, device: Device) -> bool:
     """Return whether a call's job belongs to the round, or may join it."""
-    if family_of(call.place) != history.round.family:
+    if family_of(call.stage_id) != history.round.family:
         return False
     has_room = len(history.round.jobs) < device.jobs_per_round
     is_ahead = _lead_of(call, history) * call.priority.weight > _max_unfair_seconds(device)
@@ -182,8 +182,8 @@ def _is_in_round(call: Waiting, history: History, device: Device) -> bool:
 
 def _prefer_loaded(calls: list[W], history: History, device: Device, *, now: float) -> list[W]:
     """Return the calls of the loaded stages, or those of the stage whose turn it is to be loaded."""
-    loaded = [call for call in calls if call.place not in device.unloaded]
-    others = [call for call in calls if call.place in device.unloaded]
+    loaded = [call for call in calls if call.stage_id not in device.unloaded]
+    others = [call for call in calls if call.stage_id in device.unloaded]
     due = now - _max_unfair_seconds(device)
     overdue = [call for call in others if max(call.since, device.moved_at) <= due]
     if loaded and not overdue:
@@ -191,10 +191,10 @@ def _prefer_loaded(calls: list[W], history: History, device: Device, *, now: flo
 
     def idle_since(call: W) -> float:
         # By arrival alone, two long calls would keep a third stage out until one of them ends.
-        return max(call.since, history.worked_at.get(call.place, call.since))
+        return max(call.since, history.worked_at.get(call.stage_id, call.since))
 
-    place = min(overdue or others, key=idle_since).place
-    return [call for call in others if call.place == place]
+    stage_id = min(overdue or others, key=idle_since).stage_id
+    return [call for call in others if call.stage_id == stage_id]
 
 
 def _fill_round(ranked: list[W], current: Round, device: Device) -> Iterator[W]:
@@ -212,7 +212,7 @@ def _waits_for_last_job(call: Waiting, last: Served | None, device: Device, *, c
     if last is None:
         return False
     seconds = LINGER_SECONDS
-    if call.place in device.unloaded and last.job in device.preparing:
+    if call.stage_id in device.unloaded and last.job in device.preparing:
         seconds += device.move_seconds  # waiting longer would cost more than the exchange
     if now - last.at >= seconds:
         return False
@@ -239,6 +239,6 @@ def _account_of(call: Waiting) -> Account:
     return call.priority.job_class, call.priority.tenant
 
 
-def family_of(place: str) -> str:
-    """Return the family of a place, which is FAMILY.STAGE."""
-    return place.rpartition(".")[0]
+def family_of(stage_id: str) -> str:
+    """Return the FAMILY of FAMILY.STAGE."""
+    return stage_id.rpartition(".")[0]

@@ -11,7 +11,7 @@ T = TypeVar("T")
 class Demand:
     """Describes what a call needs of a replica."""
 
-    place: str = ""  # the stage, as FAMILY.STAGE
+    place: str = ""  # the stage's id, FAMILY.STAGE
     loras: frozenset[str] = frozenset()  # by name
     cost: float = 1.0  # the call's estimated work (`call_cost`)
 

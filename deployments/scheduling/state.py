@@ -21,7 +21,7 @@ class Waiting(Protocol):
     def job(self) -> Hashable: ...
 
     @property
-    def place(self) -> str:
+    def stage_id(self) -> str:
         """The stage that the call is for, as FAMILY.STAGE."""
         ...
 

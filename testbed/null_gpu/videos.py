@@ -38,22 +38,22 @@ class WatchedGPU(GPU):
         self._weights: dict[str, int] = {}
         self._watched: dict[str, Callable[[], Any]] = {}
 
-    def add(self, place: str, stage: Callable[[], Any]) -> None:
-        super().add(place, stage)
-        self._watched[place] = stage
+    def add(self, stage_id: str, stage: Callable[[], Any]) -> None:
+        super().add(stage_id, stage)
+        self._watched[stage_id] = stage
 
-    def run(self, place: str, work: Callable[[], Any], **how: Any) -> Any:
+    def run(self, stage_id: str, work: Callable[[], Any], **how: Any) -> Any:
         def watched() -> Any:
-            if place not in self._weights:  # before its first call, which may leave a LoRA there
-                self._weights[place] = count_bytes(find_weights(self._watched[place](), torch.device("cuda")).storages)
+            if stage_id not in self._weights:  # before its first call, which may leave a LoRA there
+                self._weights[stage_id] = count_bytes(find_weights(self._watched[stage_id](), torch.device("cuda")).storages)
             before = torch.cuda.memory_allocated()
             made = work()
-            peak = self._weights[place] + torch.cuda.max_memory_allocated() - before
-            stage = place.rpartition(".")[2]
+            peak = self._weights[stage_id] + torch.cuda.max_memory_allocated() - before
+            stage = stage_id.rpartition(".")[2]
             self.peaks[stage] = max(self.peaks.get(stage, 0), peak)
             return made
 
-        return super().run(place, watched if "call" in how else work, **how)
+        return super().run(stage_id, watched if "call" in how else work, **how)
 
 
 def make_videos(family: Family, requests: list[dict[str, Any]], folder: Path) -> None:

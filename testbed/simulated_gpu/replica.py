@@ -45,9 +45,9 @@ def on_simulated_gpu(timeline: Timeline, footage_of: FootageOf) -> Iterator[Simu
         with _watching(device, timeline), torch.inference_mode(), device:
             work(thread)
 
-    def run_named(gpu: GPU, place: str, *args: Any, **kwargs: Any) -> Any:
-        device.stage = place.rpartition(".")[2]
-        return run(gpu, place, *args, **kwargs)
+    def run_named(gpu: GPU, stage_id: str, *args: Any, **kwargs: Any) -> Any:
+        device.stage = stage_id.rpartition(".")[2]
+        return run(gpu, stage_id, *args, **kwargs)
 
     with (
         # `torch.get_device_module` finds it there, as it finds `torch.cuda`.

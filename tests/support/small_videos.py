@@ -36,7 +36,7 @@ def run_steps(plan: Plan, stages: StageTable) -> dict[str, Any]:
     """Return the result of every step."""
     results: dict[str, Any] = {}
     for step in plan.steps:
-        results[step.name] = stages[step.place].run(fill(step.call, results), NoProgress())
+        results[step.name] = stages[step.stage_id].run(fill(step.call, results), NoProgress())
     return results
 
 

@@ -103,7 +103,7 @@ class _SimulatedDeployment:
             shared=(1 - batched / alone) / (1 - 1 / USUAL_BATCH) if alone else 0.0,
             host=call.host,
             on_ranks=on_ranks,
-            place=str(stage_id),
+            stage_id=str(stage_id),
             moving=moving,
             load=gpu.copy_seconds(sum(leaving[name] for name in moving)),
         )

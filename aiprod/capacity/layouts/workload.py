@@ -16,7 +16,7 @@ from aiprod.capacity.traffic import Traffic
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines import WITH_MEDIA
-from aiprod_components.plan import split_place
+from aiprod_components.plan import split_stage_id
 from deployments.jobs.work import graph_of
 from deployments.service.parsing.body import Body
 from deployments.service.parsing.request_reader import RENAMED, PlannedRequest, RequestReader
@@ -107,7 +107,7 @@ def seconds_of_jobs(jobs: Sequence[Job]) -> dict[StageId, StageSeconds]:
     seconds = defaultdict[StageId, StageSeconds](StageSeconds)
     for job in jobs:
         for receipt in map(Receipt.model_validate, job["stages"]):
-            mean = seconds[StageId(*split_place(receipt.stage, family=_model_of(job)))]
+            mean = seconds[StageId(*split_stage_id(receipt.stage, family=_model_of(job)))]
             if not receipt.cache_hit:
                 mean.gpu += receipt.run_seconds / len(jobs)
                 mean.host += receipt.host_seconds / len(jobs)

@@ -95,7 +95,7 @@ class Rehearsal:
     """
 
     def __init__(self, family: Family, plan: Plan, gpu: GPUKind | None = None) -> None:
-        if other := next((step.place for step in plan.steps if step.other is not None), None):
+        if other := next((step.stage_id for step in plan.steps if step.other is not None), None):
             raise ConfigError(f"{other} is another model's stage, and only one model is rehearsed; leave first_frame_model out")
         if gpu is not None:
             family = replace(family, vae_budget=budget_on_own_gpu(family, gpu.memory_gb * 1e9))

@@ -67,7 +67,7 @@ class StageVisit:
     host: float = 0.0  # further seconds in which it occupies the replica, but not the device
     # By number of ranks: the fraction of `seconds` that it takes.
     on_ranks: Mapping[int, float] = field(default_factory=dict[int, float], hash=False)
-    place: str = ""  # in a shared process: its stage, as FAMILY.STAGE
+    stage_id: str = ""  # in a shared process: its stage, as FAMILY.STAGE
     moving: tuple[str, ...] = ()  # the networks that it needs, and that the shared process swaps between GPU and RAM
     load: float = 0.0  # seconds to bring these networks back, unless they are still on the GPU
 

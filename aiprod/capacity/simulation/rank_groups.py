@@ -18,7 +18,7 @@ class SimulatedRankedCall:
 
     call: Call
     job: Hashable
-    place: str  # its stage, as FAMILY.STAGE
+    stage_id: str  # its stage, as FAMILY.STAGE
     since: float  # when its replica accepted it
     min_ranks: int
     expected: float = 0.0  # seconds of work left, if it had all ranks
@@ -42,7 +42,7 @@ class RankGroups(Replicas):
 
     def _accept(self, call: Call, replica: Replica, now: float) -> None:
         super()._accept(call, replica, now)
-        self._ranked[call] = SimulatedRankedCall(call, call.job, call.place, now, self._line.min_ranks or 1)
+        self._ranked[call] = SimulatedRankedCall(call, call.job, call.stage_id, now, self._line.min_ranks or 1)
 
     def _wake(self, replica: Replica, now: float) -> None:
         """Divide a replica's ranks again, even while it computes: some ranks may be free for a new call."""

@@ -41,9 +41,9 @@ class Call:
     priority: JobPriority = ONE_TENANT
 
     @property
-    def place(self) -> str:
+    def stage_id(self) -> str:
         """Its stage, as FAMILY.STAGE."""
-        return self.visit.place
+        return self.visit.stage_id
 
     @property
     def expected(self) -> float:
@@ -142,7 +142,7 @@ class Replicas:
 
     def _choose(self, call: Call, now: float) -> Replica:
         """Return the best replica that is not full. The router's order of equal ones is arbitrary, so here it is random."""
-        demand = Demand(call.place)
+        demand = Demand(call.stage_id)
         first = int(self._random() * self._count)
         replicas = list[Replica]()
         for number in chain(range(first, self._count), range(first)):

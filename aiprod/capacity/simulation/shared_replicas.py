@@ -32,15 +32,15 @@ class SharedReplicas(Replicas):
         return [SharedProcessState() for _ in range(self._line.replicas)]
 
     def _unloaded(self, replica: Replica, call: Call) -> frozenset[str]:
-        """Return the call's stage (its `place`) if that stage's weights are not on the replica's GPU, else an empty set."""
-        return frozenset(() if self._loaded[replica.number].has(call) else [call.place])
+        """Return the call's stage (its `stage_id`) if that stage's weights are not on the replica's GPU, else an empty set."""
+        return frozenset(() if self._loaded[replica.number].has(call) else [call.stage_id])
 
     def _rank(self, replica: Replica, now: float) -> list[Call]:
         """Return a replica's calls in the order in which the real scheduler would run them."""
         loaded = self._loaded[replica.number]
         device = Device(
             is_shared=True,
-            unloaded=frozenset(call.place for call in replica.calls if not loaded.has(call)),
+            unloaded=frozenset(call.stage_id for call in replica.calls if not loaded.has(call)),
             moved_at=loaded.at,
             move_seconds=loaded.seconds,
             jobs={call.job: WholeJob(call.begun, call.expected + call.rest) for call in replica.calls},

@@ -32,7 +32,7 @@ class NamedModel:
         """Plan the request, with additional fields. Raises InvalidRequestError."""
         ((planned, _),) = plan_requests([({"seed": 0, **self.request, **more}, 1.0)], [family])  # 1.0 is its traffic weight
         # `step.other` is set on a step that calls a stage of another model.
-        if other := next((step.place for step in planned.plan.steps if step.other is not None), None):
+        if other := next((step.stage_id for step in planned.plan.steps if step.other is not None), None):
             raise InvalidRequestError(f"{other} is another model's stage, and only one model is checked", field="request")
         return planned.plan
 

@@ -70,7 +70,7 @@ def _make_drafts(examiner: Examiner, wanted: DraftSet, rows: range) -> UInt8[Ten
     def call_of(row: int) -> Denoise:
         record = {"prompt": wanted.caption(row).text, "seed": wanted.first + row, "num_inference_steps": wanted.steps}
         prompt, draft, *_ = parse_request(record, family=family).plan(family).steps
-        return cast(Denoise, fill(draft.call, {prompt.name: examiner.stages[prompt.place].run(prompt.call, NoProgress())}))
+        return cast(Denoise, fill(draft.call, {prompt.name: examiner.stages[prompt.stage_id].run(prompt.call, NoProgress())}))
 
     return torch.cat([to_bytes(examiner.vae.decode(draft)) for draft in examiner.denoise(map(call_of, rows)).split(1)])
 

@@ -185,7 +185,7 @@ class CallRun:
             call,
             self._begin,
             progress=self._progress,
-            place=self._stage.place,
+            stage_id=self._stage.stage_id,
             job=None if job is None else job.claim.id,
             priority=None if job is None else job.priority,
             cost=call_cost(order.call, order.call.work(self._stage.family.grid)) or 1.0,
@@ -221,7 +221,7 @@ class CallRun:
         nbytes = task.prepared_bytes(self._stage.stage)
         if not nbytes or not self._host.takes(nbytes):
             return
-        reserved.callback(await self._host.reserve(nbytes, place=task.place, priority=task.priority))
+        reserved.callback(await self._host.reserve(nbytes, stage_id=task.stage_id, priority=task.priority))
         task.on_begun = partial(asyncio.get_running_loop().call_soon_threadsafe, reserved.close)
         with self._spans.phase(PREPARE), self._resources.thread.order.preparing(task):
             await self._wait_for(self._host.threads.submit(task.prepare))

@@ -48,10 +48,10 @@ class Host:
         """Return whether work of this size goes to a host thread. On a CPU, that would only slow down small work."""
         return not self._is_cpu or nbytes >= SMALL_BYTES
 
-    async def reserve(self, nbytes: int, *, place: str, priority: JobPriority) -> Callable[[], None]:
-        """Wait until a call of the stage `place` may use `nbytes` of RAM to be prepared. Return the function that frees them."""
+    async def reserve(self, nbytes: int, *, stage_id: str, priority: JobPriority) -> Callable[[], None]:
+        """Wait until a call of the stage `stage_id` may use `nbytes` of RAM to be prepared. Return the function that frees them."""
         is_light = nbytes <= LIGHT_FRACTION * self._max_bytes
-        gate = self._gates[place, priority.job_class, is_light]
+        gate = self._gates[stage_id, priority.job_class, is_light]
         size = max(nbytes, self._max_bytes // MAX_HOST_CALLS)  # so at most MAX_HOST_CALLS calls pass a gate at once
         await gate.enter(priority, cost=nbytes, size=size)
         return partial(gate.leave, size)

@@ -208,7 +208,7 @@ class StageThread:
             return tasks
         first_class = min(task.priority.job_class for task in tasks)
         others = [task for task in tasks if task.host is None and task.priority.job_class == first_class]
-        return [task for task in others if self._gpu.is_ready(task.place)] or tasks
+        return [task for task in others if self._gpu.is_ready(task.stage_id)] or tasks
 
     def _run_between_steps(self) -> None:
         with self._lock:
@@ -253,7 +253,7 @@ class StageThread:
             return
         self._stepped.append(task)
         for other in self._stepped:
-            if other.place != task.place:  # before any weights leave, of which a state may hold views
+            if other.stage_id != task.stage_id:  # before any weights leave, of which a state may hold views
                 other.park()
         with self._working_for([task]):
             # A GPU that is full drops its LoRAs, which a subgroup's step may be using.
@@ -267,7 +267,7 @@ class StageThread:
         """Take a step for the first of these calls, together with others of its kind."""
         first = chosen[0]
         # Others join once the weights are there, and the memory that is free beside them is known.
-        alike = self._gather_alike(chosen) if self._gpu.is_ready(first.place) else [first]
+        alike = self._gather_alike(chosen) if self._gpu.is_ready(first.stage_id) else [first]
         admitted = self._memory.admit(first.kind, [task.state.rows for task in alike])
         tasks = alike[: self.sizes.choose(self._measured_as(first), admitted)]
         with self._working_for(tasks):
@@ -277,7 +277,7 @@ class StageThread:
         """Return the calls of the first one's kind. Begin new ones, whose state alone tells their kind."""
         first = chosen[0]
         for task in chosen:
-            if task.state is None and task.place == first.place and task.can_step:
+            if task.state is None and task.stage_id == first.stage_id and task.can_step:
                 self._begin(task)
                 self._drop_answered()
         return [task for task in chosen if task.state is not None and task.kind == first.kind]
@@ -317,7 +317,7 @@ class StageThread:
         is_full = False
         try:
             # A batch takes the memory that is free, and moves no weights.
-            made = self._gpu.run(first.place, step, call=first.call, is_step=True) if len(tasks) == 1 else step()
+            made = self._gpu.run(first.stage_id, step, call=first.call, is_step=True) if len(tasks) == 1 else step()
         except Exception as error:  # noqa: BLE001 - the others' requests go on
             if len(tasks) == 1 or is_device_lost(error):
                 for task in tasks:

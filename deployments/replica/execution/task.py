@@ -79,7 +79,7 @@ class Task:
     """Holds a call in the compute thread. `seconds` is the time spent on it; a batched step's time is split among its calls.
 
     begin             returns the stage; it is called when work on the call begins
-    place             the stage's name, as FAMILY.STAGE
+    stage_id          the stage's name, as FAMILY.STAGE
     job               the id of the call's job
     cost              the call's estimated work
     job_seconds       how long the job has run so far
@@ -96,7 +96,7 @@ class Task:
         begin: Callable[[], Any],
         *,
         progress: CallProgress,
-        place: str = "",
+        stage_id: str = "",
         job: str | None = None,
         priority: JobPriority | None = None,
         cost: float = 1.0,
@@ -108,7 +108,7 @@ class Task:
     ) -> None:
         self.call = call
         self.progress = progress
-        self.place = place
+        self.stage_id = stage_id
         self.priority = priority or JobPriority()
         self.cost = cost
         self.since = time.monotonic()
@@ -183,7 +183,7 @@ class Task:
     def _compute_on(self, gpu: GPU, progress: _PartProgress) -> Any:
         moving = gpu.moving_seconds
         try:
-            return gpu.run(self.place, partial(self._compute, progress), call=self.call)
+            return gpu.run(self.stage_id, partial(self._compute, progress), call=self.call)
         finally:
             self.seconds -= gpu.moving_seconds - moving  # that is waiting, not work
 
@@ -207,7 +207,7 @@ class Task:
     @property
     def kind(self) -> Any:
         """What calls have in common that take a step together."""
-        return self.place, self.stage.kind(self.state)
+        return self.stage_id, self.stage.kind(self.state)
 
     @property
     def workload(self) -> tuple[Any, int]:

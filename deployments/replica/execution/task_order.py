@@ -34,11 +34,11 @@ class TaskOrder:
         """Return the task that goes next, then those that may be batched with it. An empty list means wait."""
         for task in tasks:
             task.expected = self._estimate(task)
-        places = {task.place for task in tasks}  # the stages with waiting calls, as FAMILY.STAGE
-        self._gpu.order.waiting = places  # the weights of these stages are offloaded last
+        stage_ids = {task.stage_id for task in tasks}  # the stages with waiting calls, as FAMILY.STAGE
+        self._gpu.order.waiting = stage_ids  # the weights of these stages are offloaded last
         device = Device(
             is_shared=self._gpu.is_shared,
-            unloaded=frozenset(place for place in places if not self._gpu.is_ready(place)),
+            unloaded=frozenset(stage_id for stage_id in stage_ids if not self._gpu.is_ready(stage_id)),
             moved_at=self._gpu.moved_at,
             move_seconds=self._move_seconds,
             jobs_per_round=self.jobs_per_round,
@@ -77,9 +77,9 @@ class TaskOrder:
         for task, seconds in reversed(before):  # so that the first counts as served last
             self._history = charge(self._history, task, seconds=task.seconds - seconds, now=now)
             if task.answer.done() and task.answer.exception() is None:
-                self._rates.note((task.place, type(task.call)), task.seconds / task.cost)
-                self._family_seconds[family_of(task.place)] += task.seconds
-                self._family_costs[family_of(task.place)] += task.cost
+                self._rates.note((task.stage_id, type(task.call)), task.seconds / task.cost)
+                self._family_seconds[family_of(task.stage_id)] += task.seconds
+                self._family_costs[family_of(task.stage_id)] += task.cost
 
     def note_step(self, task: Task, seconds: float) -> None:
         """Note the time of a step that a task has taken alone, before its state advances. One with skipped passes tells nothing."""
@@ -94,13 +94,13 @@ class TaskOrder:
         return jobs
 
     def _family_rate(self, task: Task) -> float:
-        family = family_of(task.place)
+        family = family_of(task.stage_id)
         timed_cost = self._family_costs[family]
         return self._family_seconds[family] / timed_cost if timed_cost else UNTIMED_RATE
 
     def _estimate(self, task: Task) -> float:
         """Return the seconds that a task has left: by its steps once they are timed, else by its cost."""
-        rate = self._rates.shortest((task.place, type(task.call))) or UNTIMED_RATE
+        rate = self._rates.shortest((task.stage_id, type(task.call))) or UNTIMED_RATE
         if task.state is None:
             return task.cost * rate
         left = task.steps - task.state.done

@@ -7,7 +7,7 @@ from deployments.scheduling.policy import family_of
 
 
 class EvictionOrder:
-    """Predicts the order in which stages will compute. A stage is named FAMILY.STAGE, which the code calls its `place`.
+    """Predicts the order in which stages will compute. A stage is named FAMILY.STAGE, which the code calls its `stage_id`.
 
     Jobs pass through the stages in a cycle, so LRU would fail: the stage that has been idle longest is often the next one.
     """
@@ -17,15 +17,15 @@ class EvictionOrder:
         self._recent: list[str] = []  # stages by their last use; the current one is last
         self._expected: list[str] = []  # the other stages, in the predicted order of their next use
 
-    def note(self, place: str) -> None:
+    def note(self, stage_id: str) -> None:
         """Record that a stage computes now. The stages that followed it last time are predicted to follow it again."""
-        if self._recent[-1:] == [place]:
+        if self._recent[-1:] == [stage_id]:
             return
-        at = self._recent.index(place) if place in self._recent else 0
-        others = [each for each in self._recent if each != place]
+        at = self._recent.index(stage_id) if stage_id in self._recent else 0
+        others = [each for each in self._recent if each != stage_id]
         # First the stages that ran since this stage's last use, in the same order; then the older ones, the most recent first.
         self._expected = [*others[at:], *reversed(others[:at])]
-        self._recent = [*others, place]
+        self._recent = [*others, stage_id]
 
     def choose(self, sizes: Mapping[StageSet, int], *, lacking: float) -> list[StageSet]:
         """Return the groups of weights to offload to free `lacking` bytes, or all groups if they add up to less.
@@ -44,11 +44,11 @@ class EvictionOrder:
                 lacking += sizes[users]
         return chosen
 
-    def _distance(self, place: str) -> tuple[bool, bool, int]:
+    def _distance(self, stage_id: str) -> tuple[bool, bool, int]:
         """Return a key that is larger the later a stage will be needed.
 
         Stages of another family come last, because the current family keeps the device for several jobs. Then
         stages without waiting calls come after those with some. The predicted order decides the rest.
         """
-        is_of_another = family_of(place) != family_of(self._recent[-1])
-        return is_of_another, place not in self.waiting, [*self._expected, place].index(place)
+        is_of_another = family_of(stage_id) != family_of(self._recent[-1])
+        return is_of_another, stage_id not in self.waiting, [*self._expected, stage_id].index(stage_id)

@@ -45,7 +45,7 @@ class _OffloadedGroup:
 
 
 class GPU:
-    """Manages a device's memory for the stages on it. Use it in the compute thread. A `place` is a stage's name, FAMILY.STAGE.
+    """Manages a device's memory for the stages on it. Use it in the compute thread. A `stage_id` is a stage's name, FAMILY.STAGE.
 
     `has_neighbours` means that other processes use the device too.
     `ram_fraction` is the fraction of the machine's RAM that this process may plan for.
@@ -65,7 +65,7 @@ class GPU:
         self.memory: Any = self._module if hasattr(self._module, "mem_get_info") else None
         self.order = EvictionOrder()
         self.copies = HostCopies(OFFLOAD_RAM_FRACTION * ram_fraction * total_bytes())
-        self._stages: dict[str, Callable[[], Any]] = {}  # by place: a function that returns the stage object
+        self._stages: dict[str, Callable[[], Any]] = {}  # by `stage_id`: a function that returns the stage object
         self._networks = SharedNetworks()  # lets stages share identical networks
         self._loading = ""  # the FAMILY.STAGE that is being loaded
         self._held: list[object] = []  # the networks that this stage has loaded so far
@@ -75,28 +75,28 @@ class GPU:
         self._family = ""  # the family whose weights were last moved back to the device
         self.swaps, self.moved_at, self.moving_seconds = 0, 0.0, 0.0
 
-    def add(self, place: str, stage: Callable[[], Any]) -> None:
+    def add(self, stage_id: str, stage: Callable[[], Any]) -> None:
         """Let the weights of a stage be moved. The function returns the stage as it is at the time."""
-        self._stages[place] = stage
-        self._present.add(StageSet([place]))
+        self._stages[stage_id] = stage
+        self._present.add(StageSet([stage_id]))
 
-    def load(self, place: str, make: Callable[[], T]) -> T:
+    def load(self, stage_id: str, make: Callable[[], T]) -> T:
         """Load a stage that was added, by calling `make`.
 
         Identical networks are shared, and other weights are offloaded as needed.
         """
-        self._loading = place
+        self._loading = stage_id
         try:
             with self._networks.loading(self):
-                return self.run(place, make)
+                return self.run(stage_id, make)
         finally:
             self._held.clear()
-            self._present.add(StageSet([place]))
+            self._present.add(StageSet([stage_id]))
 
     def expect(self, source: Source) -> None:
         """Free GPU memory for the next network of the stage that is loading, and for its warm-up."""
         if self._can_move and self._has_others(self._loading):
-            self._free(MARGIN * source.resident_bytes() + self._spare_bytes(), place=self._loading)
+            self._free(MARGIN * source.resident_bytes() + self._spare_bytes(), stage_id=self._loading)
 
     def hold(self, network: object) -> None:
         """Keep a network on the device for the stage that is loading, also if loading runs out of memory and is repeated."""
@@ -136,27 +136,27 @@ class GPU:
         allocations = count_allocations(self.memory, self._device)
         return allocations + self.copies.bytes_out + self.copies.bytes_in if allocations else None
 
-    def has_weights(self, place: str) -> bool:
+    def has_weights(self, stage_id: str) -> bool:
         """Return whether none of a stage's weights wait in RAM. Any thread may ask."""
-        return not self._away_of(place)
+        return not self._away_of(stage_id)
 
-    def is_ready(self, place: str) -> bool:
+    def is_ready(self, stage_id: str) -> bool:
         """Return whether a stage can compute without any weights being moved."""
         if not self._can_move:
             return True
-        if self._away_of(place):
+        if self._away_of(stage_id):
             return False
-        return not self._has_others(place) or self._working.latest(place) <= self.free_bytes() + spare_lora_bytes()
+        return not self._has_others(stage_id) or self._working.latest(stage_id) <= self.free_bytes() + spare_lora_bytes()
 
-    def run(self, place: str, work: Callable[[], T], *, call: Any = None, is_step: bool = False) -> T:
+    def run(self, stage_id: str, work: Callable[[], T], *, call: Any = None, is_step: bool = False) -> T:
         """Do a stage's work for a call, with its weights on the device and free memory beside them.
 
         Work that runs out of memory all the same is done again without the LoRAs of other calls and without CUDA graphs,
         and then without the weights of other stages.
         """
-        stage = self._stages[place]() if self._can_move and place in self._stages else None
+        stage = self._stages[stage_id]() if self._can_move and stage_id in self._stages else None
         try:
-            return self._run_or_evict(WorkKey.of(place, stage, call, is_step=is_step), work)
+            return self._run_or_evict(WorkKey.of(stage_id, stage, call, is_step=is_step), work)
         finally:
             if self._has_neighbours and not self.is_cpu:  # which cannot ask it to free memory
                 drop_loras(only_spare=True)
@@ -165,11 +165,11 @@ class GPU:
         try:
             return self._run_or_drop_loras(need, work)
         except Exception as error:
-            if not (is_out_of_memory(error) and self._can_move and self._has_others(need.place)):
+            if not (is_out_of_memory(error) and self._can_move and self._has_others(need.stage_id)):
                 raise
-        log.warning("stage %s ran out of memory; all other weights leave the device, and it tries again", need.place)
+        log.warning("stage %s ran out of memory; all other weights leave the device, and it tries again", need.stage_id)
         self.recover()  # outside of the `except`: until its end the error holds what the work had on the device
-        self._free(math.inf, place=need.place)
+        self._free(math.inf, stage_id=need.stage_id)
         return self._run(need, work)
 
     def _run_or_drop_loras(self, need: WorkKey, work: Callable[[], T]) -> T:
@@ -184,7 +184,7 @@ class GPU:
     def _run(self, need: WorkKey, work: Callable[[], T]) -> T:
         if not self._can_move:
             return work()
-        self.order.note(need.place)
+        self.order.note(need.stage_id)
         self._free_memory(need)
         self.memory.reset_peak_memory_stats()
         before = self.memory.memory_allocated()
@@ -195,10 +195,10 @@ class GPU:
 
     def _free_memory(self, need: WorkKey) -> None:
         """Bring a stage's weights to the device, with free memory for its work beside them."""
-        place = need.place
-        groups = self._away_of(place)
+        stage_id = need.stage_id
+        groups = self._away_of(stage_id)
         working = self._working.expect(need, spare=self._spare_bytes())
-        self._free(sum(group.nbytes for group in groups) + working, place=place)
+        self._free(sum(group.nbytes for group in groups) + working, stage_id=stage_id)
         if not groups:
             return
         began = time.monotonic()
@@ -206,39 +206,39 @@ class GPU:
             self.copies.move_in(group.storages)
             self._away.remove(group)
             self._present.add(group.users)
-        log.info("stage %s is back on the device after %.1f s", place, self._end_move(began))
-        self.swaps += family_of(place) != self._family
-        self._family = family_of(place)
+        log.info("stage %s is back on the device after %.1f s", stage_id, self._end_move(began))
+        self.swaps += family_of(stage_id) != self._family
+        self._family = family_of(stage_id)
 
-    def _away_of(self, place: str) -> list[_OffloadedGroup]:
-        return [group for group in self._away if place in group.users]
+    def _away_of(self, stage_id: str) -> list[_OffloadedGroup]:
+        return [group for group in self._away if stage_id in group.users]
 
-    def _has_others(self, place: str) -> bool:
+    def _has_others(self, stage_id: str) -> bool:
         """Return whether the device may have weights that a stage does not use."""
-        return any(place not in users for users in self._present)
+        return any(stage_id not in users for users in self._present)
 
     def _spare_bytes(self) -> float:
         return min(SPARE * self.memory.mem_get_info()[1], MIN_BUDGET)
 
-    def _free(self, nbytes: float, *, place: str) -> None:
+    def _free(self, nbytes: float, *, stage_id: str) -> None:
         """Take what a stage does not use off the device, until this many bytes are free."""
         if nbytes <= self.free_bytes():
             return
         drop_loras(only_spare=True)
-        if nbytes <= self.free_bytes() or not self._has_others(place):
+        if nbytes <= self.free_bytes() or not self._has_others(stage_id):
             return
         stages = {other: stage() for other, stage in self._stages.items()}
-        stages[place] = [stages.get(place), *self._held]
+        stages[stage_id] = [stages.get(stage_id), *self._held]
         weights = {other: find_weights(stage, self._device) for other, stage in stages.items()}
-        for fuser in {fuser for each in weights.values() for fuser in each.fusers} - weights[place].fusers:
+        for fuser in {fuser for each in weights.values() for fuser in each.fusers} - weights[stage_id].fusers:
             fuser.placed.drop()
             self.copies.forget(fuser.take_written())
             drop_graphs(fuser.model)
         groups = group_by_users(weights)
         self._present = set(groups)
-        sizes = {users: count_bytes(group) for users, group in groups.items() if place not in users}
+        sizes = {users: count_bytes(group) for users, group in groups.items() if stage_id not in users}
         if chosen := self.order.choose(sizes, lacking=nbytes - self.free_bytes()):
-            self._move_out([_OffloadedGroup(users, groups[users], sizes[users]) for users in chosen], instead=place)
+            self._move_out([_OffloadedGroup(users, groups[users], sizes[users]) for users in chosen], instead=stage_id)
 
     def _move_out(self, groups: list[_OffloadedGroup], *, instead: str) -> None:
         began = time.monotonic()
@@ -248,9 +248,9 @@ class GPU:
             self._away.append(group)
             self._present.remove(group.users)
         self.memory.empty_cache()
-        places = ", ".join(sorted({place for group in groups for place in group.users}))
+        stage_ids = ", ".join(sorted({stage_id for group in groups for stage_id in group.users}))
         size = sum(group.nbytes for group in groups) / 1e9
-        log.info("stage %s made room for %s: %.1f GB to main memory in %.1f s", places, instead, size, self._end_move(began))
+        log.info("stage %s made room for %s: %.1f GB to main memory in %.1f s", stage_ids, instead, size, self._end_move(began))
 
     def _end_move(self, began: float) -> float:
         self.moved_at = time.monotonic()

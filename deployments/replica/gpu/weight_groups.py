@@ -83,7 +83,7 @@ def group_by_users(stages: Mapping[str, StageStorages]) -> dict[StageSet, Storag
     for weights in stages.values():
         for storage, tensor in weights.storages.items():
             if storage.nbytes() and storage.resizable():
-                users = StageSet(place for place, each in stages.items() if storage in each.storages)
+                users = StageSet(stage_id for stage_id, each in stages.items() if storage in each.storages)
                 groups[users][storage] = tensor
     return dict(groups)
 

@@ -23,18 +23,18 @@ MAX_SIZES = 1000  # the measurements are cleared when there are this many, to bo
 class WorkKey:
     """Describes a piece of work, as the key under which its memory is measured."""
 
-    place: str  # the stage, as FAMILY.STAGE
+    stage_id: str  # the stage, as FAMILY.STAGE
     is_step: bool = False  # one sampler step, instead of a whole call or its start
     size: Hashable = None  # the call's type and video shape; equal sizes need equal memory. None: the stage is loading
     estimate: float | None = None  # the stage's own estimate in bytes, if it makes one
 
     @classmethod
-    def of(cls, place: str, stage: Any, call: Any, *, is_step: bool) -> "WorkKey":
+    def of(cls, stage_id: str, stage: Any, call: Any, *, is_step: bool) -> "WorkKey":
         """Describe a call or one of its steps. Without a call, the work is loading."""
         if call is None:
-            return cls(place, is_step)
+            return cls(stage_id, is_step)
         estimate = stage.working_bytes(call) if isinstance(stage, SizedStage) else None
-        return cls(place, is_step, (type(call), getattr(call, "video", None)), estimate)
+        return cls(stage_id, is_step, (type(call), getattr(call, "video", None)), estimate)
 
 
 class WorkingMemory:
@@ -49,18 +49,18 @@ class WorkingMemory:
         if len(self._measured) >= MAX_SIZES:
             self._measured.clear()
         if need.estimate is not None and nbytes > need.estimate and need not in self._measured:
-            log.info("stage %s needed %.2f GB, and had estimated %.2f", need.place, nbytes / 1e9, need.estimate / 1e9)
+            log.info("stage %s needed %.2f GB, and had estimated %.2f", need.stage_id, nbytes / 1e9, need.estimate / 1e9)
         self._measured[need] = max(nbytes, self._measured.get(need, 0))
-        self._latest[need.place][need.is_step] = nbytes
+        self._latest[need.stage_id][need.is_step] = nbytes
 
-    def latest(self, place: str) -> float:
+    def latest(self, stage_id: str) -> float:
         """Return the bytes that a stage needs for more work like its last."""
-        return MARGIN * max(self._latest[place].values(), default=0)
+        return MARGIN * max(self._latest[stage_id].values(), default=0)
 
     def expect(self, need: WorkKey, *, spare: float) -> float:
         """Return the bytes that the work will need. A call of a new size without an estimate gets at least `spare` bytes."""
         if need.size is None:
-            return self.latest(need.place)
+            return self.latest(need.stage_id)
         if need in self._measured:
             return MARGIN * self._measured[need]
-        return max(self.latest(need.place), spare) if need.estimate is None else need.estimate
+        return max(self.latest(need.stage_id), spare) if need.estimate is None else need.estimate

@@ -110,10 +110,10 @@ def _trial(examiner: Examiner, caption: Caption, *, seed: int) -> Trial:
         seconds = defaultdict[str, float](float)
         for step in parse_request(record, family=examiner.family).plan(examiner.family).steps:
             if count == 1 or step.name not in ("prompt", "draft"):  # these two are the same in both plans
-                stage, start = examiner.stages[step.place], time.process_time()
+                stage, start = examiner.stages[step.stage_id], time.process_time()
                 calls[step.name], results[step.name] = step.call, stage.run(fill(step.call, results), NoProgress())
                 spent[step.name] = time.process_time() - start
-            seconds[step.place] += spent[step.name]
+            seconds[step.stage_id] += spent[step.name]
         outcomes[count] = Outcome(judge_clip(decode_video(results["video"].data), caption), seconds)
     drafts = tuple(draft for name, draft in results.items() if name.startswith("draft"))
     right = [fmean(judge_clip(to_bytes(examiner.vae.decode(draft.video))[0], caption).right.values()) for draft in drafts]

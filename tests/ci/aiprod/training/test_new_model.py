@@ -135,7 +135,7 @@ def test_a_finished_model_gets_the_optional_loras(cameras, copied, footage, tmp_
     assert {lora.camera for lora in family.loras.values()} - {None} == (set(MOVES) if cameras == "cameras" else {"jib_up"})
     assert all(family.lora(name).control == name for name in ("depth", "pose", "detail"))
     (call,) = (
-        step.call for step in parse_request({"prompt": "a street, jib up"}, family=family).plan(family).steps if step.place == "denoiser"
+        step.call for step in parse_request({"prompt": "a street, jib up"}, family=family).plan(family).steps if step.stage_id == "denoiser"
     )
     assert [lora["name"] for lora in applied_loras(call)] == ["camera_jib_up"]
     card = (copied.model / "README.md").read_text()

@@ -53,9 +53,9 @@ def call_of(stages, family, **fields):
     results = {}
     for step in plan_small_video(family, num_inference_steps=max(STEPS, family.limits.min_steps), **fields).steps:
         call = fill(step.call, results)
-        if step.place == "denoiser":
+        if step.stage_id == "denoiser":
             return call
-        results[step.name] = stages[step.place].run(call, NoProgress())
+        results[step.name] = stages[step.stage_id].run(call, NoProgress())
     raise AssertionError("the plan has no denoiser")
 
 

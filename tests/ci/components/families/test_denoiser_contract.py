@@ -53,9 +53,9 @@ class Model:
         results = {}
         for step in plan_small_video(self.family, num_inference_steps=steps, **fields).steps:
             call = fill(step.call, results)
-            if step.place == "denoiser":
+            if step.stage_id == "denoiser":
                 return call
-            results[step.name] = self.stages[step.place].run(call, NoProgress())
+            results[step.name] = self.stages[step.stage_id].run(call, NoProgress())
         raise AssertionError("the plan has no denoiser")
 
     def distance(self, state, expected):

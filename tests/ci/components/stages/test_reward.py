@@ -75,4 +75,4 @@ def test_weights_without_a_reward_model_have_no_such_stage_and_the_denoiser_choo
     shutil.copytree(SHIPPED_WEIGHTS, tmp_path, ignore=shutil.ignore_patterns("reward.*"), dirs_exist_ok=True)
     family = make_family("miniature", weights=str(tmp_path))
     steps = parse_request({"prompt": "a ball", "best_of": 2}, family=family).plan(family).steps
-    assert "reward" not in stages_of(family) and [step.place for step in steps if step.name == "best"] == ["denoiser"]
+    assert "reward" not in stages_of(family) and [step.stage_id for step in steps if step.name == "best"] == ["denoiser"]

@@ -99,7 +99,7 @@ def test_chunks_that_are_decoded_for_the_stream_alone_are_the_videos_with_its_wa
     request, stages, made = parse_request(given | fields, family=family), LocalStages(family, device=torch.device("cpu")), {}
     plan = with_parts(request.plan(family))
     for step in plan.steps:
-        made[step.name] = stages[step.place].run(fill(step.call, made), NoProgress())
+        made[step.name] = stages[step.stage_id].run(fill(step.call, made), NoProgress())
     stream = b"".join(made[step.name].added for step in plan.steps if isinstance(step.call, EncodePart))
     assert_same_video(stream, made["video"].data, frame_rate=request.finished_video.frame_rate)
 

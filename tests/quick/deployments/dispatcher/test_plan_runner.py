@@ -71,7 +71,7 @@ def make_plan(**fields):
 
 
 def drafts_of(plan):
-    return [step.name for step in plan.steps if isinstance(step.call, Denoise) and step.place == "denoiser"]
+    return [step.name for step in plan.steps if isinstance(step.call, Denoise) and step.stage_id == "denoiser"]
 
 
 def remote_error(cause):

@@ -257,9 +257,9 @@ def test_other_stages_go_first_while_the_host_is_behind(stage, monkeypatch):
 def test_a_prepared_call_holds_up_no_other_stage_or_class_and_no_photo(run):
     async def reserve():
         beside = host.Host(is_cpu=False)
-        for place, job_class in (("a", JobClass.BATCH), ("a", JobClass.INTERACTIVE), ("b", JobClass.INTERACTIVE)):
-            await beside.reserve(10**12, place=place, priority=JobPriority(job_class=job_class))
-        await beside.reserve(36_000_000, place="a", priority=JobPriority())
+        for stage_id, job_class in (("a", JobClass.BATCH), ("a", JobClass.INTERACTIVE), ("b", JobClass.INTERACTIVE)):
+            await beside.reserve(10**12, stage_id=stage_id, priority=JobPriority(job_class=job_class))
+        await beside.reserve(36_000_000, stage_id="a", priority=JobPriority())
 
     run(reserve())
 

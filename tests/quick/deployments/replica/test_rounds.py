@@ -23,12 +23,12 @@ class OneAtATime(GPU):
         super().__init__(torch.device("cpu"))
         self.loaded = [first]
 
-    def is_ready(self, place):
-        return place == self.loaded[-1]
+    def is_ready(self, stage_id):
+        return stage_id == self.loaded[-1]
 
-    def run(self, place, work, **how):
-        if not self.is_ready(place):
-            self.loaded.append(place)
+    def run(self, stage_id, work, **how):
+        if not self.is_ready(stage_id):
+            self.loaded.append(stage_id)
             self.moved_at = time.monotonic()
         return work()
 
@@ -43,8 +43,8 @@ def order_of(names, card, *, jobs=8, urgent=""):
     """Small letters are calls for model a, capitals for model b."""
     stage, thread = Whole(), StageThread("stages", card)
     thread.order.jobs_per_round = jobs
-    places = {name: "a.denoiser" if name.islower() else "b.denoiser" for name in names}
-    answered(thread, *(turn_of(stage, Counting(name, 1), place=places[name], head_start=36.0 * (name in urgent)) for name in names))
+    stage_ids = {name: "a.denoiser" if name.islower() else "b.denoiser" for name in names}
+    answered(thread, *(turn_of(stage, Counting(name, 1), stage_id=stage_ids[name], head_start=36.0 * (name in urgent)) for name in names))
     return stage.order
 
 
@@ -54,9 +54,9 @@ def test_the_loaded_model_goes_first_for_a_round_and_then_the_call_that_has_wait
 
 def test_a_call_ranks_by_the_age_of_its_job_and_by_all_of_its_work(card):
     stage = Whole()
-    long = turn_of(stage, Counting("l", 1), place="a.denoiser", cost=500, job_seconds=100, other_cost=5000)
-    new = turn_of(stage, Counting("n", 1), place="a.denoiser", cost=500)
-    ending = turn_of(stage, Counting("e", 1), place="a.denoiser", cost=1000, job_seconds=100)
+    long = turn_of(stage, Counting("l", 1), stage_id="a.denoiser", cost=500, job_seconds=100, other_cost=5000)
+    new = turn_of(stage, Counting("n", 1), stage_id="a.denoiser", cost=500)
+    ending = turn_of(stage, Counting("e", 1), stage_id="a.denoiser", cost=1000, job_seconds=100)
     answered(StageThread("stages", card), long, new, ending)
     assert stage.order == "eln"
 
@@ -68,16 +68,16 @@ def test_a_priority_goes_before_the_loaded_model(card):
 def test_a_round_waits_for_the_next_call_of_its_job(card, monkeypatch):
     monkeypatch.setattr(policy, "LINGER_SECONDS", 600.0)
     stage, thread = Whole(), StageThread("stages", card)
-    answered(thread, turn_of(stage, Counting("a", 1), place="a.denoiser", job="1"))
-    other = thread.answer(turn_of(stage, Counting("A", 1), place="b.denoiser", job="2"))
-    thread.answer(turn_of(stage, Counting("b", 1), place="a.vae_decoder", job="1")).result(10)
+    answered(thread, turn_of(stage, Counting("a", 1), stage_id="a.denoiser", job="1"))
+    other = thread.answer(turn_of(stage, Counting("A", 1), stage_id="b.denoiser", job="2"))
+    thread.answer(turn_of(stage, Counting("b", 1), stage_id="a.vae_decoder", job="1")).result(10)
     monkeypatch.setattr(policy, "LINGER_SECONDS", 0.0)
     other.result(10)
     assert stage.order == "abA"
 
 
-@pytest.mark.parametrize(("place", "moves"), [("a.text_encoder", 2), ("b.text_encoder", 1)])
-def test_a_long_draft_lets_in_other_stages_of_its_model_but_no_other_model(place, moves, card, monkeypatch):
+@pytest.mark.parametrize(("stage_id", "moves"), [("a.text_encoder", 2), ("b.text_encoder", 1)])
+def test_a_long_draft_lets_in_other_stages_of_its_model_but_no_other_model(stage_id, moves, card, monkeypatch):
     thread, began, short = StageThread("stages", card), threading.Event(), Whole()
 
     def step(states):
@@ -87,9 +87,9 @@ def test_a_long_draft_lets_in_other_stages_of_its_model_but_no_other_model(place
             monkeypatch.setattr(policy, "MIN_UNFAIR_SECONDS", 0.0)
 
     arrived = threading.Event()
-    draft = thread.answer(turn_of(Counter(step), Counting("a", 6), place="a.denoiser"))
+    draft = thread.answer(turn_of(Counter(step), Counting("a", 6), stage_id="a.denoiser"))
     began.wait(10)
-    other = thread.answer(turn_of(short, Counting("b", 1), place=place))
+    other = thread.answer(turn_of(short, Counting("b", 1), stage_id=stage_id))
     arrived.set()
     assert draft.result(10) == "a took 6" and other.result(10) is None
     assert len(card.loaded) - 1 == moves
@@ -98,14 +98,14 @@ def test_a_long_draft_lets_in_other_stages_of_its_model_but_no_other_model(place
 def test_no_weights_are_moved_for_a_cancelled_call(card):
     stopped = CallProgress()
     stopped.stop()
-    (answer,) = answered(StageThread("stages", card), turn_of(Whole(), Counting("A", 1), place="b.denoiser", progress=stopped))
+    (answer,) = answered(StageThread("stages", card), turn_of(Whole(), Counting("A", 1), stage_id="b.denoiser", progress=stopped))
     assert isinstance(answer, CancelledError) and card.loaded == ["a.denoiser"]
 
 
 def test_requests_of_two_models_never_share_a_step():
     one, other, thread = Counter(), Counter(), StageThread("stages")
     thread.sizes.max_size = 8
-    answered(thread, turn_of(one, Counting("a", 8), place="a.denoiser"), turn_of(other, Counting("b", 8), place="b.denoiser"))
+    answered(thread, turn_of(one, Counting("a", 8), stage_id="a.denoiser"), turn_of(other, Counting("b", 8), stage_id="b.denoiser"))
     assert (one.steps, other.steps) == (["a"] * 8, ["b"] * 8)
 
 

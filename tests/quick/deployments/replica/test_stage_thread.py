@@ -66,8 +66,8 @@ def test_whole_calls_of_a_low_priority_wait_for_the_steps_of_an_urgent_video():
     flow = Whole()
     before_steps = []
     denoiser = Counter(lambda states: before_steps.append(flow.order))
-    video = turn_of(denoiser, Counting("v", 8), place="a.denoiser", head_start=3600)
-    flows = [turn_of(flow, Counting("f", 1), place="a.optical_flow", head_start=-3600) for _ in range(30)]
+    video = turn_of(denoiser, Counting("v", 8), stage_id="a.denoiser", head_start=3600)
+    flows = [turn_of(flow, Counting("f", 1), stage_id="a.optical_flow", head_start=-3600) for _ in range(30)]
     answered(StageThread("stages"), video, *flows)
     assert before_steps == [""] * 8
 

@@ -19,7 +19,7 @@ seeded = pytest.mark.parametrize("seed", range(8))
 class Call:
     priority: JobPriority
     since: float
-    place: str = PLACES[0]
+    stage_id: str = PLACES[0]
     steps: int = 1
     seconds: float = 1.0
     job: object = field(default_factory=object)
@@ -52,14 +52,14 @@ class Simulated:
         return sum(call.priority.tenant == tenant for call in self.calls)
 
     def work(self):
-        unloaded = frozenset(call.place for call in self.calls if self.move_seconds) - {self.loaded[-1]}
+        unloaded = frozenset(call.stage_id for call in self.calls if self.move_seconds) - {self.loaded[-1]}
         device = Device(True, unloaded, self.moved_at, self.move_seconds, self.jobs_per_round)
         chosen, self.history = choose(self.calls, self.history, device, now=self.now)
         if not chosen:
             self.now += LINGER_SECONDS / 2
         for call in chosen[: self.together]:
-            if call.place in unloaded:
-                self.loaded.append(call.place)
+            if call.stage_id in unloaded:
+                self.loaded.append(call.stage_id)
                 self.moved_at = self.now = self.now + self.move_seconds
             self.now += call.seconds
             self.served[call.priority.tenant] += call.seconds
@@ -77,7 +77,7 @@ class Simulated:
 
 
 def any_work(random):
-    return {"place": random.choice(PLACES), "steps": random.randint(1, 4), "seconds": random.uniform(0.5, 2)}
+    return {"stage_id": random.choice(PLACES), "steps": random.randint(1, 4), "seconds": random.uniform(0.5, 2)}
 
 
 @seeded
@@ -133,7 +133,7 @@ def test_whole_calls_of_another_tenant_take_only_their_share_from_sampler_steps(
     device = Simulated()
     video = device.add(JobPriority("a"), steps=8)
     for _ in range(30):
-        device.add(JobPriority("b"), place="x.optical_flow")
+        device.add(JobPriority("b"), stage_id="x.optical_flow")
     assert device.finish(video) <= 8
 
 
@@ -164,7 +164,7 @@ def test_a_short_call_overtakes_a_long_one_of_its_priority(head_start):
 
 def test_equal_calls_keep_their_order_while_all_weights_are_loaded():
     device = Simulated()
-    calls = [device.add(place=place) for place in PLACES * 2]
+    calls = [device.add(stage_id=stage_id) for stage_id in PLACES * 2]
     device.finish(calls[-1])
     assert device.ended == calls
 
@@ -182,7 +182,7 @@ def test_no_weights_are_moved_for_as_long_as_that_takes_while_the_last_jobs_next
     served = Call(JobPriority(), 0)
     _, history = choose([served], History(), Device(True), now=0)
     history = charge(history, served, seconds=1, now=1)
-    other = [Call(JobPriority(), 0, place="y.denoiser")]
+    other = [Call(JobPriority(), 0, stage_id="y.denoiser")]
     device = Device(True, frozenset({"y.denoiser"}), move_seconds=10)
     assert choose(other, history, device, now=5)[0] == other
     device = Device(True, device.unloaded, move_seconds=10, preparing=(served.job,))
@@ -194,7 +194,7 @@ def test_an_interactive_call_ends_the_round_of_a_batch_at_once():
     device = Simulated(move_seconds=2)
     device.add(BATCH, steps=50)
     device.work()
-    other = device.add(place="y.denoiser")
+    other = device.add(stage_id="y.denoiser")
     device.work()
     assert device.ended == [other]
 
@@ -203,8 +203,8 @@ def test_an_interactive_call_ends_the_round_of_a_batch_at_once():
 def test_requests_that_alternate_between_two_models_move_few_weights(tenants):
     device = Simulated(move_seconds=5)
     for _ in range(10):
-        device.add(JobPriority(tenants[0]), place="x.denoiser", steps=4)
-        device.add(JobPriority(tenants[1]), place="y.denoiser", steps=4)
+        device.add(JobPriority(tenants[0]), stage_id="x.denoiser", steps=4)
+        device.add(JobPriority(tenants[1]), stage_id="y.denoiser", steps=4)
     while device.calls:
         device.work()
     assert len(device.loaded) - 1 <= 3
@@ -212,9 +212,9 @@ def test_requests_that_alternate_between_two_models_move_few_weights(tenants):
 
 def test_two_long_calls_let_a_third_stage_in_and_spend_little_time_on_moves():
     device = Simulated(move_seconds=10)
-    long = device.add(place="x.denoiser", steps=20, seconds=35)
-    device.add(place="x.denoiser_2", steps=20, seconds=35)
-    device.finish(device.add(place="x.text_encoder"))
+    long = device.add(stage_id="x.denoiser", steps=20, seconds=35)
+    device.add(stage_id="x.denoiser_2", steps=20, seconds=35)
+    device.finish(device.add(stage_id="x.text_encoder"))
     assert device.now < 7 * 35
     device.finish(long)
     assert 10 * len(device.loaded) < 0.12 * device.now
@@ -223,7 +223,7 @@ def test_two_long_calls_let_a_third_stage_in_and_spend_little_time_on_moves():
 def test_a_priority_keeps_other_stages_out_no_longer_than_its_head_start():
     device = Simulated(move_seconds=1)
     device.add(JobPriority(head_start=72), steps=500)
-    device.finish(device.add(place="x.text_encoder"))
+    device.finish(device.add(stage_id="x.text_encoder"))
     assert 72 < device.now < 76
 
 
@@ -238,8 +238,8 @@ def test_a_job_is_interrupted_after_half_a_second_of_lead_whatever_its_weight(we
 @pytest.mark.parametrize("weight", [0.25, 4])
 def test_a_tenant_joins_steps_and_rounds_up_to_30_seconds_of_lead_whatever_its_weight(weight):
     ahead = Call(JobPriority("a", weight), 0)
-    behind = Call(JobPriority("b"), 0, place="y.denoiser")
-    for device in (Device(), Device(True, frozenset({behind.place}))):
+    behind = Call(JobPriority("b"), 0, stage_id="y.denoiser")
+    for device in (Device(), Device(True, frozenset({behind.stage_id}))):
         for seconds, joins in ((29, True), (31, False)):
             history = charge(History(round=Round("x")), Call(ahead.priority, 0), seconds=seconds, now=0)
             assert (ahead in choose([ahead, behind], history, device, now=5)[0]) == joins
@@ -263,6 +263,6 @@ def test_of_equally_served_tenants_the_one_with_the_oldest_call_goes_first():
 
 def test_a_shared_step_takes_no_more_jobs_than_its_round_has_room_for():
     calls = [Call(JobPriority(), since) for since in range(4)]
-    other = Call(JobPriority(), 4, place="y.denoiser")
-    device = Device(True, frozenset({other.place}), jobs_per_round=3)
+    other = Call(JobPriority(), 4, stage_id="y.denoiser")
+    device = Device(True, frozenset({other.stage_id}), jobs_per_round=3)
     assert choose([*calls, other], History(), device, now=5)[0] == calls[:3]

@@ -24,7 +24,7 @@ class Video:
     due: float = math.inf
     min_ranks: int = 1
     priority: JobPriority = field(default_factory=JobPriority)
-    place: str = "wan.denoiser"
+    stage_id: str = "wan.denoiser"
     ranks: range = range(0)
     is_computing: bool = False
     ended: float = math.inf

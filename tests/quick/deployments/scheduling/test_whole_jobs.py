@@ -15,7 +15,7 @@ class Call:
     since: float
     expected: float
     later: tuple = ()
-    place: str = "x.denoiser"
+    stage_id: str = "x.denoiser"
     priority: JobPriority = field(default_factory=JobPriority)
 
 
@@ -55,7 +55,7 @@ def test_a_long_job_that_has_waited_goes_before_a_new_short_one():
 
 def test_a_prompt_is_encoded_in_time_to_share_the_steps_of_an_earlier_job():
     sampling = Call("first", 0, 5)
-    prompt = Call("second", 4, 0.5, place="x.text_encoder")
+    prompt = Call("second", 4, 0.5, stage_id="x.text_encoder")
     jobs = {"first": WholeJob(0, 7), "second": WholeJob(4, 12)}
     assert order_of([sampling, prompt], jobs, now=5) == [prompt, sampling]
 

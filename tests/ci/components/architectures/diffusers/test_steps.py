@@ -166,7 +166,7 @@ def test_each_pool_is_priced_by_its_own_steps(folder_of):
     """Wan's own code gives the first transformer 26 of the 40 steps."""
     served = Served(folder_of("wan-2.2-a14b"), split=True)
     plan = served.read().plan
-    assert [(step.name, step.place, plan.work_of(step).network_calls) for step in plan.steps[1:3]] == [
+    assert [(step.name, step.stage_id, plan.work_of(step).network_calls) for step in plan.steps[1:3]] == [
         ("draft_high", "denoiser", 2 * 26),
         ("draft", "denoiser_2", 2 * 14),
     ]

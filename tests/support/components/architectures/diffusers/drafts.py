@@ -16,7 +16,7 @@ def draft_of(served, *, steps=4, **fields):
         call = fill(step.call, results)
         if call.stage == "denoiser":
             return call
-        results[step.name] = served.stages[step.place].run(call, NoProgress())
+        results[step.name] = served.stages[step.stage_id].run(call, NoProgress())
     raise AssertionError("the plan has no draft")
 
 

@@ -12,9 +12,9 @@ def run(served, stage, *, given, **fields):
     """Return the result of one of a model's stages. The model `given` makes its inputs."""
     results = {}
     for step in served.read(**BODY | fields).plan.steps:
-        if step.place == stage:
+        if step.stage_id == stage:
             return served.stages[stage].run(fill(step.call, results), NoProgress())
-        results[step.name] = given.stages[step.place].run(fill(step.call, results), NoProgress())
+        results[step.name] = given.stages[step.stage_id].run(fill(step.call, results), NoProgress())
     raise AssertionError(f"no step for {stage}")
 
 
