@@ -2,4 +2,4 @@
 
 from pathlib import Path
 
-CONFIG = Path(__file__).with_name("serve_config.yaml")  # in a checkout, a symlink to the file at the repository's root
+DEFAULT_CONFIG = Path(__file__).with_name("serve_config.yaml")  # in a checkout, a symlink to the file at the repository's root

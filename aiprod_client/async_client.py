@@ -14,7 +14,7 @@ from aiprod_client.batches import BatchCalls
 from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import AiprodClientError, NoAnswerError, VideoTimeoutError, error_of_job
 from aiprod_client.events import follow
-from aiprod_client.many import DEFAULT_PATIENCE, IN_FLIGHT, Items, Result, Wanted
+from aiprod_client.many import DEFAULT_PATIENCE, IN_FLIGHT, Items, PromptRequest, Result
 from aiprod_client.operator_api import OperatorCalls
 from aiprod_client.responses import not_aiprod, read_links, read_page, read_record, read_video
 from aiprod_client.retries import DEFAULT_RETRIES, NO_RETRIES, Deadline, Retries
@@ -70,7 +70,7 @@ class Calls(OperatorCalls, BatchCalls):
         return await self._video(routes.new_video(body, key=idempotency_key))
 
     def create_many(
-        self, requests: Items[Wanted], *, idempotency_key: str | None = None, patience: float = DEFAULT_PATIENCE
+        self, requests: Items[PromptRequest], *, idempotency_key: str | None = None, patience: float = DEFAULT_PATIENCE
     ) -> AsyncGenerator[Result[VideoJob], None]:
         """Create a video job for each request, and yield a Result for each. Waits while the queue is full or the rate limit applies.
 
@@ -81,7 +81,7 @@ class Calls(OperatorCalls, BatchCalls):
         """
         prefix = many.key_prefix(idempotency_key)
 
-        def prepare(index: int, wanted: Wanted) -> tuple[str, Request]:
+        def prepare(index: int, wanted: PromptRequest) -> tuple[str, Request]:
             prompt, settings = many.split(wanted)
             request = routes.new_video(settings.body(prompt), key=(key := f"{prefix}{index}"))
             many.check_size(len(request.content or b""), is_form=request.headers["content-type"] != routes.JSON)

@@ -17,7 +17,7 @@ from aiprod_client.settings import Media, read_media
 from aiprod_client.video import JobError, VideoJob
 
 MAX_LINES, MAX_BATCH_BYTES = 50_000, 200_000_000  # the server's limits on the requests and bytes of one batch
-ENDS = ("completed", "expired", "failed", "cancelled")  # the final statuses of a batch
+FINAL_STATUSES = ("completed", "expired", "failed", "cancelled")  # the final statuses of a batch
 POLL_SECONDS = 1.0  # between two checks of a batch's progress
 
 
@@ -35,7 +35,7 @@ class Batch:
     @property
     def is_final(self) -> bool:
         """Whether the batch has ended."""
-        return self.status in ENDS
+        return self.status in FINAL_STATUSES
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from aiprod_client.async_client import Calls
 from aiprod_client.backends import BlockingBackend, run, run_each
 from aiprod_client.batches import Batch, BatchResult
 from aiprod_client.connection import Connection
-from aiprod_client.many import DEFAULT_PATIENCE, IN_FLIGHT, Result, Wanted
+from aiprod_client.many import DEFAULT_PATIENCE, IN_FLIGHT, PromptRequest, Result
 from aiprod_client.retries import DEFAULT_RETRIES, Retries
 from aiprod_client.video import Event, VideoJob
 
@@ -112,7 +112,7 @@ class Client:
         return run_each(self.calls.play(video, offset=offset, patience=patience))
 
     def create_many(
-        self, requests: Iterable[Wanted], *, idempotency_key: str | None = None, patience: float = DEFAULT_PATIENCE
+        self, requests: Iterable[PromptRequest], *, idempotency_key: str | None = None, patience: float = DEFAULT_PATIENCE
     ) -> Iterator[Result[VideoJob]]:
         return run_each(self.calls.create_many(requests, idempotency_key=idempotency_key, patience=patience))
 

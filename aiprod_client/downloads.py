@@ -26,7 +26,7 @@ async def download(connection: Connection, request: Request, target: Target | No
     """
     with _opened(target) as file:
         # `part` tracks how much of the file has arrived, so that a new request can ask for the rest.
-        part = _Part(file)
+        part = _PartialDownload(file)
         failures = 0
         while True:
             size_before = part.size
@@ -63,7 +63,7 @@ def _opened(target: Target | None) -> Iterator[IO[bytes]]:
         yield target
 
 
-class _Part:
+class _PartialDownload:
     """The part of a file that has arrived, and the version of the file that it belongs to."""
 
     def __init__(self, file: IO[bytes]) -> None:

@@ -19,7 +19,7 @@ from aiprod_client.retries import NO_DEADLINE, NO_RETRIES, Deadline, is_outage, 
 from aiprod_client.video import Event, VideoEvent, VideoJob
 
 POLL_SECONDS = 1.0  # between two polls, unless the server asks for another interval
-SHORTEST_POLL, LONGEST_POLL = 0.1, 60.0  # bounds on the interval that the server asks for, in seconds
+MIN_POLL_SECONDS, MAX_POLL_SECONDS = 0.1, 60.0  # bounds on the interval that the server asks for, in seconds
 
 log = logging.getLogger("aiprod_client")
 
@@ -49,7 +49,7 @@ async def follow(
                         last = event.job
                     yield event
         except AiprodClientError as error:
-            if last is None or not is_away(error):  # `is_away`: the server is down, starting or stopping
+            if last is None or not is_server_down(error):  # `is_server_down`: the server is down, starting or stopping
                 raise
             now = time.monotonic()
             if down_since is None and patience:
@@ -61,7 +61,7 @@ async def follow(
             await connection.backend.sleep(deadline.cap(pause))
 
 
-def is_away(error: AiprodClientError) -> bool:
+def is_server_down(error: AiprodClientError) -> bool:
     """Return whether an error means that the server is down, starting or stopping. A proxy may then send its own error page."""
     return isinstance(error, NoAnswerError) or error.code == "http_error" or is_outage(error)
 
@@ -124,4 +124,4 @@ def _poll_seconds(response: httpx2.Response) -> float:
         seconds = int(response.headers["openai-poll-after-ms"]) / 1000
     except (KeyError, ValueError):
         return POLL_SECONDS
-    return min(max(seconds, SHORTEST_POLL), LONGEST_POLL)
+    return min(max(seconds, MIN_POLL_SECONDS), MAX_POLL_SECONDS)

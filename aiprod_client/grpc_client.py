@@ -24,9 +24,9 @@ import anyio.to_thread
 from aiprod_client import many
 from aiprod_client.backends import run_each
 from aiprod_client.errors import AiprodClientError, NoAnswerError
-from aiprod_client.many import DEFAULT_PATIENCE, IN_FLIGHT, Items, Result, Sleep, Wanted
+from aiprod_client.many import DEFAULT_PATIENCE, IN_FLIGHT, Items, PromptRequest, Result, Sleep
 from aiprod_client.playback import Failures
-from aiprod_client.retries import DEFAULT_RETRIES, LONGEST_RETRY_AFTER, is_outage
+from aiprod_client.retries import DEFAULT_RETRIES, MAX_RETRY_AFTER_SECONDS, is_outage
 from aiprod_client.settings import FILE_LISTS, FILES, Media, VideoSettings, as_list, read_media
 from aiprod_client.transports import is_this_machine
 
@@ -35,15 +35,15 @@ try:
     from google.protobuf.message_factory import GetMessageClass
 
     from aiprod_client import video_pb2 as pb
-    from aiprod_client.grpc_exchanges import CreateExchange, FollowExchange, Take, take_async, take_blocking
+    from aiprod_client.grpc_exchanges import CreateExchange, FollowExchange, NextResponse, take_async, take_blocking
 except ImportError as error:
     raise ImportError(f"the gRPC client needs more packages ({error}); install them with: pip install 'aiprod-client[grpc]'") from error
 
 # The request fields that have a protobuf field of their own. All others are sent in the message's generic `settings`.
 _PROTOBUF_FIELDS = {field.name for field in pb.CreateVideoRequest.DESCRIPTOR.fields} - {"settings", "files"}
 STATUSES = [name.lower() for name, number in pb.Video.Status.items() if number]  # job statuses; the enum's 0 means unspecified
-SENT_AHEAD = 16  # requests that `create_many` keeps in flight; they hide the round trip, but each is held in memory
-PIECE_BYTES = 2**20  # bytes of an upload per message
+CREATES_IN_FLIGHT = 16  # requests that `create_many` keeps in flight; they hide the round trip, but each is held in memory
+UPLOAD_CHUNK_BYTES = 2**20  # bytes of an upload per message
 CHANNEL_OPTIONS = {
     # A stream may be silent for hours, so pings detect a dead connection. Servers refuse more than one ping in five minutes.
     "grpc.keepalive_time_ms": 360_000,
@@ -119,7 +119,11 @@ class GrpcClient:
         return self._call("CreateVideo", request, idempotency_key).video
 
     def create_many(
-        self, requests: Iterable[Wanted | pb.CreateVideoRequest], *, idempotency_key: str | None = None, patience: float = DEFAULT_PATIENCE
+        self,
+        requests: Iterable[PromptRequest | pb.CreateVideoRequest],
+        *,
+        idempotency_key: str | None = None,
+        patience: float = DEFAULT_PATIENCE,
     ) -> Iterator[Result[pb.Video]]:
         """`Client.create_many`, over one stream. It takes messages too."""
         return run_each(self._streams.create_many(requests, idempotency_key=idempotency_key, patience=patience))
@@ -228,8 +232,8 @@ class GrpcClient:
     def upload_media(self, media: Media) -> pb.File:
         """Upload a file that is too large for a request. Settings name it as `more={"reference_video": {"file_id": file.id}}`."""
         data = read_media(media)
-        starts = range(0, len(data), PIECE_BYTES)
-        pieces = (pb.UploadMediaRequest(data=data[start : start + PIECE_BYTES], size=len(data)) for start in starts)
+        starts = range(0, len(data), UPLOAD_CHUNK_BYTES)
+        pieces = (pb.UploadMediaRequest(data=data[start : start + UPLOAD_CHUNK_BYTES], size=len(data)) for start in starts)
         with _errors(self.target):
             return self._rpcs["UploadMedia"](pieces, metadata=self._metadata)
 
@@ -291,13 +295,13 @@ class GrpcClient:
             except AiprodClientError as error:
                 # Without a status the error is gRPC's, a proxy's or Serve's, as when the ingress is lost.
                 may_pass = error.status is None or error.status == 429 or is_outage(error)
-                is_far_off = (error.retry_after or 0) >= LONGEST_RETRY_AFTER
+                is_far_off = (error.retry_after or 0) >= MAX_RETRY_AFTER_SECONDS
                 if error.code == "unimplemented" or not may_pass or is_far_off:
                     raise
                 with suppress(AiprodClientError):
                     if error.status is None and self.get(video_id).status in (pb.Video.QUEUED, pb.Video.IN_PROGRESS):
                         failures.clear()  # proxies end calls that are silent until the next chunk is made
-                time.sleep(failures.pause_after(error, is_away=True))
+                time.sleep(failures.pause_after(error, is_server_down=True))
 
     def models(self) -> Sequence[pb.Model]:
         """List the model families of the server."""
@@ -365,7 +369,11 @@ class AsyncGrpcClient:
         self.blocking.close()
 
     def create_many(
-        self, requests: Items[Wanted | pb.CreateVideoRequest], *, idempotency_key: str | None = None, patience: float = DEFAULT_PATIENCE
+        self,
+        requests: Items[PromptRequest | pb.CreateVideoRequest],
+        *,
+        idempotency_key: str | None = None,
+        patience: float = DEFAULT_PATIENCE,
     ) -> AsyncGenerator[Result[pb.Video], None]:
         """`AsyncClient.create_many`, over one stream. It takes messages too."""
         return self._streams.create_many(requests, idempotency_key=idempotency_key, patience=patience)
@@ -388,7 +396,7 @@ class _Streams:
     rpcs: dict[str, Any]
     metadata: list[tuple[str, str]]
     target: str
-    take: Take
+    take: NextResponse
     sleep: Sleep
 
     async def create_many(
@@ -396,14 +404,14 @@ class _Streams:
     ) -> AsyncGenerator[Result[pb.Video], None]:
         prefix = many.key_prefix(idempotency_key)
 
-        def prepare(index: int, wanted: Wanted | pb.CreateVideoRequest) -> tuple[str, pb.CreateVideoRequest]:
+        def prepare(index: int, wanted: PromptRequest | pb.CreateVideoRequest) -> tuple[str, pb.CreateVideoRequest]:
             request = pb.CreateVideoRequest()  # a copy: it may be sent again after the caller has changed its own
             request.CopyFrom(wanted if isinstance(wanted, pb.CreateVideoRequest) else ask_for(*many.split(wanted)))
             many.check_size(request.ByteSize())
             return f"{prefix}{index}", request
 
         with closing(CreateExchange(self._start("CreateVideos"), explain=self._explain, take=self.take)) as exchange:
-            results = many.each_result(requests, prepare, exchange, in_flight=SENT_AHEAD, patience=patience, sleep=self.sleep)
+            results = many.each_result(requests, prepare, exchange, in_flight=CREATES_IN_FLIGHT, patience=patience, sleep=self.sleep)
             async with aclosing(results):
                 async for result in results:
                     yield result

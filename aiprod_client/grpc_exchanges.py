@@ -22,7 +22,7 @@ from aiprod_client.retries import is_outage
 Q = TypeVar("Q")  # the type of a request
 Results = list[tuple[str, pb.Video | None, AiprodClientError | None]]  # each request's key, video and error
 Responses = SimpleQueue[Any]  # the server's messages, followed by an AiprodClientError when the stream ends
-Take = Callable[[Responses], Awaitable[Any]]  # waits for the queue's next item: `take_blocking` or `take_async`
+NextResponse = Callable[[Responses], Awaitable[Any]]  # waits for the queue's next item: `take_blocking` or `take_async`
 
 
 async def take_blocking(responses: Responses) -> Any:
@@ -68,7 +68,7 @@ class StreamExchange(ABC, Generic[Q]):
     `start` opens the stream, `explain` converts a gRPC error into ours, and `take` waits for a response.
     """
 
-    def __init__(self, start: Callable[[Iterator[Any]], Any], *, explain: Callable[[Any], AiprodClientError], take: Take) -> None:
+    def __init__(self, start: Callable[[Iterator[Any]], Any], *, explain: Callable[[Any], AiprodClientError], take: NextResponse) -> None:
         self._start = start
         self._explain = explain
         self._take = take
@@ -96,7 +96,7 @@ class StreamExchange(ABC, Generic[Q]):
                 results.append(result)
         return results
 
-    def is_away(self, error: AiprodClientError) -> bool:
+    def is_server_down(self, error: AiprodClientError) -> bool:
         """Return whether an error means that the server is down for now, so that waiting may help.
 
         An error without a status comes from gRPC or Serve. A 429 may mean that the server still counts the stream that broke.

@@ -11,10 +11,10 @@ import httpx2
 from aiprod_client import routes
 from aiprod_client.connection import Connection, Request
 from aiprod_client.errors import AiprodClientError, error_of_job
-from aiprod_client.events import is_away
+from aiprod_client.events import is_server_down
 from aiprod_client.many import not_found
 from aiprod_client.responses import read_record, read_video, video_of
-from aiprod_client.retries import LONGEST_RETRY_AFTER, pause_for
+from aiprod_client.retries import MAX_RETRY_AFTER_SECONDS, pause_for
 from aiprod_client.video import VideoJob
 
 BUSY_SECONDS = 1.0  # the pause after a 429 once the client's retries are used up, unless `retry-after` asks for more
@@ -32,9 +32,9 @@ class _Exchange:
         self._connection = connection
         self.responded_at: float | None = None
 
-    def is_away(self, error: AiprodClientError) -> bool:
+    def is_server_down(self, error: AiprodClientError) -> bool:
         """Return whether an error means that the server is down, starting or stopping."""
-        return is_away(error)
+        return is_server_down(error)
 
     async def _send(self, request: Request) -> httpx2.Response:
         """Return the response, retrying for as long as the queue is full or the rate limit applies."""
@@ -42,11 +42,11 @@ class _Exchange:
             try:
                 response = await self._connection.send(request)
             except AiprodClientError as error:
-                if not is_away(error):
+                if not is_server_down(error):
                     self.responded_at = time.monotonic()
                 if error.status != 429 or error.code == "quota_exceeded":
                     raise
-                await self._connection.backend.sleep(pause_for(error, BUSY_SECONDS, left=LONGEST_RETRY_AFTER))
+                await self._connection.backend.sleep(pause_for(error, BUSY_SECONDS, left=MAX_RETRY_AFTER_SECONDS))
             else:
                 self.responded_at = time.monotonic()
                 return response

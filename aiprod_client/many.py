@@ -17,10 +17,10 @@ from aiprod_client.retries import pause_for
 from aiprod_client.settings import VideoSettings
 
 IN_FLIGHT, MAX_IN_FLIGHT = 100, 1000  # how many videos are followed at once: the default, and the server's limit
-LONGEST_KEY = 200  # the most characters of the user's idempotency key; an index is appended, and the server allows 255
+MAX_KEY_LENGTH = 200  # the most characters of the user's idempotency key; an index is appended, and the server allows 255
 DEFAULT_PATIENCE = 300.0  # the default `patience`: seconds to wait for a stopped server to come back
 GATHER_SECONDS = 1.0  # how long `follow` collects ids from the iterable before it asks about them
-AWAY_SECONDS = 1.0  # between two tries to reach a server that has stopped
+RECONNECT_SECONDS = 1.0  # between two tries to reach a server that has stopped
 
 log = logging.getLogger("aiprod_client")
 
@@ -30,7 +30,7 @@ Q_contra = TypeVar("Q_contra", contravariant=True)
 V = TypeVar("V")  # a video job, as the protocol represents it
 Items = Iterable[T] | AsyncIterable[T]
 Sleep = Callable[[float], Awaitable[None]]
-Wanted = str | tuple[str, VideoSettings]  # one request: a prompt, alone or with its settings
+PromptRequest = str | tuple[str, VideoSettings]  # one request: a prompt, alone or with its settings
 
 
 @dataclass(frozen=True)
@@ -57,7 +57,7 @@ class Exchange(Protocol[Q_contra, V]):
         """
         ...
 
-    def is_away(self, error: AiprodClientError, /) -> bool:
+    def is_server_down(self, error: AiprodClientError, /) -> bool:
         """Return whether an error means that the server is down, stopping or starting."""
         ...
 
@@ -153,7 +153,7 @@ async def _call_with_patience(
         try:
             return await exchange(pending, wait=wait)
         except AiprodClientError as error:
-            if exchange.responded_at is None or not exchange.is_away(error):
+            if exchange.responded_at is None or not exchange.is_server_down(error):
                 raise
             if exchange.responded_at > gone_at and patience:
                 gone_at = time.monotonic()
@@ -161,7 +161,7 @@ async def _call_with_patience(
             left = gone_at + patience - time.monotonic()
             if left <= 0:
                 raise
-            await sleep(pause_for(error, AWAY_SECONDS, left=left))
+            await sleep(pause_for(error, RECONNECT_SECONDS, left=left))
 
 
 def _as_refusal(error: Exception) -> AiprodClientError:
@@ -172,12 +172,14 @@ def _as_refusal(error: Exception) -> AiprodClientError:
 def key_prefix(idempotency_key: str | None) -> str:
     """Return what the key of each request begins with; its index follows. Raises ValueError."""
     key = str(uuid4()) if idempotency_key is None else idempotency_key
-    if not (1 <= len(key) <= LONGEST_KEY and key.isascii() and key.isprintable() and key == key.strip()):
-        raise ValueError(f"idempotency_key must be 1 to {LONGEST_KEY} printable ASCII characters without spaces around, got {key[:60]!r}")
+    if not (1 <= len(key) <= MAX_KEY_LENGTH and key.isascii() and key.isprintable() and key == key.strip()):
+        raise ValueError(
+            f"idempotency_key must be 1 to {MAX_KEY_LENGTH} printable ASCII characters without spaces around, got {key[:60]!r}"
+        )
     return f"{key}-"
 
 
-def split(wanted: Wanted) -> tuple[str, VideoSettings]:
+def split(wanted: PromptRequest) -> tuple[str, VideoSettings]:
     """Return the prompt and the settings. Raises ValueError for anything else."""
     match wanted:
         case str():

@@ -16,7 +16,7 @@ from aiprod_client.routes import JSON, id_of
 ROOT = "/v1/operator"
 SLOW_SECONDS = 90.0  # the timeout for a large report, or for cancelled jobs to stop
 MAX_IDS = 500  # ids per request
-NAMES = ("tenant", "key", "user", "model", "error")  # the fields of a JobFilter that `resolve_names` checks
+NAME_FIELDS = ("tenant", "key", "user", "model", "error")  # the fields of a JobFilter that `resolve_names` checks
 
 Record = dict[str, Any]
 
@@ -59,7 +59,7 @@ class OperatorCalls:
 
         Raises AiprodClientError for an unknown name, for which the other calls would just select no jobs.
         """
-        names = _given({name: getattr(where, name) for name in NAMES})
+        names = _given({name: getattr(where, name) for name in NAME_FIELDS})
         if not names:
             return where
         response = await self._connection.send(Request("GET", "/v1/names", names, timeout=SLOW_SECONDS))

@@ -9,10 +9,10 @@ import httpx2
 from aiprod_client import routes
 from aiprod_client.connection import Connection
 from aiprod_client.errors import AiprodClientError, NoAnswerError, error_of_job
-from aiprod_client.events import is_away, log
-from aiprod_client.many import AWAY_SECONDS
+from aiprod_client.events import is_server_down, log
+from aiprod_client.many import RECONNECT_SECONDS
 from aiprod_client.responses import error_of, read_video
-from aiprod_client.retries import LONGEST_RETRY_AFTER, NO_RETRIES, Retries, pause_for
+from aiprod_client.retries import MAX_RETRY_AFTER_SECONDS, NO_RETRIES, Retries, pause_for
 from aiprod_client.video import VideoJob
 
 
@@ -32,20 +32,20 @@ class Failures:
         self._count = 0
         self._down_since = None
 
-    def pause_after(self, error: AiprodClientError, response: httpx2.Response | None = None, *, is_away: bool) -> float:
+    def pause_after(self, error: AiprodClientError, response: httpx2.Response | None = None, *, is_server_down: bool) -> float:
         """Count a failure, and return the seconds until the next request, or raise the error to give up.
 
-        `is_away` says whether the error means that the server is down.
+        `is_server_down` says whether the error means that the server is down.
         """
         self._count += 1
         if (delay := self._retries.delay(self._count, response)) is not None:
             return pause_for(error, delay)  # also honours the error's `retry_after`, since gRPC has no `response`
-        if is_away and self._patience and self._down_since is None:
+        if is_server_down and self._patience and self._down_since is None:
             self._down_since = time.monotonic()
             log.warning("%s; waiting %g s for the server to return", error, self._patience)
-        if not is_away or self._down_since is None or time.monotonic() - self._down_since >= self._patience:
+        if not is_server_down or self._down_since is None or time.monotonic() - self._down_since >= self._patience:
             raise error
-        return pause_for(error, AWAY_SECONDS, left=self._down_since + self._patience - time.monotonic())
+        return pause_for(error, RECONNECT_SECONDS, left=self._down_since + self._patience - time.monotonic())
 
 
 async def play(connection: Connection, video: str | VideoJob, *, offset: int, patience: float) -> AsyncGenerator[bytes, None]:
@@ -83,6 +83,6 @@ async def play(connection: Connection, video: str | VideoJob, *, offset: int, pa
         if has_more and (response is None or response.is_server_error):
             # A stream is silent until its next chunk is made, and proxies end silent requests.
             failures.clear()
-            await connection.backend.sleep(pause_for(error, connection.retries.first_delay, left=LONGEST_RETRY_AFTER))
+            await connection.backend.sleep(pause_for(error, connection.retries.first_delay, left=MAX_RETRY_AFTER_SECONDS))
         else:
-            await connection.backend.sleep(failures.pause_after(error, response, is_away=is_away(error)))
+            await connection.backend.sleep(failures.pause_after(error, response, is_server_down=is_server_down(error)))

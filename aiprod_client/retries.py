@@ -13,7 +13,7 @@ import httpx2
 
 from aiprod_client.errors import AiprodClientError, VideoTimeoutError
 
-LONGEST_RETRY_AFTER = 120.0  # seconds; if the server's `retry-after` is longer, the client gives up
+MAX_RETRY_AFTER_SECONDS = 120.0  # seconds; if the server's `retry-after` is longer, the client gives up
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ class Retries:
             return None
         retry_after = None if answer is None else read_retry_after(answer)
         if retry_after is not None:
-            return retry_after if retry_after <= LONGEST_RETRY_AFTER else None
+            return retry_after if retry_after <= MAX_RETRY_AFTER_SECONDS else None
         # Exponential backoff; the exponent is capped so that the power cannot overflow.
         # The random factor keeps clients that failed together from retrying together.
         return min(self.first_delay * 2.0 ** min(failures - 1, 1000), self.longest_delay) * random.uniform(0.75, 1)

@@ -16,7 +16,7 @@ Media = bytes | str | os.PathLike[str]  # the content of a file, or its path
 
 # Media types by a file's first bytes. This only labels the data URL; the server checks the file itself.
 _MEDIA_TYPES = {b"\x89PNG": "image/png", b"\xff\xd8\xff": "image/jpeg", b"RIFF": "image/webp", b"\x1aE\xdf\xa3": "video/webm"}
-_ANY = "application/octet-stream"  # the media type of all other files
+_DEFAULT_MEDIA_TYPE = "application/octet-stream"  # the media type of all other files
 # For each setting that is a file: its field in the request body, and the key of its URL there.
 FILES = {
     "image": ("input_reference", "image_url"),
@@ -186,7 +186,7 @@ def read_media(media: Media) -> bytes:
 
 def data_url(media: Media, key: str) -> str:
     """Return a file as the URL that a body has under `key`."""
-    otherwise = "video/mp4" if key == "video_url" else _ANY
+    otherwise = "video/mp4" if key == "video_url" else _DEFAULT_MEDIA_TYPE
     data = read_media(media)
     media_type = next((kind for start, kind in _MEDIA_TYPES.items() if data.startswith(start)), otherwise)
     return f"data:{media_type};base64,{base64.b64encode(data).decode()}"

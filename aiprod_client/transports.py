@@ -32,20 +32,22 @@ class _Transports(Generic[T]):
 
     def __init__(self, kind: Callable[..., T]) -> None:
         self._kind = kind
-        self._made: dict[tuple[str | None, bool], T] = {}  # by the proxy's URL, and whether TLS is used
+        self._transports: dict[tuple[str | None, bool], T] = {}  # by the proxy's URL, and whether TLS is used
 
     def __iter__(self) -> Iterator[T]:
-        return iter(self._made.values())
+        return iter(self._transports.values())
 
     def to(self, url: httpx2.URL) -> T:
         """Return the transport for a URL. Raises AiprodClientError if the environment's proxy or certificates are unusable."""
         proxy = None if is_this_machine(url.host) else _proxy_for(url)
         needs_certificates = "https" in (url.scheme, (proxy or "").partition(":")[0])
         cache_key = proxy, needs_certificates
-        if cache_key not in self._made:
+        if cache_key not in self._transports:
             certificates = self._certificates if needs_certificates else False  # without TLS, there is nothing to verify
-            self._made[cache_key] = self._kind(verify=certificates) if proxy is None else self._through_proxy(proxy, url, certificates)
-        return self._made[cache_key]
+            self._transports[cache_key] = (
+                self._kind(verify=certificates) if proxy is None else self._through_proxy(proxy, url, certificates)
+            )
+        return self._transports[cache_key]
 
     def _through_proxy(self, proxy: str, url: httpx2.URL, certificates: ssl.SSLContext | bool) -> T:
         """Create a transport through a proxy. An error names the environment variable that has set the proxy."""

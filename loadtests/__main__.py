@@ -20,7 +20,7 @@ from typing import IO, Any
 
 from aiprod.capacity.traffic import Traffic
 from aiprod.cli.serving.local_server import ServerError, free_port, running_server
-from aiprod.default_config import CONFIG
+from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_client.client import Client
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.settings import VideoSettings
@@ -108,7 +108,7 @@ def _options(arguments: Sequence[str]) -> tuple[argparse.Namespace, list[str]]:
     add = parser.add_argument
     add("--host", default=None, metavar="URL", help="the server to test (default: start one, and stop it at the end)")
     add("--grpc", default=None, metavar="HOST:PORT", help="the gRPC address of that server (default: HTTP only)")
-    add("--config", type=Path, default=CONFIG, help="serve config of a server that is started here")
+    add("--config", type=Path, default=DEFAULT_CONFIG, help="serve config of a server that is started here")
     add("--traffic", default=DEFAULT_TRAFFIC, help="a YAML file, or one of loadtests/traffic by name")
     add("--face", choices=("http", "grpc", "both"), default=None, help="how requests are sent (default: both, if both addresses are known)")
     add("--seconds", type=float, default=None, help="send only the first seconds of the traffic")

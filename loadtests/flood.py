@@ -26,7 +26,7 @@ import aiohttp
 import grpc
 
 from aiprod.cli.serving.local_server import free_port, running_server
-from aiprod.default_config import CONFIG
+from aiprod.default_config import DEFAULT_CONFIG
 from deployments.api.proto.aiprod.v1 import video_pb2 as pb
 from deployments.api.proto.aiprod.v1.video_pb2_grpc import VideoServiceStub
 from deployments.config.defaults import API
@@ -183,7 +183,7 @@ def _target(options: argparse.Namespace) -> Iterator[tuple[str, str, str, str]]:
     with (
         tempfile.TemporaryDirectory() as folder,
         tempfile.TemporaryFile() as log,
-        running_server(CONFIG, port=free_port(), data=Path(folder), log=log, api_args={"keys": True}) as server,
+        running_server(DEFAULT_CONFIG, port=free_port(), data=Path(folder), log=log, api_args={"keys": True}) as server,
     ):
         args = ApiArgs.model_validate({"families": [{"name": "miniature"}], "data": folder})
         yield server.url, server.grpc or "", add_tenant(args, Tenant("flood", max_queued=10)), add_tenant(args, Tenant("other"))

@@ -13,7 +13,7 @@ from aiprod.cli.groups import group
 from aiprod.cli.serving.local_server import free_port, running_server
 from aiprod.cli.terminal import job_progress, startup_progress, summary
 from aiprod.cli.videos.outputs import check_media_output
-from aiprod.default_config import CONFIG
+from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_client.client import Client
 from aiprod_client.settings import VideoSettings
 from aiprod_components.files.user_files import write_new
@@ -33,7 +33,7 @@ def make_demo(as_json: AsJson = False) -> None:
         # A temporary data folder keeps the demo's jobs apart from those of any other server on this machine.
         data = Path(stack.enter_context(TemporaryDirectory()))
         starting = partial(startup_progress, console=err)
-        server = stack.enter_context(running_server(CONFIG, port=free_port(), log=log, data=data, starting=starting))
+        server = stack.enter_context(running_server(DEFAULT_CONFIG, port=free_port(), log=log, data=data, starting=starting))
         err.say(f"ready in {server.seconds_to_ready:.0f} s: {server.url}")
         err.say(f"“{PROMPT}”")
         with Client(server.url) as client, job_progress(console=err) as show:

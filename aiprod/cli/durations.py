@@ -4,7 +4,7 @@ import re
 
 from aiprod_components.errors import InvalidRequestError
 
-UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400}  # seconds per unit
+SECONDS_PER_UNIT = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400}  # seconds per unit
 
 
 def read_expires_in(text: str) -> int:
@@ -13,4 +13,4 @@ def read_expires_in(text: str) -> int:
     if parsed is None or not int(parsed[1]):
         message = f"--expires-in must be a number and s, m, h or d, such as 12h, got {text!r}"
         raise InvalidRequestError(message, field="expires_in")
-    return int(parsed[1]) * UNITS[parsed[2]]
+    return int(parsed[1]) * SECONDS_PER_UNIT[parsed[2]]

@@ -19,8 +19,8 @@ from aiprod_components.errors import AiprodError, ConfigError, ConflictError, In
 from aiprod_components.extras import explain_import
 
 BAD_INPUT, FAILED = 2, 1  # exit codes
-NO_BARS = "HF_HUB_DISABLE_PROGRESS_BARS"  # the environment variable that hides the progress bars of downloads
-RETURN_SECONDS = 600.0  # how long a command waits for its server to restart in the middle of a job
+HIDE_BARS_VARIABLE = "HF_HUB_DISABLE_PROGRESS_BARS"  # the environment variable that hides the progress bars of downloads
+RESTART_WAIT_SECONDS = 600.0  # how long a command waits for its server to restart in the middle of a job
 
 # Hints by error subcode. They replace the API's hints, which name headers and routes instead of commands.
 HINTS: dict[str, str] = {
@@ -31,7 +31,7 @@ HINTS: dict[str, str] = {
     Subcode.FIELD_UNKNOWN: "`aiprod models --json` lists the fields",
 }
 # Characters that `json.dumps` does not escape, although they break a line, control a terminal, or are invalid in UTF-8.
-UNESCAPED = re.compile(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+UNSAFE_IN_JSON = re.compile(r"[\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
 # The console for progress and messages. `--quiet` silences it.
 err = Terminal(stderr=True)
@@ -59,9 +59,9 @@ def quietly() -> Iterator[None]:
     with ExitStack() as stack:
         stack.callback(setattr, err, "quiet", err.quiet)
         err.quiet = True
-        if NO_BARS not in os.environ:
-            os.environ[NO_BARS] = "1"
-            stack.callback(os.environ.pop, NO_BARS)
+        if HIDE_BARS_VARIABLE not in os.environ:
+            os.environ[HIDE_BARS_VARIABLE] = "1"
+            stack.callback(os.environ.pop, HIDE_BARS_VARIABLE)
         yield
 
 
@@ -132,7 +132,7 @@ class Refusals:
 
 def print_json(record: Any) -> None:
     text = json.dumps(record, indent=2, ensure_ascii=False)
-    typer.echo(UNESCAPED.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
+    typer.echo(UNSAFE_IN_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
 
 
 def print_result(text: object, record: Any, *, as_json: bool) -> None:

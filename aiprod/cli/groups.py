@@ -14,7 +14,7 @@ from typing import Annotated, Any, NamedTuple
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-QUIET = "aiprod.quiet"  # the key in click's `context.meta` that records --quiet
+QUIET_KEY = "aiprod.quiet"  # the key in click's `context.meta` that records --quiet
 ARGUMENTS = ContextVar[Mapping[str, Any]]("ARGUMENTS")  # the running command's arguments, by parameter name
 
 
@@ -26,7 +26,7 @@ class Command(TyperCommand):
         self.params.append(_quiet_option())
 
     def invoke(self, ctx: Any) -> Any:
-        with _running(ctx):
+        with _command_context(ctx):
             return super().invoke(ctx)
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
@@ -49,7 +49,7 @@ class Commands(TyperGroup):
     def invoke(self, ctx: Any) -> Any:
         from aiprod.cli.exits import exit_codes
 
-        with exit_codes(), _running(ctx):
+        with exit_codes(), _command_context(ctx):
             return super().invoke(ctx)
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
@@ -117,12 +117,12 @@ def _first_sentence(text: str) -> str:
 
 
 @contextmanager
-def _running(context: typer.Context) -> Iterator[None]:
+def _command_context(context: typer.Context) -> Iterator[None]:
     from aiprod.cli.exits import quietly
 
     token = ARGUMENTS.set(context.params)
     try:
-        with quietly() if context.meta.get(QUIET) else nullcontext():
+        with quietly() if context.meta.get(QUIET_KEY) else nullcontext():
             yield
     finally:
         ARGUMENTS.reset(token)
@@ -130,7 +130,7 @@ def _running(context: typer.Context) -> Iterator[None]:
 
 def _note_quiet(context: typer.Context, is_given: bool) -> None:
     if is_given:
-        context.meta[QUIET] = True
+        context.meta[QUIET_KEY] = True
 
 
 @cache

@@ -18,23 +18,23 @@ from aiprod_client.video import GeneratedVideo, StageReceipt, StageTime, VideoJo
 from deployments.server_events import Event, JobEnded, QueuePaused, StageState, StartWaiting, receiving_events
 
 # The fields of a job that are printed unchanged.
-PLAIN = (
+PLAIN_FIELDS = (
     *("id", "status", "progress", "queue_position", "queue_hold", "model", "pipeline", "prompt", "size", "num_frames", "fps"),
     *("seconds", "seed", "priority", "deadline_seconds", "cost"),
     *("remixed_from_video_id", "finished_from_video_id", "media_type", "frames_sha256", "quality"),
 )
 # The fields of a job that are timestamps, and are printed as local time.
-TIMES = ("created_at", "completed_at", "expires_at")
+TIME_FIELDS = ("created_at", "completed_at", "expires_at")
 # Characters that a terminal would interpret: control characters except tab and newline, and bidirectional overrides.
-CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
-CONTINUED = "| "  # the prefix of a text's second and later lines
+CONTROL_CHARACTERS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+CONTINUATION_PREFIX = "| "  # the prefix of a text's second and later lines
 # The explanation for each value of a job's `queue_hold`, the reason why a queued job is not started.
-HOLDS = {
+QUEUE_HOLD_REASONS = {
     "paused": "the server is paused, until an operator resumes it",
     "tenant_held": "your tenant is held, until an operator lets it run jobs",
 }
-SHORTEST_CUT = 16  # a truncated value keeps at least this many characters
-WIDEST = 10_000  # the line width in a pipe or a file, so that nothing wraps
+MIN_TRUNCATED_LENGTH = 16  # a truncated value keeps at least this many characters
+UNWRAPPED_WIDTH = 10_000  # the line width in a pipe or a file, so that nothing wraps
 
 Warn = Callable[[Sequence[str]], None]  # prints a list of warnings
 
@@ -49,10 +49,10 @@ class Terminal(Console):
     def __init__(self, **options: Any) -> None:
         super().__init__(highlight=False, markup=False, emoji=False, **options)
         if not self.is_terminal:
-            self.width = WIDEST
+            self.width = UNWRAPPED_WIDTH
 
     def render_str(self, text: str, **options: Any) -> Text:
-        return super().render_str(f"\n  {CONTINUED}".join(_lines_of(text)), **options)
+        return super().render_str(f"\n  {CONTINUATION_PREFIX}".join(_lines_of(text)), **options)
 
     def say(self, text: str) -> None:
         """Print a line without inserting line breaks, so that it can be copied whole."""
@@ -66,7 +66,7 @@ class Terminal(Console):
 
 def printable(text: str) -> str:
     """Leave out control characters, and escape the bytes of a file's name that are not UTF-8."""
-    return CONTROL.sub("", text).encode(errors="backslashreplace").decode()
+    return CONTROL_CHARACTERS.sub("", text).encode(errors="backslashreplace").decode()
 
 
 def one_line(text: str) -> str:
@@ -78,10 +78,10 @@ def _lines_of(text: str) -> list[str]:
     return [printable(line) for line in text.splitlines()]
 
 
-def print_rows(header: Sequence[str], rows: Iterable[Sequence[str]], *, spare: Sequence[str] = ()) -> None:
+def print_rows(header: Sequence[str], rows: Iterable[Sequence[str]], *, optional_columns: Sequence[str] = ()) -> None:
     """Print a line for each row, below its header.
 
-    If the terminal is too narrow, the columns named in `spare` are dropped in that order, and then the last column is truncated.
+    If the terminal is too narrow, the columns named in `optional_columns` are dropped in that order, and then the last column is truncated.
     No other column is ever truncated, since people paste ids.
     """
     console = Terminal()
@@ -89,28 +89,28 @@ def print_rows(header: Sequence[str], rows: Iterable[Sequence[str]], *, spare: S
     columns = {name: [line[index] for line in lines] for index, name in enumerate(header)}
     last = columns.pop(header[-1])
     widths = {name: max(map(cell_len, column)) + 1 for name, column in columns.items()}
-    for name in spare:
-        if sum(widths.values()) + SHORTEST_CUT <= console.width:
+    for name in optional_columns:
+        if sum(widths.values()) + MIN_TRUNCATED_LENGTH <= console.width:
             break
         del widths[name]
-    max_width = max(console.width - sum(widths.values()), SHORTEST_CUT)
+    max_width = max(console.width - sum(widths.values()), MIN_TRUNCATED_LENGTH)
     for number, value in enumerate(last):
         cut = Text(value)
         cut.truncate(max_width, overflow="ellipsis")
         console.say("".join([*(set_cell_size(columns[name][number], width) for name, width in widths.items()), cut.plain]).rstrip())
 
 
-def print_facts(facts: Iterable[tuple[str, str]]) -> None:
+def print_fields(facts: Iterable[tuple[str, str]]) -> None:
     """Print a name and its value on each line. A value's further lines are indented and marked."""
     shown = list(facts)
     console = Terminal()
     width = max(len(name) for name, _ in shown)
-    max_width = max(console.width - width - 1 - len(CONTINUED), SHORTEST_CUT)
+    max_width = max(console.width - width - 1 - len(CONTINUATION_PREFIX), MIN_TRUNCATED_LENGTH)
     for name, value in shown:
         first, *others = [part for line in _lines_of(value) or [""] for part in _wrap(line, max_width, console)]
         console.say(f"{name:{width}} {first}")
         for line in others:
-            console.say(f"{'':{width}} {CONTINUED}{line}")
+            console.say(f"{'':{width}} {CONTINUATION_PREFIX}{line}")
 
 
 def _wrap(line: str, max_width: int, console: Terminal) -> list[str]:
@@ -172,7 +172,7 @@ def job_progress(*, console: Terminal, warn: Warn = lambda warnings: None) -> It
 
 def _state(job: VideoJob) -> str:
     if job.queue_hold is not None:
-        return f"{job.status}; {HOLDS.get(job.queue_hold, job.queue_hold)}"
+        return f"{job.status}; {QUEUE_HOLD_REASONS.get(job.queue_hold, job.queue_hold)}"
     if job.queue_position is not None:
         return f"{job.status}, position {job.queue_position}"
     return job.status if job.current is None else f"{job.status} ({job.current.stage})"
@@ -247,21 +247,21 @@ def print_jobs(jobs: Iterable[VideoJob]) -> None:
         (
             job.id,
             ("draft" if job.draft and job.status == "completed" else job.status) if job.is_final else f"{job.status} {job.progress} %",
-            "" if job.created_at is None else moment(job.created_at),
+            "" if job.created_at is None else format_time(job.created_at),
             job.model or "",
             job.size or "",
             job.prompt or "",
         )
         for job in jobs
     ]
-    print_rows(("id", "status", "made", "model", "size", "prompt"), rows, spare=("model", "size", "made"))
+    print_rows(("id", "status", "made", "model", "size", "prompt"), rows, optional_columns=("model", "size", "made"))
 
 
-def job_facts(job: VideoJob) -> list[tuple[str, str]]:
+def job_fields(job: VideoJob) -> list[tuple[str, str]]:
     """Describe a job, one fact a line."""
-    plain, times = ({name: getattr(job, name) for name in names} for names in (PLAIN, TIMES))
+    plain, times = ({name: getattr(job, name) for name in names} for names in (PLAIN_FIELDS, TIME_FIELDS))
     facts = {name: str(value) for name, value in plain.items() if value is not None}
-    facts |= {name: moment(value) for name, value in times.items() if value is not None}
+    facts |= {name: format_time(value) for name, value in times.items() if value is not None}
     if job.draft:
         facts["draft"] = f"finish it with: aiprod jobs finish {job.id}"
     if job.current is not None:
@@ -289,7 +289,7 @@ def job_facts(job: VideoJob) -> list[tuple[str, str]]:
     return list(facts.items())
 
 
-def moment(seconds: float) -> str:
+def format_time(seconds: float) -> str:
     """Format seconds since 1970 as local time."""
     return datetime.fromtimestamp(seconds).astimezone().isoformat(sep=" ", timespec="seconds")
 

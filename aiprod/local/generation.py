@@ -22,14 +22,14 @@ if TYPE_CHECKING:
     from aiprod_components.local import StageTable
     from aiprod_components.stages.base import Progress
 
-WRONG_TYPE = (TypeError, AttributeError)  # what encoding a setting of the wrong type raises
+WRONG_TYPE_ERRORS = (TypeError, AttributeError)  # what encoding a setting of the wrong type raises
 
 
 def read_request(prompt: str, settings: VideoSettings, *, reader: RequestReader) -> PlannedRequest:
     """Return the request and its plan. Raises InvalidRequestError that names the invalid field."""
     try:
         text = json.dumps(settings.body(prompt))
-    except WRONG_TYPE:
+    except WRONG_TYPE_ERRORS:
         _check_types(settings)  # finds the setting at fault; not done first, because it reads the files again
         raise
     planned = reader.read(parse_json(text.encode()))
@@ -43,7 +43,7 @@ def _check_types(settings: VideoSettings) -> None:
     for name, value in vars(settings).items():
         try:
             json.dumps(VideoSettings(**{name: value}).body(""))
-        except WRONG_TYPE as error:
+        except WRONG_TYPE_ERRORS as error:
             way_out = "give a file's bytes or its path" if name in (*FILES, *FILE_LISTS) else "see help(VideoSettings)"
             raise InvalidRequestError(f"{name} has a wrong type, got {shown(value)}; {way_out}", field=name) from error
 

@@ -19,7 +19,7 @@ MODULAR_INDEX = "modular_model_index.json"
 MODEL_FILE = "model.json"
 DENOISER_CONFIG = "denoiser.json"
 
-Spell = Callable[[str], str]  # returns an arg's name as the user writes it, such as `--weights`, for error messages
+FormatArgName = Callable[[str], str]  # returns an arg's name as the user writes it, such as `--weights`, for error messages
 
 
 def split_name(model: str) -> tuple[str | None, str]:
@@ -52,7 +52,7 @@ def resolve_args(
     weights: str | None,
     options: Mapping[str, Any],
     *,
-    spell: Spell = str,
+    spell: FormatArgName = str,
 ) -> dict[str, Any]:
     """Return a family's args, with absolute paths, and with each name on the hub pinned to a commit.
 
@@ -97,7 +97,7 @@ def resolve_args(
     return {"name": model or name_family(args["weights"])} | args | paths
 
 
-def _check_naming(model: str, weights: str | None, *, spell: Spell) -> None:
+def _check_naming(model: str, weights: str | None, *, spell: FormatArgName) -> None:
     """Raise InvalidRequestError unless NAME=MODEL has both parts, and nothing else names weights."""
     if not all(split_name(model)):
         way_out = "write NAME=MODEL, such as street=my-model"
@@ -112,7 +112,7 @@ def _is_folder(name: str) -> bool:
     return is_named(name) or Path(name).is_dir()
 
 
-def check_args(args: Mapping[str, Any], *, spell: Spell = str) -> "FamilyArgs":
+def check_args(args: Mapping[str, Any], *, spell: FormatArgName = str) -> "FamilyArgs":
     """Validate a family's args without reading any weights. Raises InvalidRequestError."""
     from aiprod_components.pipelines.request.field_errors import validated
     from deployments.config.settings import FamilyArgs

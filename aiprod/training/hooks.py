@@ -14,18 +14,18 @@ def hooks_of(family: Family) -> Training[Family]:
     error = hooks and hooks.find_error(family)
     if hooks is None or error:
         raise InvalidRequestError(
-            f"{family.name} can be served but not trained here{f': {error}' if error else ''}; {choose_trainable()}", field="model"
+            f"{family.name} can be served but not trained here{f': {error}' if error else ''}; {trainable_models_hint()}", field="model"
         )
     return hooks
 
 
-def choose_trainable() -> str:
+def trainable_models_hint() -> str:
     """Return the hint for error messages that lists the trainable models."""
     names = (name for each in ARCHITECTURES.values() if each.training for name in (*each.names, *each.trained))
     return f"choose --model from {', '.join(names)}"
 
 
-def pattern_of(groups: Sequence[str], family: Family) -> str:
+def layer_pattern(groups: Sequence[str], family: Family) -> str:
     """Return one regex that matches the layers of all these named groups. Raises InvalidRequestError for an unknown group."""
     layers = hooks_of(family).layers
     if unknown := next((group for group in groups if group not in layers), None):

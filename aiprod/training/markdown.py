@@ -7,7 +7,7 @@ import yaml
 
 # Matches what Markdown or the Hugging Face Hub's math syntax would interpret: special characters anywhere, a list or
 # heading marker at the start, and the "." or ")" after a list's number.
-SIGNS = re.compile(r"[\\`*_\[\]<>&~|#$]|^[-+=]|(?<=\d)[.)](?= |$)")
+SPECIAL_CHARACTERS = re.compile(r"[\\`*_\[\]<>&~|#$]|^[-+=]|(?<=\d)[.)](?= |$)")
 
 
 def as_model_card(metadata: Mapping[str, object], paragraphs: Sequence[str]) -> str:
@@ -29,7 +29,7 @@ def as_table(table: Sequence[Sequence[str]]) -> str:
 
 def as_text(text: str) -> str:
     """Return Markdown that shows a text as it is, on one line."""
-    return SIGNS.sub(r"\\\g<0>", " ".join(text.split()))
+    return SPECIAL_CHARACTERS.sub(r"\\\g<0>", " ".join(text.split()))
 
 
 def as_code(text: str) -> str:

@@ -25,8 +25,8 @@ from aiprod_components.models.tiny_decoder_file import OWN_FILE
 MODEL_CARD_FILE = "README.md"  # the model card; training writes it last, so it marks a finished model
 PLACEHOLDER = b"USER/NAME"  # stands for the repository's name in the model card
 # Glob patterns of the other files to upload.
-BESIDE_NETWORKS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES)
-REQUIRED = ("vae", "text_encoder", "denoiser")  # networks without which no video can be made
+OTHER_FILE_PATTERNS = (MODEL_FILE, MAGNITUDES_FILE, OWN_FILE, *LORA_FILES, *TOKENIZER_FILES)
+REQUIRED_NETWORKS = ("vae", "text_encoder", "denoiser")  # networks without which no video can be made
 OWN_TOKENIZER = "./tokenizer"  # how a config names a tokenizer that lies in the model's folder
 # JSON files from which paths are not removed, since a token such as "file" would match PATH_FIELD.
 VOCABULARIES = ("tokenizer.json", "vocab.json", "added_tokens.json")
@@ -42,7 +42,9 @@ def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
     model, and CheckpointError for a damaged one.
     """
     family = make_family(FAMILY, weights=str(folder.absolute()))
-    lacking = [MODEL_CARD_FILE] if not (folder / MODEL_CARD_FILE).is_file() else [name for name in REQUIRED if not family.has(name)]
+    lacking = (
+        [MODEL_CARD_FILE] if not (folder / MODEL_CARD_FILE).is_file() else [name for name in REQUIRED_NETWORKS if not family.has(name)]
+    )
     if lacking:
         raise InvalidRequestError(
             f"{folder} is not finished: it has no {', '.join(lacking)}; run the `aiprod train` command that began it again, "
@@ -50,7 +52,7 @@ def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
             field="run",
         )
     _check_tokenizer(family, folder)
-    others = sorted(file for pattern in BESIDE_NETWORKS for file in folder.glob(pattern))
+    others = sorted(file for pattern in OTHER_FILE_PATTERNS for file in folder.glob(pattern))
     model_card = (folder / MODEL_CARD_FILE).read_bytes().replace(PLACEHOLDER, repository.encode())
     shown = [file for file in sorted(folder.glob("samples/*.mp4")) if os.fsencode(f"samples/{file.name}") in model_card]
     files = [file for file in (*_network_files(family, folder), *others, *shown) if file.is_file() and not file.name.startswith(".")]

@@ -21,7 +21,7 @@ SILENT_SECONDS = 900.0
 SILENT_FACTOR = 5
 
 
-def outlast_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
+def retry_after_damage(plan_and_train: Callable[[], T], watcher: Watcher) -> T:
     """Call `plan_and_train`, and call it again whenever a damaged clip or cache file makes it fail.
 
     Planning again leaves out a damaged clip, and encodes whatever the cache lacks. An error that occurs a second time
@@ -53,7 +53,7 @@ class HangReporter:
 
     @contextmanager
     def counted(self, what: str, total: int) -> Iterator[Callable[[int], None]]:
-        count = _Count(self._silent_seconds)
+        count = _ProgressCounter(self._silent_seconds)
         ended = threading.Event()
 
         def report() -> None:
@@ -76,7 +76,7 @@ class HangReporter:
             ended.set()
 
 
-class _Count:
+class _ProgressCounter:
     def __init__(self, silent_seconds: float) -> None:
         self.done = 0
         self._usual = silent_seconds

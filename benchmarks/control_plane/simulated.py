@@ -13,7 +13,7 @@ import psutil
 import yaml
 
 from aiprod.cli.serving.local_server import Server
-from aiprod.default_config import CONFIG
+from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_components.architectures import ADDED
 from benchmarks.control_plane.costs import database_server
 from benchmarks.scaling.simulated_gpus import NAME, RECORD, STAGES, TIMES
@@ -69,6 +69,6 @@ def server_with_keys(database: str, *, denoisers: int, dispatchers: int, slots: 
             shared_application("light", {"families": [family], "stages": family["shared_stages"]}),
             api_application(args, slots=slots, dispatchers=dispatchers),
         ]
-        config = yaml.safe_load(CONFIG.read_text(encoding="utf-8")) | {"applications": applications}
+        config = yaml.safe_load(DEFAULT_CONFIG.read_text(encoding="utf-8")) | {"applications": applications}
         with simulated_server(config, log=folder / "server.log") as server:
             yield Simulated(server, folder, ApiArgs.model_validate(args))

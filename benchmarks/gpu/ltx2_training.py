@@ -29,7 +29,7 @@ from aiprod.training.finetune.flow import UNPROMPTED, Flow
 from aiprod.training.finetune.planner import fit_memory, make_recipe
 from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod.training.finetune.run import make_loop
-from aiprod.training.hooks import hooks_of, pattern_of
+from aiprod.training.hooks import hooks_of, layer_pattern
 from aiprod_components.architectures.ltx2.family import ltx2_without_weights
 from aiprod_components.architectures.ltx2.options import LTX2Options
 from aiprod_components.families.training import Placement
@@ -91,7 +91,7 @@ def time_steps(recipe: TuningRecipe, family: RandomLTX2, video: VideoShape, *, f
     save_file({part: getattr(prompt, part) for part in ("embeds", "audio_embeds", "mask")}, folder / "prompt")
     example = Example("random", UNPROMPTED, video, folder / "video", audio=folder / "sound")
     network = hooks_of(family).network(family, Placement(device, recipe.checkpointing, recipe.offloaded))
-    adapters = Adapters(network.module, modules=pattern_of(recipe.layers, family), rank=recipe.rank).to(device)
+    adapters = Adapters(network.module, modules=layer_pattern(recipe.layers, family), rank=recipe.rank).to(device)
     flow = Flow(recipe, family, network, [example], {UNPROMPTED: folder / "prompt"}, adapters)
     ends = list[float]()  # a step reads its loss last, and so waits for the GPU
     make_loop(recipe, flow, adapters, folder=folder).run(watch=lambda step, figures: ends.append(time.perf_counter()))

@@ -16,7 +16,7 @@ import subprocess
 import sys
 from dataclasses import replace
 
-from aiprod.cli.serving.local_server import own_cluster
+from aiprod.cli.serving.local_server import private_cluster_environment
 from benchmarks.measuring import RESULTS, ROOT, circumstances, write_part
 
 RESULT = RESULTS / "layouts.json"
@@ -24,7 +24,7 @@ COMPUTED = "computed"
 
 
 def main() -> None:
-    os.environ.update(own_cluster(), PYTHONPATH=str(ROOT))  # before Ray is imported
+    os.environ.update(private_cluster_environment(), PYTHONPATH=str(ROOT))  # before Ray is imported
     from benchmarks.layouts import computed
     from benchmarks.layouts.cases import CASES, FORMS
     from benchmarks.layouts.page import describe

@@ -12,7 +12,7 @@ from typing import Any
 from playwright.sync_api import sync_playwright
 
 from aiprod.cli.serving.local_server import free_port, running_server
-from aiprod.default_config import CONFIG
+from aiprod.default_config import DEFAULT_CONFIG
 from benchmarks.measuring import read_options, save
 
 # Create a video, open it, and return the seconds until the player's time moves, and until the job is completed.
@@ -41,7 +41,7 @@ def main() -> None:
     with (
         tempfile.TemporaryDirectory() as folder,
         tempfile.TemporaryFile() as log,
-        running_server(CONFIG, port=free_port(), log=log, data=Path(folder)) as server,
+        running_server(DEFAULT_CONFIG, port=free_port(), log=log, data=Path(folder)) as server,
         sync_playwright() as playwright,
     ):
         program = os.environ.get("AIPROD_CHROMIUM") or shutil.which("chromium")

@@ -32,7 +32,7 @@ from aiprod.training.finetune.phases import plan_phases
 from aiprod.training.finetune.planner import make_recipe
 from aiprod.training.finetune.recipe import TuningRecipe, open_family
 from aiprod.training.finetune.run import carry_out
-from aiprod.training.hooks import hooks_of, pattern_of
+from aiprod.training.hooks import hooks_of, layer_pattern
 from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, clips_of, scenes_of
 from aiprod.training.miniature.world.captions import write_caption
 from aiprod.training.miniature.world.scenes import SceneMix
@@ -153,7 +153,7 @@ def errors_of(
     network = hooks_of(family).network(family, Placement(CPU))
     if lora is not None:
         trained, file = lora
-        Adapters(network.module, modules=pattern_of(trained.layers, family), rank=trained.rank).set_lora(read_lora(file))
+        Adapters(network.module, modules=layer_pattern(trained.layers, family), rank=trained.rank).set_lora(read_lora(file))
     prompts = Cache(default_cache(), family, device=CPU).encode_texts((each.caption for each in everything), watch=lambda done: None)
     flow = Flow(recipe, family, network, everything, prompts)
     return {

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from aiprod.cli.training.data import OnTerminal
+from aiprod.cli.training.data import TerminalWatcher
 from aiprod.training.data.archive import split_films
 from aiprod.training.estimate import needs as training_needs
 from aiprod.training.estimate.gpu import target_of
@@ -58,7 +58,7 @@ def _copies(clip: bytes, count: int, folder: Path) -> Path:
 
 def _plan(clips: Path, **wishes: Any) -> ModelRun:
     wishes |= COMMON | {"output": str(clips.parent / "model")}
-    return plan_model(clips, wishes, parts=PARTS, folder=clips.parent / "run", watcher=OnTerminal(), fit=fit_recipe)
+    return plan_model(clips, wishes, parts=PARTS, folder=clips.parent / "run", watcher=TerminalWatcher(), fit=fit_recipe)
 
 
 def _needs(run: ModelRun) -> RunNeeds:
@@ -87,7 +87,7 @@ def _beside_a_run(clips: Path, *, steps: int) -> dict[str, float]:
         before = cpu_seconds() - time.thread_time()
         run = _plan(clips, new_model="tiny", steps=steps, threads=1, device="cpu")
         run.folder.mkdir()
-        train_model(run, watcher=OnTerminal())
+        train_model(run, watcher=TerminalWatcher())
         measured = cpu_seconds() - time.thread_time() - before
         planned = _needs(run).time_left(PARTS).host
     return {"measured": measured, "planned": planned, "ratio": planned / measured}

@@ -38,7 +38,7 @@ PROMETHEUS = ("monitoring.coreos.com", "PodMonitor", "PrometheusRule")
 FAILED = {"api": {"status": "DEPLOY_FAILED", "message": "Traceback (most recent call last):\nConfigError: no such folder"}}
 DEPLOYING = {"api": {"status": "DEPLOYING", "serveDeploymentStatuses": {"ingress": {"status": "UPDATING", "message": "1 replica more"}}}}
 SETTINGS = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}, "data": {"PGHOST": "there"}}
-IDLE = [lambda: None] * (rollout.AGREEING_POLLS + 1)  # pauses enough for a wrong outcome to count
+IDLE = [lambda: None] * (rollout.POLLS_TO_CONFIRM + 1)  # pauses enough for a wrong outcome to count
 STORAGE_CLASSES = "/apis/storage.k8s.io/v1/storageclasses"
 NUMBERS = count()
 
@@ -357,7 +357,7 @@ def test_only_a_secret_that_pods_get_changes_their_template_and_its_first_value_
 def test_a_variable_that_kubectl_changes_starts_a_cluster_and_spares_the_active_one(kuberay: StandInKubeRay, monkeypatch) -> None:
     def template_after(value: str) -> Document:
         kuberay.plane.patch(f"{maps}/aiprod", {"data": {"GREETING": value}})
-        supervising.look()
+        supervising.reconcile()
         return heads_template(kuberay)
 
     maps = f"/api/v1/namespaces/{kuberay.namespace}/configmaps"
@@ -449,7 +449,7 @@ def test_waiting_follows_a_first_start_until_it_serves(kuberay: StandInKubeRay, 
         lambda: kuberay.start_cluster("aiprod-a"),
         lambda: kuberay.warn("FailedToCreateWorkerPod", "exceeded quota", kind="RayCluster", name="aiprod-a"),
         lambda: kuberay.warn("Unhealthy", "Startup probe failed", kind="Pod", name="aiprod-a-head"),
-        *[lambda: None] * rollout.LASTING_POLLS,
+        *[lambda: None] * rollout.POLLS_TO_REPORT,
         lambda: kuberay.report(pending="aiprod-a", applications=DEPLOYING),
         lambda: kuberay.report(active="aiprod-a", applications=RUNNING),
     ]

@@ -29,7 +29,7 @@ PACKAGES = ("torch", "ray", "av", "transformers", "diffusers", "xformers")  # th
 MEGABYTE, GIGABYTE = 1e6, 1e9  # in bytes
 # The media decoders that are tested in the sandbox: each function's name, with its arguments.
 # Uploads, `aiprod data check` and `aiprod data split` use these decoders.
-READERS: dict[str, dict[str, object]] = {
+SANDBOX_DECODERS: dict[str, dict[str, object]] = {
     "read_whole_image": {},
     "check_footage": {},
     "read_footage": {"num_frames": 2, "height": 16, "width": 16, "period": "1/8"},
@@ -61,7 +61,7 @@ class Report:
     mismatches: dict[str, str]  # why an installed package cannot be used, by package
 
 
-def examine() -> Report:
+def examine_machine() -> Report:
     """Inspect this machine, and return the report."""
     device = best_device()
     memory = total_bytes()
@@ -97,7 +97,7 @@ def examine() -> Report:
     )
 
 
-def facts_of(report: Report) -> list[tuple[str, str]]:
+def format_report(report: Report) -> list[tuple[str, str]]:
     """Return the report as (label, text) lines. Those that limit what this machine can do come first."""
     extras = {"installed": [extra for extra, missing in report.extras.items() if not missing]}
     extras["missing"] = [extra for extra in report.extras if extra not in extras["installed"]]
@@ -128,7 +128,7 @@ def _describe_server(report: Report) -> str:
 
 def _try_decoders() -> str | None:
     try:
-        for kind, arguments in READERS.items():
+        for kind, arguments in SANDBOX_DECODERS.items():
             try_reader(kind, arguments)
     except (DecoderError, UnavailableError) as error:
         return f"{error.problem}; uploads and training will fail. Install AIPROD again, with the versions of its constraints.txt"

@@ -9,7 +9,7 @@ import typer
 from aiprod.cli.exits import FAILED, AsJson, err, print_json
 from aiprod.cli.models.named_models import FamilyArg, family_args, split_model
 from aiprod.cli.sizing.options import typical_request
-from aiprod.cli.terminal import print_facts
+from aiprod.cli.terminal import print_fields
 from aiprod.cli.videos.outputs import check_output
 from aiprod_components.errors import InvalidRequestError
 
@@ -36,22 +36,22 @@ def doctor(
     if not model and (dependent_option := "--arg" if arg else "--request" if request else None):
         raise InvalidRequestError(f"{dependent_option} needs --model; add that, or leave it out", field="model")
     if gpu:
-        from aiprod.cli.gpu_check import default_file
+        from aiprod.cli.gpu_check import default_report_path
 
-        file = out or default_file(DEFAULT_REPORT)
+        file = out or default_report_path(DEFAULT_REPORT)
         check_output(file)
         named = _fetch_model(model, arg or [], request or []) if model else None
         _check_gpus(file, only=only or "", model=named, as_json=as_json)
         return
     if dependent_option := "--out" if out else "--only" if only else "--model" if model else None:
         raise InvalidRequestError(f"{dependent_option} needs --gpu; add that, or leave it out", field="gpu")
-    from aiprod.cli.diagnosis.doctor import examine, facts_of
+    from aiprod.cli.diagnosis.doctor import examine_machine, format_report
 
-    report = examine()
+    report = examine_machine()
     if as_json:
         print_json(asdict(report))
     else:
-        print_facts(facts_of(report))
+        print_fields(format_report(report))
     if report.decoder_error:
         raise typer.Exit(FAILED)
 
@@ -75,5 +75,5 @@ def _check_gpus(file: Path, *, only: str, model: "NamedModel | None", as_json: b
     if as_json:
         print_json(report.record())
     err.say(f"{report.summary()}; the report is {file}")
-    if not report.is_well:
+    if not report.has_passed:
         raise typer.Exit(FAILED)

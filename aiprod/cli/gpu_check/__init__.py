@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from aiprod.capacity.timing.measured_gpu import MeasuredGPU
 from aiprod.cli.gpu_check.processes import Child, ChildError
-from aiprod.cli.gpu_check.results import FAILED, MODEL_PREFIX, PASSED, SKIPPED, SPEEDS, Machine, Result
+from aiprod.cli.gpu_check.results import FAILED, MODEL_PREFIX, PASSED, SKIPPED, SPEEDS_CHECK, Machine, Result
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import numbered, write_file
 
@@ -31,8 +31,8 @@ CHECKER = f"{__name__}.checks:Checker"  # the class that the child process insta
 TIMEOUT = 600.0  # seconds for one check; compiling takes minutes
 MODEL_TIMEOUT_FACTOR = 6  # factor on TIMEOUT for a check of --model, which loads real weights and makes a whole video
 # Matches the names of environment variables whose values the report must not show.
-SECRET = re.compile("KEY|TOKEN|SECRET|PASSWORD|PEPPER|CREDENTIAL", re.IGNORECASE)
-SHORTEST_SECRET = 6  # characters; a shorter value, such as `false`, is a setting and is not redacted
+SECRET_VARIABLE = re.compile("KEY|TOKEN|SECRET|PASSWORD|PEPPER|CREDENTIAL", re.IGNORECASE)
+MIN_SECRET_LENGTH = 6  # characters; a shorter value, such as `false`, is a setting and is not redacted
 
 
 @dataclass
@@ -46,13 +46,13 @@ class Report:
     card: MeasuredGPU | None = None  # the speeds of the first GPU that was measured
 
     @property
-    def is_well(self) -> bool:
+    def has_passed(self) -> bool:
         """Whether the checks could run, and none has failed."""
         return self.fault is None and all(check.verdict != FAILED for check in self.checks)
 
     def add(self, result: Result) -> None:
         self.checks.append(result)
-        if self.card is None and (result.name, result.verdict) == (SPEEDS, PASSED):
+        if self.card is None and (result.name, result.verdict) == (SPEEDS_CHECK, PASSED):
             self.card = MeasuredGPU.model_validate(result.figures)
 
     def summary(self) -> str:
@@ -65,7 +65,7 @@ class Report:
         return record | {"checksum": _checksum(record)}
 
 
-def default_file(usual: Path) -> Path:
+def default_report_path(usual: Path) -> Path:
     """Return the default path of the report: `usual`, or a numbered name if another file or an edited report is at that path."""
     return next(path for path in numbered(usual) if not os.path.lexists(path) or _is_unedited(path))
 
@@ -171,8 +171,8 @@ def _redacted(value: Any) -> Any:
     if not isinstance(value, str):
         return value
     for name, secret in os.environ.items():
-        if SECRET.search(name) and len(secret) >= SHORTEST_SECRET:
+        if SECRET_VARIABLE.search(name) and len(secret) >= MIN_SECRET_LENGTH:
             value = value.replace(secret, f"${name}")
     for folder, word in ((sys.prefix, "PYTHON"), (str(Path.home()), "~")):
         value = value.replace(f"{folder}/", f"{word}/") if len(folder) > 1 else value
-    return re.sub(rf"\b{re.escape(host)}\b", "HOST", value) if len(host := platform.node()) >= SHORTEST_SECRET else value
+    return re.sub(rf"\b{re.escape(host)}\b", "HOST", value) if len(host := platform.node()) >= MIN_SECRET_LENGTH else value

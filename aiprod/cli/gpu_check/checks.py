@@ -26,12 +26,12 @@ from aiprod.cli.diagnosis.doctor import PACKAGES, version_of
 from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
 from aiprod.cli.gpu_check.full_gpu import FULL_GPU
 from aiprod.cli.gpu_check.gpu_speeds import check_speeds
-from aiprod.cli.gpu_check.large_kernels import NO_FLOAT8, large_kernel_checks, need_triton
+from aiprod.cli.gpu_check.large_kernels import NO_FLOAT8_REASON, large_kernel_checks, require_triton
 from aiprod.cli.gpu_check.measurements import Measured, Measurement
 from aiprod.cli.gpu_check.model_checks import ModelChecks
 from aiprod.cli.gpu_check.named_model import NamedModel
 from aiprod.cli.gpu_check.processes import Child
-from aiprod.cli.gpu_check.results import FAILED, GPU, PASSED, SKIPPED, SPEEDS, Machine, Result
+from aiprod.cli.gpu_check.results import FAILED, GPU, PASSED, SKIPPED, SPEEDS_CHECK, Machine, Result
 from aiprod.cli.gpu_check.small_models import small_model
 from aiprod.cli.gpu_check.vae_checks import VAE_OPTIMIZATIONS, VAEOptimization
 from aiprod_components.architectures import ARCHITECTURES, make_family
@@ -59,20 +59,20 @@ from deployments.replica.gpu.device import set_up_torch
 from deployments.version import find_version
 
 # The packages whose versions the report lists, in addition to those of `aiprod doctor`.
-KERNELS = ("diffusers", "triton", "flash-attn", "flash-attn-3", "flash-attn-4", "sageattention")
+KERNEL_PACKAGES = ("diffusers", "triton", "flash-attn", "flash-attn-3", "flash-attn-4", "sageattention")
 VISIBLE_DEVICES = "CUDA_VISIBLE_DEVICES"
-VARIABLES = (VISIBLE_DEVICES, CHOICE, *ALLOCATOR)  # the only environment variables that the report includes
+REPORTED_VARIABLES = (VISIBLE_DEVICES, CHOICE, *ALLOCATOR)  # the only environment variables that the report includes
 COMPILABLE_DEVICES = ("cpu", "cuda", "mps", "xpu")  # the device types that torch.compile supports
 LOUDNESS_WINDOW = 2048  # audio samples that are averaged before two waveforms are compared
 # The largest relative error that passes, for each precision.
 # After a few layers, rounding causes about a third of the tolerance; a wrong kernel causes an error of about 1.
-FLOAT32 = 0.02  # GPUs compute float32 in TF32, with 10 bits of mantissa, and frames are rounded to 8 bits
-BFLOAT16 = 0.1  # 7 bits of mantissa
-NARROW = 0.4  # for 8-bit formats: FP8 has 3 bits of mantissa, and SageAttention quantizes to 8 bits in total
+FLOAT32_TOLERANCE = 0.02  # GPUs compute float32 in TF32, with 10 bits of mantissa, and frames are rounded to 8 bits
+BFLOAT16_TOLERANCE = 0.1  # 7 bits of mantissa
+EIGHT_BIT_TOLERANCE = 0.4  # for 8-bit formats: FP8 has 3 bits of mantissa, and SageAttention quantizes to 8 bits in total
 
 Options = Mapping[str, Any]
 Results = Iterator[tuple[str, Tensor]]
-Work = Callable[[], Results]  # runs one side of a comparison, and yields its named results
+Computation = Callable[[], Results]  # runs one side of a comparison, and yields its named results
 
 
 class Check(Protocol):
@@ -84,7 +84,7 @@ class Check(Protocol):
     @property
     def reference(self) -> str: ...
 
-    def prepare(self, context: CheckContext) -> tuple[Work, Work]:
+    def prepare(self, context: CheckContext) -> tuple[Computation, Computation]:
         """Return the optimized computation and the plain one. Raises CannotRunError."""
         ...
 
@@ -94,17 +94,17 @@ class Kernel:
     """Checks a single operation. `forms` returns two functions: the optimized implementation and the plain one."""
 
     forms: Callable[[CheckContext], tuple[Callable[[], Tensor], Callable[[], Tensor]]]
-    tolerance: float = FLOAT32  # one rounding to bfloat16 stays within this tolerance too
+    tolerance: float = FLOAT32_TOLERANCE  # one rounding to bfloat16 stays within this tolerance too
     reference: str = "plain PyTorch"
 
-    def prepare(self, context: CheckContext) -> tuple[Work, Work]:
+    def prepare(self, context: CheckContext) -> tuple[Computation, Computation]:
         own, plain = self.forms(context)
         return lambda: iter([("result", own())]), lambda: iter([("result", plain())])
 
 
 def _fused(kernel: fused.Kernel[..., Any], context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
     """Return a fused kernel's Triton and PyTorch implementations, each bound to test inputs."""
-    need_triton(kernel, context)
+    require_triton(kernel, context)
     if error := kernel.find_error(context.device, torch.bfloat16):  # tests all variants and results of the kernel
         raise ConfigError(f"replicas fall back to plain PyTorch: {error}")
 
@@ -118,7 +118,7 @@ def _fused(kernel: fused.Kernel[..., Any], context: CheckContext) -> tuple[Calla
 
 def _product(context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
     if not multiplies(context.device):
-        raise CannotRunError(NO_FLOAT8)
+        raise CannotRunError(NO_FLOAT8_REASON)
     layer = nn.Linear(4096, 4 * 4096).to(context.device, torch.bfloat16)
     tokens = context.random(4096, 4096)
     return partial(Float8Linear(layer), tokens), partial(layer, tokens)
@@ -210,7 +210,7 @@ class RequestCheck:
         plain = "reference: true in" if self.both.get("reference") else "plain"
         return "the CPU" if self.on_cpu else "one card" if self.shared else f"{plain} {precision}"
 
-    def prepare(self, context: CheckContext) -> tuple[Work, Work]:
+    def prepare(self, context: CheckContext) -> tuple[Computation, Computation]:
         model = MODELS[self.model]
         heads = 8 if context.is_large else 2
         if self.shared and context.num_gpus < 2:
@@ -234,12 +234,12 @@ class RequestCheck:
         return work, _load(plain, plan, replace(context, device=CPU) if self.on_cpu else context, ranks={})
 
 
-def _load(family: Family, plan: Plan, context: CheckContext, *, ranks: Mapping[str, Ranks]) -> Work:
+def _load(family: Family, plan: Plan, context: CheckContext, *, ranks: Mapping[str, Ranks]) -> Computation:
     stages: dict[str, Any] = {}
     for name in dict.fromkeys(step.call.stage for step in plan.steps):
         stages[name] = stage = make_stage(name, family, device=context.device, ranks=ranks.get(name))
         if isinstance(stage, SharedStage):
-            context.held.callback(stage.close)
+            context.cleanup.callback(stage.close)
 
     def work() -> Results:
         results: dict[str, Any] = {}
@@ -255,7 +255,7 @@ def _load(family: Family, plan: Plan, context: CheckContext, *, ranks: Mapping[s
     return work
 
 
-def _replaying(work: Work) -> Results:
+def _replaying(work: Computation) -> Results:
     """Do some work, and raise ConfigError unless it has replayed CUDA graphs, and no block has fallen back."""
     before = sum(graphs.replays for graphs in all_graphs())
     yield from work()
@@ -318,40 +318,46 @@ def _checks_of(name: str) -> Iterator[tuple[str, Check]]:
     served = partial(RequestCheck, name)
     choices: Mapping[str, tuple[str, ...]] = getattr(architecture.options, "choices", {})
     half = {"precision": "bfloat16"}
-    yield "precision float32", served(FLOAT32, on_cpu=True)
+    yield "precision float32", served(FLOAT32_TOLERANCE, on_cpu=True)
     for precision in choices.get("precision", half.values()):
         if precision != "float32":
-            yield f"precision {precision}", served(NARROW if precision in (FLOAT8, PRODUCTS) else BFLOAT16, {"precision": precision})
+            yield (
+                f"precision {precision}",
+                served(EIGHT_BIT_TOLERANCE if precision in (FLOAT8, PRODUCTS) else BFLOAT16_TOLERANCE, {"precision": precision}),
+            )
     for optimization, extra in OPTIMIZATIONS[name].items():
-        yield f"reference beside {optimization}", served(BFLOAT16, {"reference": False}, half | {"reference": True}, **extra)
+        yield f"reference beside {optimization}", served(BFLOAT16_TOLERANCE, {"reference": False}, half | {"reference": True}, **extra)
     for backend in (AUTO, *ATTENTIONS):
         if backend != PLAIN["attention"]:
-            yield f"attention {backend}", served(NARROW if backend == "sage" else BFLOAT16, {"attention": backend}, half)
+            yield (
+                f"attention {backend}",
+                served(EIGHT_BIT_TOLERANCE if backend == "sage" else BFLOAT16_TOLERANCE, {"attention": backend}, half),
+            )
     if "offload" in choices:
-        yield f"offload {GROUP}", served(BFLOAT16, {"offload": GROUP}, half)
-        yield f"offload {GROUP} in {FLOAT8}", served(BFLOAT16, {"offload": GROUP}, {"precision": FLOAT8})
-    yield "cache", served(FLOAT32, both={"cache": 1e9}, on_cpu=True)  # skips whenever it can, so that both sides skip the same
+        yield f"offload {GROUP}", served(BFLOAT16_TOLERANCE, {"offload": GROUP}, half)
+        yield f"offload {GROUP} in {FLOAT8}", served(BFLOAT16_TOLERANCE, {"offload": GROUP}, {"precision": FLOAT8})
+    yield "cache", served(FLOAT32_TOLERANCE, both={"cache": 1e9}, on_cpu=True)  # skips whenever it can, so that both sides skip the same
     if "tiling" in choices:
-        yield "tiling", served(FLOAT32, both={"tiling": "always"}, on_cpu=True)
-    yield "compile", served(BFLOAT16, {"compile": True}, half)
+        yield "tiling", served(FLOAT32_TOLERANCE, both={"tiling": "always"}, on_cpu=True)
+    yield "compile", served(BFLOAT16_TOLERANCE, {"compile": True}, half)
     if PRODUCTS in choices.get("precision", ()):
-        yield f"compile in {PRODUCTS}", served(NARROW, {"compile": True, "precision": PRODUCTS})
-    yield "cuda_graphs", served(BFLOAT16, {"cuda_graphs": True}, half)
+        yield f"compile in {PRODUCTS}", served(EIGHT_BIT_TOLERANCE, {"compile": True, "precision": PRODUCTS})
+    yield "cuda_graphs", served(BFLOAT16_TOLERANCE, {"cuda_graphs": True}, half)
     if architecture.stages["denoiser"].shards:
-        yield "cuda_graphs on ranks", served(BFLOAT16, {"cuda_graphs": True}, half, shared="denoiser")
+        yield "cuda_graphs on ranks", served(BFLOAT16_TOLERANCE, {"cuda_graphs": True}, half, shared="denoiser")
         for mode in [each for each in choices.get("parallel", ["sequence"]) if each != AUTO]:
             own = {"parallel": mode} if "parallel" in choices else {}
-            yield f"parallel {mode}", served(BFLOAT16, own, half, shared="denoiser", max_ranks=2 if mode == "guidance" else 8)
+            yield f"parallel {mode}", served(BFLOAT16_TOLERANCE, own, half, shared="denoiser", max_ranks=2 if mode == "guidance" else 8)
     if architecture.stages["vae_decoder"].shards:
-        yield "parallel tiles", served(FLOAT32, both={"tiling": "always"}, shared="vae_decoder", max_ranks=2)
+        yield "parallel tiles", served(FLOAT32_TOLERANCE, both={"tiling": "always"}, shared="vae_decoder", max_ranks=2)
 
 
 CHECKS: Mapping[str, Check | Measurement] = {
-    SPEEDS: Measurement(check_speeds),
+    SPEEDS_CHECK: Measurement(check_speeds),
     **{f"kernel {name}": Kernel(partial(_fused, each)) for name, each in fused.all_kernels().items()},
     **dict(large_kernel_checks()),
     **FULL_GPU,
-    "kernel float8 product": Kernel(_product, BFLOAT16),
+    "kernel float8 product": Kernel(_product, BFLOAT16_TOLERANCE),
     "lora merged for a call": Kernel(partial(_lora, is_merged=True)),
     "lora added in place": Kernel(partial(_lora, is_merged=False)),
     "kernel attention": Kernel(partial(_attention, is_masked=False)),
@@ -370,7 +376,7 @@ class Checker:
         self._folder = folder
         self._gpu = gpu
         if model is not None:
-            self.checks = {SPEEDS: CHECKS[SPEEDS], **ModelChecks(model).table()}
+            self.checks = {SPEEDS_CHECK: CHECKS[SPEEDS_CHECK], **ModelChecks(model).table()}
         set_up_torch()
 
     def names(self) -> list[str]:
@@ -378,9 +384,9 @@ class Checker:
 
     def machine(self) -> Machine:
         versions: dict[str, str | None] = {"python": platform.python_version(), "aiprod": find_version()}
-        versions |= {name: version_of(name) for name in (*PACKAGES, *KERNELS)}
+        versions |= {name: version_of(name) for name in (*PACKAGES, *KERNEL_PACKAGES)}
         versions |= {"cuda": torch.version.cuda, "hip": torch.version.hip, "driver": nvidia_driver()}
-        machine = Machine(platform.platform(), versions, {name: os.environ[name] for name in VARIABLES if name in os.environ})
+        machine = Machine(platform.platform(), versions, {name: os.environ[name] for name in REPORTED_VARIABLES if name in os.environ})
         try:
             device = usable_gpu()
         except ConfigError as error:
@@ -389,12 +395,12 @@ class Checker:
 
     def run(self, name: str) -> Result:
         try:
-            with ExitStack() as held:
+            with ExitStack() as cleanup:
                 device = usable_gpu()
                 if self._gpu:
                     torch.accelerator.set_device_index(self._gpu)
                 # Ranks take the GPUs in order, so only the first can lead them.
-                context = CheckContext(device, 1 if self._gpu else _count(device), self._folder, held)
+                context = CheckContext(device, 1 if self._gpu else _count(device), self._folder, cleanup)
                 check = self.checks[name]
                 return _judge(name, check.measure(context)) if isinstance(check, Measurement) else _compare(name, check, context)
         except CannotRunError as error:
@@ -451,7 +457,7 @@ def _compare(name: str, check: Check, context: CheckContext) -> Result:
     )
 
 
-def _time(work: Work, context: CheckContext) -> tuple[dict[str, Tensor], dict[str, float]]:
+def _time(work: Computation, context: CheckContext) -> tuple[dict[str, Tensor], dict[str, float]]:
     """Return the results, and the seconds that each took."""
     results = dict[str, Tensor]()
     seconds = dict[str, float]()

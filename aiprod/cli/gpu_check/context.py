@@ -19,7 +19,7 @@ class CheckContext:
     device: torch.device
     num_gpus: int
     folder: Path
-    held: ExitStack  # cleanup callbacks that run when the check ends
+    cleanup: ExitStack  # callbacks that run when the check ends
 
     @property
     def is_large(self) -> bool:

@@ -18,11 +18,11 @@ from aiprod.cli.gpu_check.measurements import (
     Measured,
     Measurement,
     free_bytes,
-    need_cuda,
-    need_free_memory,
+    half_precision_dtype,
+    require_cuda,
+    require_free_memory,
     rounded,
-    seconds_of,
-    sixteen_bits,
+    time_call,
 )
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 
@@ -62,9 +62,9 @@ class ConvolutionCost:
 
 def _check_allocation(context: CheckContext) -> Measured:
     """Request more memory than is free, and report how that fails."""
-    _need_own_memory(context)
-    with _filled(leaving=FREE_BYTES):
-        failure = _refusal_of(partial(torch.empty, int(2 * FREE_BYTES), dtype=torch.uint8, device="cuda"))
+    _require_dedicated_memory(context)
+    with _filled_gpu(leaving=FREE_BYTES):
+        failure = _catch_allocation_failure(partial(torch.empty, int(2 * FREE_BYTES), dtype=torch.uint8, device="cuda"))
     if failure is None:
         return Measured("succeeds, so the driver moves tensors to main memory, where they are slow", {"refusal": None})
     return Measured(str(failure), {"refusal": asdict(failure)}, error=failure.error)
@@ -72,14 +72,14 @@ def _check_allocation(context: CheckContext) -> Measured:
 
 def _check_convolution(layout: torch.memory_format, context: CheckContext) -> Measured:
     """Run a convolution without memory for its workspace, and measure whether that shape stays slow afterwards."""
-    _need_own_memory(context)
-    need_free_memory(NEEDED_BYTES)
+    _require_dedicated_memory(context)
+    require_free_memory(NEEDED_BYTES)
     weight = _noise(CHANNELS, CHANNELS, 3, 3, 3, layout=layout)
-    before = _time(_noise(1, CHANNELS, FRAMES, *SIDES, layout=layout), weight)
+    before = _time_convolution(_noise(1, CHANNELS, FRAMES, *SIDES, layout=layout), weight)
     x = _noise(1, CHANNELS, FRAMES + 1, *SIDES, layout=layout)  # a shape for which torch has no engine yet
-    with _filled(leaving=FREE_PER_INPUT_BYTE * x.nbytes):
-        failure = _refusal_of(partial(_convolve, x, weight))
-    afterwards = _time(x, weight)
+    with _filled_gpu(leaving=FREE_PER_INPUT_BYTE * x.nbytes):
+        failure = _catch_allocation_failure(partial(_convolve, x, weight))
+    afterwards = _time_convolution(x, weight)
     slowdown = afterwards.seconds_per_frame / before.seconds_per_frame
     keeps_slow_engine = slowdown > MAX_SLOWDOWN
     figures = {
@@ -94,14 +94,14 @@ def _check_convolution(layout: torch.memory_format, context: CheckContext) -> Me
     return Measured(summary, figures, error=None if failure is None else failure.error)
 
 
-def _need_own_memory(context: CheckContext) -> None:
-    need_cuda(context)
+def _require_dedicated_memory(context: CheckContext) -> None:
+    require_cuda(context)
     if torch.cuda.get_device_properties(context.device).is_integrated:
         raise CannotRunError("this card has no memory of its own, and filling it would fill the main memory")
 
 
 @contextmanager
-def _filled(*, leaving: float) -> Iterator[None]:
+def _filled_gpu(*, leaving: float) -> Iterator[None]:
     ballast = torch.empty(max(int(free_bytes() - leaving), 0), dtype=torch.uint8, device="cuda")
     try:
         yield
@@ -110,7 +110,7 @@ def _filled(*, leaving: float) -> Iterator[None]:
         torch.cuda.empty_cache()
 
 
-def _refusal_of(work: Callable[[], object]) -> AllocationFailure | None:
+def _catch_allocation_failure(work: Callable[[], object]) -> AllocationFailure | None:
     try:
         work()
         torch.cuda.synchronize()
@@ -121,20 +121,20 @@ def _refusal_of(work: Callable[[], object]) -> AllocationFailure | None:
 
 
 def _noise(*sizes: int, layout: torch.memory_format) -> Tensor:
-    return torch.empty(sizes, device="cuda", dtype=sixteen_bits(), memory_format=layout).normal_()
+    return torch.empty(sizes, device="cuda", dtype=half_precision_dtype(), memory_format=layout).normal_()
 
 
 def _convolve(x: Tensor, weight: Tensor) -> Tensor:
     return F.conv3d(x, weight, padding=(0, 1, 1))
 
 
-def _time(x: Tensor, weight: Tensor) -> ConvolutionCost:
+def _time_convolution(x: Tensor, weight: Tensor) -> ConvolutionCost:
     torch.cuda.reset_peak_memory_stats()
     made = _convolve(x, weight)
     workspace = torch.cuda.max_memory_allocated() - torch.cuda.memory_allocated()
     frames = made.shape[2]
     del made
-    seconds = seconds_of(partial(_convolve, x, weight), duration=TIMING_SECONDS)
+    seconds = time_call(partial(_convolve, x, weight), duration=TIMING_SECONDS)
     return ConvolutionCost(rounded(seconds / frames), round(workspace / 1e9, 2))
 
 

@@ -17,7 +17,7 @@ from torch.nn.attention import SDPBackend, sdpa_kernel
 
 from aiprod.capacity.timing.measured_gpu import MeasuredGPU, Precision
 from aiprod.cli.gpu_check.context import CheckContext
-from aiprod.cli.gpu_check.measurements import Measured, need_cuda, need_free_memory, rounded, seconds_of, sixteen_bits
+from aiprod.cli.gpu_check.measurements import Measured, half_precision_dtype, require_cuda, require_free_memory, rounded, time_call
 from aiprod_components.devices.matmul_precision import FULL, TF32, matmul_precision
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.kernels.float8 import multiplies, narrow, scaled_product
@@ -35,10 +35,10 @@ NEEDED_BYTES = 3e9  # free bytes that the check needs; the float32 matmul takes 
 TIMING_SECONDS = 1.0  # seconds for which each speed is timed, so that the clock settles at the power limit
 LAUNCHES = 500  # kernel launches per round; with more than the driver's queue holds, the host would wait for the GPU
 ROUNDS = 11  # rounds of kernel launches; the median is reported
-FIRST_WITH_TF32 = 8  # the first compute capability that supports TF32
+MIN_TF32_CAPABILITY = 8  # the first compute capability that supports TF32
 
 # PyTorch's fused attention backends, by their names in the report.
-FUSED: Mapping[str, SDPBackend] = {
+FUSED_BACKENDS: Mapping[str, SDPBackend] = {
     "cudnn": SDPBackend.CUDNN_ATTENTION,
     "flash": SDPBackend.FLASH_ATTENTION,
     "efficient": SDPBackend.EFFICIENT_ATTENTION,
@@ -46,34 +46,34 @@ FUSED: Mapping[str, SDPBackend] = {
 
 
 def check_speeds(context: CheckContext) -> Measured:
-    """Measure the GPU, and store the result for `recall_speeds`."""
-    need_cuda(context)
-    need_free_memory(NEEDED_BYTES)
+    """Measure the GPU, and store the result for `load_measured_speeds`."""
+    require_cuda(context)
+    require_free_memory(NEEDED_BYTES)
     properties = torch.cuda.get_device_properties(context.device)
-    dtype = sixteen_bits()
+    dtype = half_precision_dtype()
     gpu = MeasuredGPU(
         name=properties.name,
         memory_gb=round(properties.total_memory / 1e9, 1),
         has_bfloat16=dtype == torch.bfloat16,
-        products=_time_products(context.device, dtype),
+        products=_time_matmuls(context.device, dtype),
         attention=_time_attention(dtype),
         convolution=_time_convolution(dtype),
         bandwidth=_time_memory(dtype),
         copy_speed=_time_copy(),
         launch_seconds=_time_launch(),
     )
-    _file_of(context).write_text(gpu.model_dump_json(), encoding="utf-8")
+    _speeds_file(context).write_text(gpu.model_dump_json(), encoding="utf-8")
     return Measured(_describe(gpu), gpu.model_dump())
 
 
-def recall_speeds(context: CheckContext) -> MeasuredGPU | None:
+def load_measured_speeds(context: CheckContext) -> MeasuredGPU | None:
     """Return what this run has measured on the GPU, also in an earlier process, or None."""
-    if context.device.type != "cuda" or not (file := _file_of(context)).exists():
+    if context.device.type != "cuda" or not (file := _speeds_file(context)).exists():
         return None
     return MeasuredGPU.model_validate_json(file.read_text(encoding="utf-8"))
 
 
-def _file_of(context: CheckContext) -> Path:
+def _speeds_file(context: CheckContext) -> Path:
     return context.folder / f"card-{torch.cuda.current_device()}.json"
 
 
@@ -81,19 +81,19 @@ def _noise(*sizes: int, dtype: torch.dtype) -> Tensor:
     return torch.randn(sizes, device="cuda", dtype=dtype)
 
 
-def _time_products(device: torch.device, dtype: torch.dtype) -> dict[Precision, float]:
+def _time_matmuls(device: torch.device, dtype: torch.dtype) -> dict[Precision, float]:
     x = _noise(TOKENS, WIDTH, dtype=dtype)
     weight = _noise(FEED_FORWARD_WIDTH, WIDTH, dtype=dtype)
-    seconds: dict[Precision, float] = {"16 bits": seconds_of(partial(F.linear, x, weight), duration=TIMING_SECONDS)}
+    seconds: dict[Precision, float] = {"16 bits": time_call(partial(F.linear, x, weight), duration=TIMING_SECONDS)}
     if multiplies(device):
         in_float8 = partial(scaled_product, *narrow.plain(x), *narrow.plain(weight), dtype=torch.bfloat16)
-        seconds["float8"] = seconds_of(in_float8, duration=TIMING_SECONDS)
+        seconds["float8"] = time_call(in_float8, duration=TIMING_SECONDS)
     in_float32 = partial(F.linear, x.float(), weight.float())
-    if torch.cuda.get_device_capability()[0] >= FIRST_WITH_TF32:
+    if torch.cuda.get_device_capability()[0] >= MIN_TF32_CAPABILITY:
         with matmul_precision(TF32):
-            seconds["tf32"] = seconds_of(in_float32, duration=TIMING_SECONDS)
+            seconds["tf32"] = time_call(in_float32, duration=TIMING_SECONDS)
     with matmul_precision(FULL):
-        seconds["float32"] = seconds_of(in_float32, duration=TIMING_SECONDS)
+        seconds["float32"] = time_call(in_float32, duration=TIMING_SECONDS)
     flops = 2 * TOKENS * WIDTH * FEED_FORWARD_WIDTH
     return {numbers: rounded(flops / each / 1e12) for numbers, each in seconds.items()}
 
@@ -104,18 +104,18 @@ def _time_attention(dtype: torch.dtype) -> dict[str, float]:
 
     def reached(*backends: SDPBackend) -> float:
         with sdpa_kernel(list(backends)), warnings.catch_warnings(action="ignore"):  # torch warns a backend is not used
-            seconds = seconds_of(partial(F.scaled_dot_product_attention, q, k, v), duration=TIMING_SECONDS)
+            seconds = time_call(partial(F.scaled_dot_product_attention, q, k, v), duration=TIMING_SECONDS)
         return rounded(flops / seconds / 1e12)
 
     speeds: dict[str, float] = {}
-    for name, backend in FUSED.items():
+    for name, backend in FUSED_BACKENDS.items():
         try:
             speeds[name] = reached(backend)
         except RuntimeError as error:  # the GPU or the build of torch lacks this backend
             if is_out_of_memory(error):
                 raise
     # torch may choose among the fused ones only: its plain form would write out a matrix of 71 GB.
-    return {"default": reached(*FUSED.values()), **speeds} if speeds else {}
+    return {"default": reached(*FUSED_BACKENDS.values()), **speeds} if speeds else {}
 
 
 def _time_convolution(dtype: torch.dtype) -> float:
@@ -123,18 +123,18 @@ def _time_convolution(dtype: torch.dtype) -> float:
     x = _noise(*DECODER_SHAPE, dtype=dtype)
     weight = _noise(channels, 3, 3, 3, channels, dtype=dtype).movedim(-1, 1)
     flops = 2 * (frames - 2) * height * width * weight.numel()
-    return rounded(flops / seconds_of(partial(convolve_frames, x, weight), duration=TIMING_SECONDS) / 1e12)
+    return rounded(flops / time_call(partial(convolve_frames, x, weight), duration=TIMING_SECONDS) / 1e12)
 
 
 def _time_memory(dtype: torch.dtype) -> float:
     a, b, total = _noise(3, COPY_BYTES // dtype.itemsize, dtype=dtype)
-    return rounded(3 * COPY_BYTES / seconds_of(partial(torch.add, a, b, out=total), duration=TIMING_SECONDS) / 1e9)
+    return rounded(3 * COPY_BYTES / time_call(partial(torch.add, a, b, out=total), duration=TIMING_SECONDS) / 1e9)
 
 
 def _time_copy() -> float:
     on_host = torch.ones(COPY_BYTES, dtype=torch.uint8)  # written, so that its pages exist
     on_gpu = torch.empty_like(on_host, device="cuda")
-    return rounded(COPY_BYTES / seconds_of(partial(on_gpu.copy_, on_host), duration=TIMING_SECONDS) / 1e9)
+    return rounded(COPY_BYTES / time_call(partial(on_gpu.copy_, on_host), duration=TIMING_SECONDS) / 1e9)
 
 
 @torch.inference_mode()

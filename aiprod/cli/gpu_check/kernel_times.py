@@ -10,7 +10,7 @@ from torch.profiler import ProfilerActivity, profile
 
 from aiprod.cli.gpu_check.measurements import rounded
 
-LONGEST_NAME = 160  # characters kept of a kernel's name; the rest is template arguments
+MAX_NAME_LENGTH = 160  # characters kept of a kernel's name; the rest is template arguments
 
 
 @dataclass(frozen=True)
@@ -33,5 +33,5 @@ def timing_kernels(device: torch.device) -> Iterator[list[KernelTime]]:
         if is_cuda and event.device_type != DeviceType.CUDA:  # the host's calls to the driver
             continue
         microseconds = event.self_device_time_total if is_cuda else event.self_cpu_time_total
-        times.append(KernelTime(event.key[:LONGEST_NAME], event.count, rounded(microseconds / 1e6)))
+        times.append(KernelTime(event.key[:MAX_NAME_LENGTH], event.count, rounded(microseconds / 1e6)))
     times.sort(key=lambda each: each.seconds, reverse=True)

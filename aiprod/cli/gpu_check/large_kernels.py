@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
-from aiprod.cli.gpu_check.measurements import Measured, Measurement, need_free_memory, rounded, seconds_of, sixteen_bits
+from aiprod.cli.gpu_check.measurements import Measured, Measurement, half_precision_dtype, require_free_memory, rounded, time_call
 from aiprod_components.extras import install_command
 from aiprod_components.kernels import float8, fused, tokens, vae
 from aiprod_components.kernels.fused import Noise, Trial
@@ -26,19 +26,19 @@ Arguments = tuple[Any, ...]
 # That count must differ from all other dimensions of the arguments.
 Case = tuple[Trial, int]
 
-NO_FLOAT8 = "this device does not multiply float8 by rows, as an H100 does"  # the reason for skipping an FP8 check
+NO_FLOAT8_REASON = "this device does not multiply float8 by rows, as an H100 does"  # the reason for skipping an FP8 check
 # The number of tokens that are compared. It must divide every token count, and the token groups that share a scale.
-SAMPLES = 16
+COMPARED_TOKENS = 16
 OVERFLOW_ELEMENTS = 1.1 * 2**31  # elements in a kernel's first argument, so that 32-bit offsets overflow
 MEMORY_HEADROOM = 1.2  # free bytes needed per byte of arguments and results
 TIMING_SECONDS = 0.1  # seconds for which each kernel is timed
-ROUNDING = 0.02  # tolerated relative error with 16-bit floats; a wrong kernel is off by about 1
-FLOAT8_ROUNDING = 0.07  # the same with FP8
+TOLERANCE_16_BIT = 0.02  # tolerated relative error with 16-bit floats; a wrong kernel is off by about 1
+TOLERANCE_FP8 = 0.07  # the same with FP8
 HEAD_DIM = 128  # channels per attention head
 EPSILON = 1e-6  # of the normalizations
 # Each model's number of attention heads, and the tokens of its default video.
 TRANSFORMERS = {"Wan 5B": (24, 27_280), "Wan 14B": (40, 75_600), "LTX-2": (32, 24_576)}
-FEED_FORWARDS = {"Wan 5B": 14_336, "Wan 14B": 13_824, "LTX-2": 16_384}  # hidden widths
+FEED_FORWARD_WIDTHS = {"Wan 5B": 14_336, "Wan 14B": 13_824, "LTX-2": 16_384}  # hidden widths
 # The sizes of MiniMax-H3.
 H3_TOKENS = 37_760
 H3_WIDTH = 5376
@@ -47,7 +47,7 @@ H3_HEADS = 56
 H3_ANGLES = 48  # rotary angles per token
 H3_FEED_FORWARD = 14_336
 # Height, width and channels in Wan's VAE decoders. A frame's pixel rows count as its tokens.
-FRAMES = {"Wan 5B, 256 channels": (352, 640, 256), "Wan 5B, 512 channels": (352, 640, 512), "Wan 14B": (720, 1280, 96)}
+DECODER_FRAME_SHAPES = {"Wan 5B, 256 channels": (352, 640, 256), "Wan 5B, 512 channels": (352, 640, 512), "Wan 14B": (720, 1280, 96)}
 
 
 # Each function below builds random arguments for one kernel. `noise(*shape)` returns a random tensor, and `count` is the token count.
@@ -96,16 +96,16 @@ def _gated_rows(noise: Noise, count: int) -> Arguments:
 
 
 def _rows(model: str, noise: Noise, count: int) -> Arguments:
-    return (noise(count, FEED_FORWARDS[model]),)
+    return (noise(count, FEED_FORWARD_WIDTHS[model]),)
 
 
 def _activation(decoder: str, noise: Noise, height: int) -> Arguments:
-    _, width, channels = FRAMES[decoder]
+    _, width, channels = DECODER_FRAME_SHAPES[decoder]
     return noise(4, height, width, channels), noise(channels), noise(channels), noise(2, height, width, channels)
 
 
 def _shortcut(decoder: str, noise: Noise, height: int) -> Arguments:
-    _, width, channels = FRAMES[decoder]
+    _, width, channels = DECODER_FRAME_SHAPES[decoder]
     return noise(4, height, width, channels), noise(channels), noise(4, height, width, channels)
 
 
@@ -114,7 +114,7 @@ def _in_transformers(arguments: Callable[[str, Noise, int], Arguments]) -> dict[
 
 
 def _in_decoders(arguments: Callable[[str, Noise, int], Arguments]) -> dict[str, Case]:
-    return {decoder: (partial(arguments, decoder), height) for decoder, (height, _, _) in FRAMES.items()}
+    return {decoder: (partial(arguments, decoder), height) for decoder, (height, _, _) in DECODER_FRAME_SHAPES.items()}
 
 
 # The kernels of AIPROD v2 are missing, since their own trials have its true widths.
@@ -139,7 +139,7 @@ def large_kernel_checks() -> Iterator[tuple[str, Measurement]]:
         yield f"kernel {name} beyond 2**31 numbers", Measurement(partial(_check_offsets, kernel))
 
 
-def need_triton(kernel: AnyKernel, context: CheckContext) -> None:
+def require_triton(kernel: AnyKernel, context: CheckContext) -> None:
     """Raise CannotRunError where the kernel is never used."""
     if context.device.type not in fused.WITH_TRITON:
         raise CannotRunError(f"Triton's kernels are for CUDA, and the device is {context.device.type}")
@@ -148,23 +148,23 @@ def need_triton(kernel: AnyKernel, context: CheckContext) -> None:
     if torch.cuda.get_device_capability()[0] < fused.OLDEST_GPU:
         raise CannotRunError(f"Triton needs a card of compute capability {fused.OLDEST_GPU}.0 or later")
     if kernel is float8.narrow and not float8.multiplies(context.device):
-        raise CannotRunError(NO_FLOAT8)
+        raise CannotRunError(NO_FLOAT8_REASON)
 
 
 def _check_offsets(kernel: AnyKernel, context: CheckContext) -> Measured:
     trial = kernel.variants[0]
-    first, *_ = trial(_outline, SAMPLES)
-    count = SAMPLES * math.ceil(OVERFLOW_ELEMENTS / first.numel())
+    first, *_ = trial(_outline, COMPARED_TOKENS)
+    count = COMPARED_TOKENS * math.ceil(OVERFLOW_ELEMENTS / first.numel())
     return check_cases(kernel, {f"{count:,} tokens": (trial, count)}, context)
 
 
 def check_cases(kernel: AnyKernel, cases: Mapping[str, Case], context: CheckContext) -> Measured:
     """Compare and time a kernel in each case."""
-    need_triton(kernel, context)
+    require_triton(kernel, context)
     figures: dict[str, dict[str, float | None]] = {}
     said: list[str] = []
     errors: list[str] = []
-    tolerance = FLOAT8_ROUNDING if kernel is float8.narrow else ROUNDING
+    tolerance = TOLERANCE_FP8 if kernel is float8.narrow else TOLERANCE_16_BIT
     for name, (trial, count) in cases.items():
         error, speed = _run(kernel, trial, count)
         figures[name] = {"error": rounded(error) if math.isfinite(error) else None, "gb_per_second": rounded(speed)}
@@ -178,14 +178,14 @@ def _run(kernel: AnyKernel, trial: Trial, count: int) -> tuple[float, float]:
     """Return the largest error of the kernel's results, and the GB/s that it reads and writes."""
     outlined = trial(_outline, count)
     tensors = [*_tensors(outlined), *_tensors(kernel.plain(*outlined))]
-    need_free_memory(MEMORY_HEADROOM * sum(each.untyped_storage().nbytes() for each in tensors))
+    require_free_memory(MEMORY_HEADROOM * sum(each.untyped_storage().nbytes() for each in tensors))
     torch.manual_seed(0)
-    given = trial(lambda *sizes: torch.randn(sizes, device="cuda", dtype=sixteen_bits()), count)
+    given = trial(lambda *sizes: torch.randn(sizes, device="cuda", dtype=half_precision_dtype()), count)
     expected = kernel.plain(*take_samples(given, count))  # first, since a kernel may overwrite its arguments
     made = take_samples(kernel.triton(*given), count)
     pairs = zip(_tensors(made), _tensors(expected), strict=True)
     errors = [(own.float() - plain.float()).norm() / plain.float().norm() for own, plain in pairs]
-    seconds = seconds_of(partial(kernel.triton, *given), duration=TIMING_SECONDS)
+    seconds = time_call(partial(kernel.triton, *given), duration=TIMING_SECONDS)
     return float(torch.stack(errors).max()), sum(each.nbytes for each in tensors) / seconds / 1e9
 
 
@@ -197,7 +197,7 @@ def take_samples(value: Any, count: int) -> Any:
     """Copy evenly spaced tokens, the last one among them, out of all tensors that have `count` of them."""
     if isinstance(value, Tensor) and count in value.shape:
         axis = value.shape.index(count)
-        return value.unflatten(axis, (SAMPLES, -1)).select(axis + 1, -1).clone()
+        return value.unflatten(axis, (COMPARED_TOKENS, -1)).select(axis + 1, -1).clone()
     if isinstance(value, Angles | Norm):
         return type(value)(*take_samples(tuple(value), count))
     if isinstance(value, tuple):

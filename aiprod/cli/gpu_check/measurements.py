@@ -30,13 +30,13 @@ class Measurement:
     measure: Callable[[CheckContext], Measured]
 
 
-def need_cuda(context: CheckContext) -> None:
+def require_cuda(context: CheckContext) -> None:
     """Raise CannotRunError unless the device is a CUDA GPU."""
     if context.device.type != "cuda":
         raise CannotRunError(f"this needs CUDA, and the device is {context.device.type}")
 
 
-def need_free_memory(nbytes: float) -> None:
+def require_free_memory(nbytes: float) -> None:
     """Raise CannotRunError unless the GPU has `nbytes` free."""
     if (free := free_bytes()) < nbytes:
         raise CannotRunError(f"this needs {nbytes / 1e9:.1f} GB of GPU memory, and {free / 1e9:.1f} GB are free")
@@ -49,12 +49,12 @@ def free_bytes() -> int:
     return torch.cuda.mem_get_info()[0]
 
 
-def sixteen_bits() -> torch.dtype:
+def half_precision_dtype() -> torch.dtype:
     """Return bfloat16 if the current GPU supports it, else float16."""
     return torch.float16 if lacks_bfloat16("cuda") else torch.bfloat16
 
 
-def seconds_of(work: Callable[[], object], *, duration: float) -> float:
+def time_call(work: Callable[[], object], *, duration: float) -> float:
     """Repeat a call for about `duration` seconds, and return its mean time. The first call, which compiles, does not count."""
     work()
     once = _mean_seconds(work, repeats=1)

@@ -17,7 +17,7 @@ from torch import Tensor
 
 from aiprod.capacity.rehearsal.runner import Rehearsal, StageNeeds
 from aiprod.cli.gpu_check.context import CannotRunError, CheckContext
-from aiprod.cli.gpu_check.gpu_speeds import recall_speeds
+from aiprod.cli.gpu_check.gpu_speeds import load_measured_speeds
 from aiprod.cli.gpu_check.kernel_times import KernelTime, timing_kernels
 from aiprod.cli.gpu_check.measurements import Measured, Measurement, rounded
 from aiprod.cli.gpu_check.named_model import NamedModel
@@ -39,7 +39,7 @@ OTHER_PROMPT = "a big red ball bounces on a navy background"  # differs from the
 LONGER_PROMPT = f"{OTHER_PROMPT}, while the camera slowly moves closer and the light fades"
 LISTED_KERNELS = 16  # kernels per step in the JSON report
 SHOWN_KERNELS = 3  # kernels per step in the printed summary
-SHOWN_NAME = 90  # characters printed of a kernel's name
+SHOWN_NAME_LENGTH = 90  # characters printed of a kernel's name
 MIN_PSNR = 20.0  # dB against the reference frames; a wrong kernel scores lower
 MIN_DEVIATION = 10.0  # standard deviation of the pixels (0 to 255); flatter frames would match even with a wrong kernel
 
@@ -142,7 +142,7 @@ class ModelChecks:
         costs = _watch_steps(plan, stages, partial(measuring_step, context.device))
         if self._needs is None:
             self._needs = _rehearse(self._family, plan, context.device)
-        computed = compute_costs(self._needs, context.device, recall_speeds(context))
+        computed = compute_costs(self._needs, context.device, load_measured_speeds(context))
         seconds = round(sum(cost.seconds for cost in costs.values()), 3)
         refusals = sum(cost.out_of_memory or 0 for cost in costs.values())
         steps = {name: asdict(cost) | {"computed": asdict(computed[name]) if computed else None} for name, cost in costs.items()}
@@ -182,7 +182,7 @@ def _describe_kernels(step: str, cost: StepCost, times: Sequence[KernelTime]) ->
     busy = sum(each.seconds for each in times)
     yield f"{step}: kernels and copies take {busy:.2f} of its {cost.seconds:.2f} s"
     for each in times[:SHOWN_KERNELS] if busy else ():
-        yield f"  {each.seconds / busy:4.0%} {each.name[:SHOWN_NAME]}"
+        yield f"  {each.seconds / busy:4.0%} {each.name[:SHOWN_NAME_LENGTH]}"
 
 
 def _make_frames(family: Family, plan: Plan, stages: DeviceStages) -> Tensor:

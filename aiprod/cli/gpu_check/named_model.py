@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from aiprod.capacity.layouts.workload import plan_requests
-from aiprod.cli.models.named_models import make_with
+from aiprod.cli.models.named_models import build_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.plan import Plan
@@ -26,7 +26,7 @@ class NamedModel:
 
     def family(self, **more: Any) -> Family:
         """Build the family, with additional args. Raises AiprodError."""
-        return make_with({**self.args, **more})
+        return build_family({**self.args, **more})
 
     def plan(self, family: Family, **more: Any) -> Plan:
         """Plan the request, with additional fields. Raises InvalidRequestError."""

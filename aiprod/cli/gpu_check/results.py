@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"  # the values of `Result.verdict`
-SPEEDS = "card speeds"  # the name of the check whose figures are a `MeasuredGPU`
+SPEEDS_CHECK = "card speeds"  # the name of the check whose figures are a `MeasuredGPU`
 MODEL_PREFIX = "model "  # the prefix of the names of the checks for --model
 INDENT = 10 * " "  # for the continuation lines of a summary
 

@@ -23,10 +23,10 @@ from aiprod_components.stages import make_stage
 from aiprod_components.tensors import TensorTree
 from aiprod_components.values import InputImage, VideoShape
 
-Form = Callable[[], Tensor]  # runs the stage once, either with the optimization or without it
+StageRun = Callable[[], Tensor]  # runs the stage once, either with the optimization or without it
 Size = tuple[int, int, int]  # frames, height, width
 
-LARGE: Size = (49, 480, 832)  # the video size that is used on a CUDA GPU
+LARGE_SIZE: Size = (49, 480, 832)  # the video size that is used on a CUDA GPU
 CHANNELS = 16  # latent channels
 SPATIAL_COMPRESSION = 8  # the VAE's spatial compression: pixels per latent along each side
 # The tolerated relative error. The pixels of these frames vary by 20 to 30 levels of 255, so it means a PSNR of 50 dB or more.
@@ -36,7 +36,7 @@ TOLERANCE = 0.025
 TILING_TOLERANCE = 0.4
 
 
-def _decode(family: Family, size: Size, device: torch.device) -> Form:
+def _decode(family: Family, size: Size, device: torch.device) -> StageRun:
     """Return a function that decodes random latents to frames."""
     frames, height, width = size
     shape = (1, CHANNELS, 1 + frames // family.grid.time, height // SPATIAL_COMPRESSION, width // SPATIAL_COMPRESSION)
@@ -47,7 +47,7 @@ def _decode(family: Family, size: Size, device: torch.device) -> Form:
     return lambda: torch.cat(list(stage.frames(call, NoProgress())), dim=1) - 127.5  # centres the pixel values on zero
 
 
-def _encode(family: Family, size: Size, device: torch.device) -> Form:
+def _encode(family: Family, size: Size, device: torch.device) -> StageRun:
     """Return a function that encodes a random first frame, as image-to-video does."""
     frames, height, width = size
     pixels = torch.randint(256, (height, width, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
@@ -82,7 +82,7 @@ def _write_model(folder: Path, *, is_large: bool) -> Path:
 class VAEOptimization:
     """Describes one optimization to check. `without` is the option that turns it off; `small` is the video size without CUDA."""
 
-    load: Callable[[Family, Size, torch.device], Form]
+    load: Callable[[Family, Size, torch.device], StageRun]
     small: Size
     precision: str = "float32"
     without: tuple[str, Any] = ("reference", True)
@@ -93,11 +93,11 @@ class VAEOptimization:
         option, value = self.without
         return f"{option}: {value}".lower()
 
-    def forms(self, device: torch.device, parent: Path, *, is_large: bool) -> tuple[Form, Form]:
+    def forms(self, device: torch.device, parent: Path, *, is_large: bool) -> tuple[StageRun, StageRun]:
         """Return the work with the saving and without it. Raises ImportError without diffusers."""
         weights = str(_write_model(parent / "wan-vae", is_large=is_large))
         family = partial(make_family, "wan", weights=weights, precision=self.precision)
-        size = LARGE if is_large else self.small
+        size = LARGE_SIZE if is_large else self.small
         return self.load(family(), size, device), self.load(family(**dict([self.without])), size, device)
 
 

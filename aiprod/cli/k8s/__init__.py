@@ -30,7 +30,7 @@ Namespace = Annotated[str, typer.Option("--namespace", "-n", help="The namespace
 Name = Annotated[str, typer.Option(help="The name of the RayService.")]
 Source = Annotated[str, typer.Argument(metavar="OVERLAY", help="A kustomize folder, a file, or - for stdin.", show_default=False)]
 DefaultNamespace = Annotated[str, typer.Option("--namespace", "-n", help="For manifests that name no namespace.")]
-VARIABLES = "Environment variables to copy into it, such as PGPASSWORD or HF_TOKEN."
+VARIABLES_HELP = "Environment variables to copy into it, such as PGPASSWORD or HF_TOKEN."
 
 k8s.command()(init)
 k8s.command()(render)
@@ -39,7 +39,7 @@ k8s.command()(render)
 @k8s.command()
 def secret(
     source: Source,
-    variables: Annotated[list[str] | None, typer.Argument(metavar="VARIABLE", help=VARIABLES, show_default=False)] = None,
+    variables: Annotated[list[str] | None, typer.Argument(metavar="VARIABLE", help=VARIABLES_HELP, show_default=False)] = None,
     context: Context = None,
     namespace: DefaultNamespace = "aiprod",
     as_json: AsJson = False,
@@ -51,7 +51,7 @@ def secret(
     from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
     from aiprod.kubernetes.cluster.manifests import read_manifests
     from aiprod.kubernetes.cluster.secrets import write_secret
-    from aiprod.kubernetes.cluster.variables import note_first_digests
+    from aiprod.kubernetes.cluster.variables import record_first_digests
 
     given = {name: os.environ.get(name, "") for name in variables or ()}
     if unset := ", ".join(name.partition("=")[0] for name in given if not given[name]):
@@ -62,7 +62,7 @@ def secret(
     # Before the Secret changes, record hashes of the values that the running pods have, so that `apply` can detect the change.
     for service in (each for each in manifests if each.kind == "RayService"):
         with suppress(KubernetesError):  # writing the Secret needs neither KubeRay nor rights to its kinds
-            note_first_digests(server, namespace=service.namespace, name=service.name)
+            record_first_digests(server, namespace=service.namespace, name=service.name)
     outcomes = write_secret(server, manifests, given)
     if as_json:
         print_json({"keys": outcomes})

@@ -15,13 +15,13 @@ from aiprod.kubernetes.cluster.causes import COLOUR
 from aiprod.kubernetes.cluster.service import HEAD, Pod, Service, find_service, read_pods
 from aiprod_components.errors import InvalidRequestError
 
-JOB = re.compile(r"video_\w+")  # a job's id
+JOB_ID = re.compile(r"video_\w+")  # a job's id
 # The start of a log record of Serve: level, date, time and component. A replica's component is APPLICATION_DEPLOYMENT.
-SERVE_RECORD = re.compile(r"[A-Z]+ \d{4}-\d\d-\d\d \S+ (?P<component>\S+) ")
+SERVE_RECORD_START = re.compile(r"[A-Z]+ \d{4}-\d\d-\d\d \S+ (?P<component>\S+) ")
 # The start of a log record of Serve, or of Ray's Python or C++ code. Other lines, such as a traceback's, continue the previous record.
-RECORD = re.compile(r'[A-Z]+ \d{4}-\d\d-\d\d |\[?\d{4}-\d\d-\d\d |\{"|:[a-z_]+:')
+RECORD_START = re.compile(r'[A-Z]+ \d{4}-\d\d-\d\d |\[?\d{4}-\d\d-\d\d |\{"|:[a-z_]+:')
 
-Wanted = Callable[[str], bool]  # receives a log record's first line, and returns whether to show the record
+RecordFilter = Callable[[str], bool]  # receives a log record's first line, and returns whether to show the record
 
 
 @dataclass(frozen=True)
@@ -29,7 +29,7 @@ class Selection:
     """Names the pods to read, and a filter for their log records. Without a filter, all records are shown."""
 
     pods: Sequence[Pod]
-    wanted: Wanted | None = None
+    wanted: RecordFilter | None = None
 
 
 @dataclass(frozen=True)
@@ -51,7 +51,7 @@ def select(server: ApiServer, who: str, *, namespace: str, name: str) -> Selecti
     """
     service = find_service(server, namespace=namespace, name=name)
     all_pods = read_pods(server, namespace=namespace)
-    if service and JOB.fullmatch(who):
+    if service and JOB_ID.fullmatch(who):
         return Selection([pod for pod in service.pods if pod.has_started], lambda record: who in record)
     deployment_pools = service.pools_of(who) if service else []
     pools = deployment_pools or [who]
@@ -59,7 +59,7 @@ def select(server: ApiServer, who: str, *, namespace: str, name: str) -> Selecti
     pods = service.pods if service and is_own_pool else all_pods
     # A gated pod has not been scheduled yet, so it has no log.
     if chosen := [pod for pod in pods if (who == pod.name or pod.pool in pools) and not pod.is_gated]:
-        return Selection(chosen, _of_deployment(service, who) if service and deployment_pools else None)
+        return Selection(chosen, _deployment_filter(service, who) if service and deployment_pools else None)
     if is_own_pool:
         problem = f"pool {' or '.join(pools)} of RayService {name} has no pod now"
         raise InvalidRequestError(f"{problem}; `aiprod k8s status` shows its pods", field="who")
@@ -67,13 +67,13 @@ def select(server: ApiServer, who: str, *, namespace: str, name: str) -> Selecti
     raise InvalidRequestError(f"namespace {namespace} has no deployment, pool or pod {who}; its pools are {known}", field="who")
 
 
-def _of_deployment(service: Service, name: str) -> Wanted:
+def _deployment_filter(service: Service, name: str) -> RecordFilter:
     """Return a test for the records of a deployment, or of the shared processes that have it as a stage."""
     deployments = service.deployments_of(name)
     components = {f"{application}_{deployment}" for application, deployment in deployments}
 
     def is_wanted(record: str) -> bool:
-        if found := SERVE_RECORD.match(record):
+        if found := SERVE_RECORD_START.match(record):
             return found["component"] in components
         try:
             fields = json.loads(record)
@@ -145,7 +145,7 @@ class Logs:
             time, _, coloured = each.partition(" ")
             text = COLOUR.sub("", coloured)
             self._read_until[pod.name] = time
-            if wanted and RECORD.match(text):
+            if wanted and RECORD_START.match(text):
                 is_wanted = wanted(text)
             if is_wanted:
                 yield Line(time, f"pod/{pod.name}/{container}", text)

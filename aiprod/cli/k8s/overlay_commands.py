@@ -10,22 +10,22 @@ import typer
 
 from aiprod.cli import exits
 from aiprod.cli.exits import AsJson, err, json_result, print_json
-from aiprod.cli.models.named_models import MODEL, ModelsArg, args_of_models, checked
-from aiprod.cli.sizing.options import LatencyGoal, TypicalField, typical_request
-from aiprod.cli.videos.options import once
-from aiprod.cli.videos.outputs import refuse_dash
+from aiprod.cli.models.named_models import MODEL_HELP, ModelsArg, args_of_models, checked
+from aiprod.cli.sizing.options import LatencyGoal, TypicalRequestFields, typical_request
+from aiprod.cli.videos.options import dict_without_repeats
+from aiprod.cli.videos.outputs import refuse_stdout
 from aiprod_components.errors import InvalidRequestError
 
 if TYPE_CHECKING:
     from aiprod.capacity.pools import Pools
 
-GPUS = "The GPUs to plan for, such as H100:8,L4:2. A price for an hour may follow: H100:8@3.20."
+GPUS_HELP = "The GPUs to plan for, such as H100:8,L4:2. A price for an hour may follow: H100:8@3.20."
 ENV_HELP = "A variable for all pods, such as AWS_REGION=eu-central-1. Can be repeated."
 
 
 def init(
-    models: Annotated[list[str], typer.Argument(metavar="MODEL", help=MODEL, show_default=False)],
-    gpus: Annotated[str | None, typer.Option(metavar="CARD:COUNT", help=GPUS)] = None,
+    models: Annotated[list[str], typer.Argument(metavar="MODEL", help=MODEL_HELP, show_default=False)],
+    gpus: Annotated[str | None, typer.Option(metavar="CARD:COUNT", help=GPUS_HELP)] = None,
     pools: Annotated[Path | None, typer.Option(help="A pools.yaml, in place of --gpus.")] = None,
     output: Annotated[Path, typer.Option("--output", "-o", help="The folder to write.")] = Path(
         "overlay",
@@ -65,7 +65,7 @@ def init(
         typer.Option("--namespace", "-n", help="A namespace for AIPROD alone."),
     ] = "aiprod",
     arg: ModelsArg = None,
-    request: TypicalField = None,
+    request: TypicalRequestFields = None,
     slo: LatencyGoal = None,
     traffic: Annotated[
         Path | None,
@@ -90,7 +90,7 @@ def init(
     as_json: AsJson = False,
 ) -> None:
     """Plan pools for one model or several, and write a complete overlay."""
-    refuse_dash(output)
+    refuse_stdout(output)
     if output.is_file():
         raise InvalidRequestError(f"{output} is a file; name a folder as --output", field="output")
     if not force and output.exists() and any(output.iterdir()):
@@ -110,7 +110,7 @@ def init(
         redis=redis,
         bucket=bucket,
         trial_stores=trial_stores,
-        env=once(map(_split_variable, env or ()), option="--env"),
+        env=dict_without_repeats(map(_split_variable, env or ()), option="--env"),
         storage_class=storage_class,
         one_node=one_node,
         monitoring=monitoring,

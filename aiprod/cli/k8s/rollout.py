@@ -14,8 +14,8 @@ from aiprod.kubernetes.cluster.verdict import Verdict, judge
 POLL_SECONDS = 2.0  # the interval at which KubeRay itself reconciles
 # An outcome counts only when this many polls in a row have seen it. KubeRay reads the applications' states before it sends
 # the new Serve config, so its first status after a change still describes the old config, and nothing in the status says so.
-AGREEING_POLLS = 6
-LASTING_POLLS = 15  # polls that a problem must last to be printed; a normal start has transient ones, such as an unbound volume claim
+POLLS_TO_CONFIRM = 6
+POLLS_TO_REPORT = 15  # polls that a problem must last to be printed; a normal start has transient ones, such as an unbound volume claim
 
 
 class Rollout:
@@ -31,8 +31,8 @@ class Rollout:
         self._jobs = {f"job/{job}" for job in jobs}
         self._before = find_service(server, namespace=namespace, name=name)  # the RayService before this change
         self._old_warnings = set(read_warnings(server, self._before) if self._before else ())
-        self._said: set[str] = set()  # the lines that have been printed; none is printed twice
-        self._polls_with = Counter[str]()  # for each current problem, the number of consecutive polls that have seen it
+        self._printed: set[str] = set()  # the lines that have been printed; none is printed twice
+        self._polls_by_problem = Counter[str]()  # for each current problem, the number of consecutive polls that have seen it
 
     def wait(self, applied: Service, *, seconds: float) -> Service:
         """Print the progress, and return the service once it serves the `applied` version.
@@ -41,20 +41,20 @@ class Rollout:
         """
         deadline = monotonic() + seconds
         last_outcome = None
-        agreeing = 0
+        equal_polls = 0
         while True:
             service, verdict = self._poll(applied)
-            # Give up at the deadline. But an unchanged "serves" or "fails" gets up to AGREEING_POLLS more polls to be confirmed.
+            # Give up at the deadline. But an unchanged "serves" or "fails" gets up to POLLS_TO_CONFIRM more polls to be confirmed.
             if monotonic() >= deadline and (verdict.outcome == "waits" or last_outcome not in (None, verdict.outcome)):
                 state = "; ".join([verdict.reason, *verdict.problems])
                 way_out = "KubeRay goes on: see `aiprod k8s status`, or apply again with a longer --timeout"
                 raise KubernetesError(f"gave up waiting for RayService {self._name} after {seconds:g} s: {state}; {way_out}")
-            agreeing = agreeing + 1 if verdict.outcome == last_outcome else 1
+            equal_polls = equal_polls + 1 if verdict.outcome == last_outcome else 1
             last_outcome = verdict.outcome
             self._report(verdict)
-            if verdict.outcome == "fails" and agreeing >= AGREEING_POLLS:
+            if verdict.outcome == "fails" and equal_polls >= POLLS_TO_CONFIRM:
                 raise KubernetesError(f"RayService {self._name} will not serve this: {verdict.reason}")
-            if verdict.outcome == "serves" and agreeing >= AGREEING_POLLS:
+            if verdict.outcome == "serves" and equal_polls >= POLLS_TO_CONFIRM:
                 for problem in verdict.problems:
                     self._say(f"warning: {problem}")
                 return service
@@ -78,12 +78,12 @@ class Rollout:
     def _report(self, verdict: Verdict) -> None:
         if verdict.outcome == "waits":
             self._say(f"waiting: {verdict.reason}")
-        self._polls_with = Counter({problem: self._polls_with[problem] + 1 for problem in verdict.problems})
-        for problem, polls in self._polls_with.items():
-            if polls >= LASTING_POLLS:
+        self._polls_by_problem = Counter({problem: self._polls_by_problem[problem] + 1 for problem in verdict.problems})
+        for problem, polls in self._polls_by_problem.items():
+            if polls >= POLLS_TO_REPORT:
                 self._say(f"warning: {problem}")
 
     def _say(self, line: str) -> None:
-        if line not in self._said:
-            self._said.add(line)
+        if line not in self._printed:
+            self._printed.add(line)
             err.say(line)

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Annotated, cast
 import typer
 
 from aiprod.cli.exits import AsJson, err, print_result
-from aiprod.cli.models.named_models import FamilyArg, family_args, make_with
+from aiprod.cli.models.named_models import FamilyArg, build_family, family_args
 from aiprod.cli.terminal import step_progress
-from aiprod.cli.videos.options import warner, with_settings
-from aiprod.cli.videos.outputs import refuse_dash
+from aiprod.cli.videos.options import make_warning_printer, with_settings
+from aiprod.cli.videos.outputs import refuse_stdout
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import check_output, write_file
@@ -54,7 +54,7 @@ def calibrate(
     for name, value in (("threshold", threshold), ("retention", retention)):
         if not math.isfinite(value):
             raise InvalidRequestError(f"--{name} must be a finite number, got {value}; give one such as 0.1", field=name)
-    refuse_dash(output)
+    refuse_stdout(output)
     # The output may be the file of `--arg magnitudes`: its other tables are kept. `read_tables` refuses any other existing file.
     check_output(output)
     existing_tables = read_tables(output) if output.is_file() else ()
@@ -63,12 +63,12 @@ def calibrate(
     @cache
     def make(model: str) -> "Family":
         args = family_args(model, weights, arg or ())
-        return make_with({name: value for name, value in args.items() if name not in SERVER_ONLY_ARGS})
+        return build_family({name: value for name, value in args.items() if name not in SERVER_ONLY_ARGS})
 
     seeded = [replace(exact, seed=(settings.seed or 0) + number) for number in range(len(prompts))]
     planned = [plan_for_model(prompt, each, make=make, weights=weights) for prompt, each in zip(prompts, seeded, strict=True)]
     family = planned[0].family
-    warner()([warning for each in planned for warning in each.warnings])
+    make_warning_printer()([warning for each in planned for warning in each.warnings])
 
     from aiprod_components import calibration  # torch takes seconds to import
     from aiprod_components.local import best_device

@@ -22,11 +22,13 @@ Folder = Annotated[
 ]
 Base = Annotated[Path | None, typer.Option("--from", help="A diffusers folder of LTX-2 2.0 for the parts that the file lacks.")]
 Variant = Annotated[str | None, typer.Option(help="dev or distilled. [default: from the file's name]")]
-OfVersion = Annotated[str | None, typer.Option("--version", help="The version that you expect: 2.0, 2.3 or 2.5. Another one is an error.")]
+ExpectedVersion = Annotated[
+    str | None, typer.Option("--version", help="The version that you expect: 2.0, 2.3 or 2.5. Another one is an error.")
+]
 
 
 def convert(
-    source: Source, folder: Folder, base: Base = None, variant: Variant = None, version: OfVersion = None, as_json: AsJson = False
+    source: Source, folder: Folder, base: Base = None, variant: Variant = None, version: ExpectedVersion = None, as_json: AsJson = False
 ) -> None:
     """Turn a single-file LTX-2 checkpoint into a diffusers folder; it must be of version 2.0.
 

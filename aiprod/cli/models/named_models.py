@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from aiprod.cli.exits import AsJson, err, print_json
-from aiprod.cli.videos.options import once
+from aiprod.cli.videos.options import dict_without_repeats
 from aiprod.local.model_names import DENOISER_CONFIG, INDEX, MODEL_FILE, MODULAR_INDEX, check_args, holds_model, resolve_args, split_name
 from aiprod.local.model_names import split_model as split_model
 from aiprod_components.errors import InvalidRequestError
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from deployments.config.settings import FamilyArgs
 
 # Help texts and options that several commands share.
-MODEL = "A short name of `aiprod models`, ORG/NAME[@REVISION] on the Hugging Face Hub, or a folder. NAME=MODEL names it."
+MODEL_HELP = "A short name of `aiprod models`, ORG/NAME[@REVISION] on the Hugging Face Hub, or a folder. NAME=MODEL names it."
 FamilyArg = Annotated[
     list[str] | None,
     typer.Option("--arg", metavar="NAME=VALUE", help="An arg of the family, such as loras=FOLDER or transformer=FILE. Can be repeated."),
@@ -31,7 +31,9 @@ MODELS_ARG_HELP = "An arg of every model, such as loras=FOLDER, or of one, as in
 ModelsArg = Annotated[list[str] | None, typer.Option("--arg", metavar="[MODEL:]NAME=VALUE", help=MODELS_ARG_HELP)]
 
 
-def pull(model: Annotated[str, typer.Argument(help=MODEL, show_default=False)], arg: FamilyArg = None, as_json: AsJson = False) -> None:
+def pull(
+    model: Annotated[str, typer.Argument(help=MODEL_HELP, show_default=False)], arg: FamilyArg = None, as_json: AsJson = False
+) -> None:
     """Fetch a model's newest commit into the cache of the Hugging Face Hub, and replace files that are cut off or wrong.
 
     Only the parts and the variant that are served are fetched.
@@ -45,7 +47,7 @@ def pull(model: Annotated[str, typer.Argument(help=MODEL, show_default=False)], 
                 typer.echo(folder)
             return
         args = family_args(model, None, arg or ())
-        family = make_with(args)
+        family = build_family(args)
         family.pull()
     _store_digests(family)
     if as_json:
@@ -95,7 +97,7 @@ def is_path(model: str) -> bool:
 
 def family_args(model: str, weights: str | None, more: Sequence[str] = ()) -> dict[str, Any]:
     """Return the args of a family from a command's model, `--weights` and `--arg`. Raises AiprodError."""
-    return resolve_args(model, weights, once(map(_split, more), option="--arg"), spell=_as_option)
+    return resolve_args(model, weights, dict_without_repeats(map(_split, more), option="--arg"), spell=_as_option)
 
 
 def args_of_models(models: Sequence[str], more: Sequence[str] = ()) -> list[dict[str, Any]]:
@@ -103,7 +105,7 @@ def args_of_models(models: Sequence[str], more: Sequence[str] = ()) -> list[dict
 
     An `--arg` is for all of them, or as MODEL:NAME=VALUE for the model of that name.
     """
-    pairs = once(map(_split, more), option="--arg")
+    pairs = dict_without_repeats(map(_split, more), option="--arg")
     common = {key: value for key, value in pairs.items() if ":" not in key}
     found = [resolve_args(model, None, common, spell=_as_option) for model in models]
     names = _distinct_names(models, found)
@@ -140,7 +142,7 @@ def _distinct_names(models: Sequence[str], found: Sequence[dict[str, Any]]) -> l
     return names
 
 
-def make_with(args: dict[str, Any]) -> "Family":
+def build_family(args: dict[str, Any]) -> "Family":
     """Build a family from the result of `family_args`. Raises AiprodError."""
     return checked(args).make()
 

@@ -23,7 +23,7 @@ from aiprod_components.errors import UnavailableError
 if TYPE_CHECKING:
     from deployments.head.drain import DrainState
 
-ANSWER_SECONDS = 60.0  # time for all dispatchers to confirm the order
+CONFIRM_SECONDS = 60.0  # time for all dispatchers to confirm the order
 API_SECONDS = 15.0  # the timeout of one HTTP request
 POLL_SECONDS = 1.0  # between two checks of the dispatchers' state
 RAY_NODE_VARIABLES = ("RAY_ADDRESS", "RAY_AUTH_MODE", "RAY_AUTH_TOKEN")  # environment variables that indicate a node of a Ray cluster
@@ -44,28 +44,28 @@ def drain(
     Its API goes on answering. If that asks for keys, this needs one with the scope operator.
     On a node of a Ray cluster, the cluster's RAY_AUTH_TOKEN is enough.
     """
-    with json_result(as_json) as record, _order(server, is_draining=not undo) as count_jobs:
-        jobs = _confirmed(count_jobs)
+    with json_result(as_json) as record, _set_draining(server, is_draining=not undo) as count_jobs:
+        jobs = _wait_for_job_count(count_jobs)
         typer.echo("the cluster claims jobs" if undo else f"the cluster claims no more jobs, and holds {jobs}")
         if wait and not undo:
             while jobs:
                 time.sleep(POLL_SECONDS)
-                jobs = _confirmed(count_jobs)
+                jobs = _wait_for_job_count(count_jobs)
             typer.echo("the cluster holds no job")
         record.update(draining=not undo, jobs=jobs)
 
 
 @contextmanager
-def _order(server: str | None, *, is_draining: bool) -> Iterator[CountJobs]:
+def _set_draining(server: str | None, *, is_draining: bool) -> Iterator[CountJobs]:
     """Turn draining on or off, and yield a function that counts the remaining jobs."""
     with Client(server, timeout=API_SECONDS, retries=Retries(most=1)) as client:
-        if server is None and _is_node() and not _can_drain_this_node(client):
-            yield from _order_through_ray(is_draining)
+        if server is None and _is_ray_node() and not _can_drain_this_node(client):
+            yield from _drain_through_ray(is_draining)
         else:
-            yield _order_through_api(client, is_draining)
+            yield _drain_through_api(client, is_draining)
 
 
-def _is_node() -> bool:
+def _is_ray_node() -> bool:
     """Return whether the environment names a Ray cluster, or `ray start` has left its address."""
     address_file = Path(os.environ.get("RAY_TMPDIR") or gettempdir(), "ray", "ray_current_cluster")
     return any(map(os.environ.get, RAY_NODE_VARIABLES)) or os.access(address_file, os.R_OK)
@@ -85,7 +85,7 @@ def _ray_address() -> str:
     return os.environ.get("RAY_ADDRESS") or "auto"
 
 
-def _order_through_api(client: Client, is_draining: bool) -> CountJobs:
+def _drain_through_api(client: Client, is_draining: bool) -> CountJobs:
     def count_jobs() -> int | None:
         status = client.operator_status()
         return status["held_jobs"] if status["draining"] == is_draining else None
@@ -94,7 +94,7 @@ def _order_through_api(client: Client, is_draining: bool) -> CountJobs:
     return count_jobs
 
 
-def _order_through_ray(is_draining: bool) -> Iterator[CountJobs]:
+def _drain_through_ray(is_draining: bool) -> Iterator[CountJobs]:
     import ray
 
     from deployments.head.drain import set_draining
@@ -118,15 +118,15 @@ def _order_through_ray(is_draining: bool) -> Iterator[CountJobs]:
         ray.shutdown()
 
 
-def _confirmed(count_jobs: CountJobs) -> int:
+def _wait_for_job_count(count_jobs: CountJobs) -> int:
     """Wait until all dispatchers follow the order, and return how many jobs they hold."""
-    deadline = time.monotonic() + ANSWER_SECONDS
+    deadline = time.monotonic() + CONFIRM_SECONDS
     while time.monotonic() < deadline:
         if (jobs := count_jobs()) is not None:
             return jobs
         time.sleep(POLL_SECONDS)
     raise UnavailableError(
-        f"the order is stored, but not all dispatchers have confirmed it within {ANSWER_SECONDS:g} s; "
+        f"the order is stored, but not all dispatchers have confirmed it within {CONFIRM_SECONDS:g} s; "
         "`serve status` shows them, and `aiprod drain --undo` reverses a drain"
     )
 

@@ -7,8 +7,8 @@ import typer
 
 from aiprod.cli.exits import FAILED, AsJson, err, print_json, warn
 from aiprod.cli.serving.keys import Config, TenantName, open_storage, require_tenant, tenants
-from aiprod.cli.terminal import print_facts
-from aiprod.default_config import CONFIG
+from aiprod.cli.terminal import print_fields
+from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.names import show_name
 
@@ -28,7 +28,7 @@ def erase(
     users: Users = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Count, and change nothing.")] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask. Needed in a script.")] = False,
-    config: Config = CONFIG,
+    config: Config = DEFAULT_CONFIG,
     as_json: AsJson = False,
 ) -> None:
     """Erase a tenant or an end user: jobs and what was made from them, files, batches and webhooks.
@@ -47,7 +47,7 @@ def erase(
     if as_json:
         print_json(counts)
     else:
-        print_facts((name, str(count)) for name, count in counts.items())
+        print_fields((name, str(count)) for name, count in counts.items())
     for user in erasure.find_similar_users():
         warn(f"warning: the end user {show_name(user)} stays; if that is the same person, add it as another --user")
     for file in found.shared_files:

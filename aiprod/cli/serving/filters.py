@@ -4,10 +4,10 @@ from typing import Annotated
 
 import typer
 
-from aiprod.cli.videos.ids import HINT
+from aiprod.cli.videos.ids import ID_HELP
 
 Tenant = Annotated[str | None, typer.Option(help="Only this tenant's jobs.")]
-Key = Annotated[str | None, typer.Option(metavar="ID", help=f"Only the jobs of the API key with this id, {HINT}.")]
+Key = Annotated[str | None, typer.Option(metavar="ID", help=f"Only the jobs of the API key with this id, {ID_HELP}.")]
 User = Annotated[str | None, typer.Option(help="Only the jobs of this end user.")]
 Model = Annotated[str | None, typer.Option(help="Only this model's jobs.")]
 Status = Annotated[

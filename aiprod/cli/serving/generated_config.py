@@ -26,7 +26,7 @@ from aiprod.capacity.pools import pools_of
 from aiprod.capacity.serve_config import with_models
 from aiprod.capacity.slo import Slo
 from aiprod.cli.serving.server_setup import ServerError, child_environment
-from aiprod.default_config import CONFIG
+from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.families.base import Family
@@ -40,7 +40,7 @@ APPLE = "Apple"  # the name prefix of Apple's GPUs, which have unified memory, n
 
 # A script that prints each GPU's name, memory in bytes, and whether it supports bfloat16.
 # It runs in a child process; otherwise torch and CUDA would stay loaded in this one while the server runs.
-FIND_GPUS = """
+FIND_GPUS_SCRIPT = """
 import json, torch
 from aiprod_components.devices.detection import lacks_bfloat16
 from aiprod_components.local import best_device
@@ -78,7 +78,9 @@ class GeneratedConfig:
 
 def find_gpus() -> list[GPUKind]:
     """Return the GPUs that torch can use here."""
-    child = subprocess.run([sys.executable, "-P", "-c", FIND_GPUS], env=child_environment(), capture_output=True, text=True, check=False)
+    child = subprocess.run(
+        [sys.executable, "-P", "-c", FIND_GPUS_SCRIPT], env=child_environment(), capture_output=True, text=True, check=False
+    )
     if child.returncode:
         raise ServerError(f"torch cannot say which GPUs there are: {(child.stderr.strip().splitlines() or ['it ended'])[-1]}")
     found = json.loads(child.stdout.splitlines()[-1])
@@ -175,4 +177,4 @@ def _with_fixed_precision(model: ModelCost) -> ModelCost:
 
 
 def _shipped() -> dict[str, Any]:
-    return yaml.safe_load(CONFIG.read_text(encoding="utf-8"))
+    return yaml.safe_load(DEFAULT_CONFIG.read_text(encoding="utf-8"))

@@ -15,9 +15,9 @@ import typer
 from aiprod.cli.durations import read_expires_in
 from aiprod.cli.exits import FAILED, AsJson, err, print_json, print_result, warn
 from aiprod.cli.groups import group
-from aiprod.cli.terminal import moment, print_rows
-from aiprod.cli.videos.ids import HINT, whole_id
-from aiprod.default_config import CONFIG
+from aiprod.cli.terminal import format_time, print_rows
+from aiprod.cli.videos.ids import ID_HELP, expand_id
+from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.names import find_flaw, find_look_alikes, show_name, suggest_name
 
@@ -41,7 +41,7 @@ keys = group("keys", help="API keys and webhook secrets.")
 tenants = group("tenants", help="Weights and limits of tenants.")
 webhooks = group("webhooks", help="Webhooks that could not be delivered.")
 
-LISTS_TENANTS = "`aiprod tenants list` shows their names"  # the hint in errors about a tenant's name
+TENANT_LIST_HINT = "`aiprod tenants list` shows their names"  # the hint in errors about a tenant's name
 
 Config = Annotated[Path, typer.Option(help="The serve config of the server.")]
 TenantName = Annotated[str, typer.Argument(metavar="TENANT", help="The tenant, who owns videos and keys.", show_default=False)]
@@ -56,7 +56,7 @@ def create_key(
         str | None, typer.Option(metavar="TIME", help="When the key expires, such as 90d or 12h. [default: never]")
     ] = None,
     returning: Annotated[bool, typer.Option("--returning", help="The tenant was erased, and this is the same customer.")] = False,
-    config: Config = CONFIG,
+    config: Config = DEFAULT_CONFIG,
     as_json: AsJson = False,
 ) -> None:
     """Create an API key. It is printed once and not stored."""
@@ -67,7 +67,7 @@ def create_key(
     if notice is not None:
         warn(notice)
     if as_json:
-        print_json({"key": secret, **_key_facts(record)})
+        print_json({"key": secret, **_key_as_json(record)})
         return
     err.say(f"{record.id} of {show_name(record.tenant)}; save the key now, it is not shown again")
     typer.echo(secret)
@@ -76,27 +76,27 @@ def create_key(
 @keys.command("list")
 def list_keys(
     tenant: Annotated[str | None, typer.Argument(metavar="[TENANT]", help="Only this tenant's keys.", show_default=False)] = None,
-    config: Config = CONFIG,
+    config: Config = DEFAULT_CONFIG,
     as_json: AsJson = False,
 ) -> None:
     """List API keys, without their secrets."""
     storage = find_storage(config)
     if tenant is not None:
         require_tenant(storage, tenant)
-    found = [] if storage is None else [_key_facts(record) for record in storage.keys.list(tenant)]
-    _print(found, as_json=as_json, missing="never", nothing="no keys", spare=("created_at", "scopes", "name", "expires_at"))
+    found = [] if storage is None else [_key_as_json(record) for record in storage.keys.list(tenant)]
+    _print(found, as_json=as_json, missing="never", nothing="no keys", optional_columns=("created_at", "scopes", "name", "expires_at"))
 
 
 @keys.command("revoke")
 def revoke_key(
-    key: Annotated[str, typer.Argument(metavar="ID", help=f"The key's id, {HINT}.", show_default=False)],
-    config: Config = CONFIG,
+    key: Annotated[str, typer.Argument(metavar="ID", help=f"The key's id, {ID_HELP}.", show_default=False)],
+    config: Config = DEFAULT_CONFIG,
     as_json: AsJson = False,
 ) -> None:
     """Revoke an API key."""
     store = open_storage(config).keys
     ids = [record.id for record in reversed(store.list())]
-    key = whole_id(key, ids, kind="key")
+    key = expand_id(key, ids, kind="key")
     if not store.revoke(key):
         error = f"{key} is revoked already" if key in ids else f"there is no key {shown(key)}"
         raise InvalidRequestError(f"{error}; `aiprod keys list` shows the keys", field="key")
@@ -107,7 +107,7 @@ def revoke_key(
 @keys.command("clear")
 def clear_keys(
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask. Needed in a script.")] = False,
-    config: Config = CONFIG,
+    config: Config = DEFAULT_CONFIG,
     as_json: AsJson = False,
 ) -> None:
     """Delete all API keys, so that the server can start without authentication."""
@@ -122,7 +122,7 @@ def clear_keys(
 
 
 @keys.command("webhook-secret")
-def webhook_secret(tenant: TenantName, config: Config = CONFIG, as_json: AsJson = False) -> None:
+def webhook_secret(tenant: TenantName, config: Config = DEFAULT_CONFIG, as_json: AsJson = False) -> None:
     """Print the secret that a tenant's webhooks are signed with."""
     storage = open_storage(config)
     require_tenant(storage, tenant)
@@ -138,7 +138,7 @@ def set_tenant(
     max_running: Annotated[int | None, typer.Option(help="How many videos may be made at once.")] = None,
     max_cost_per_day: Annotated[float | None, typer.Option(help="What a day's videos may cost, in the units of `aiprod plan`.")] = None,
     reset: Annotated[bool, typer.Option("--reset", help="Set all other values back to the config's.")] = False,
-    config: Config = CONFIG,
+    config: Config = DEFAULT_CONFIG,
     as_json: AsJson = False,
 ) -> None:
     """Set a tenant's weight and limits. Options that are left out keep their values."""
@@ -161,7 +161,7 @@ def set_tenant(
 
 
 @tenants.command("list")
-def list_tenants(config: Config = CONFIG, as_json: AsJson = False) -> None:
+def list_tenants(config: Config = DEFAULT_CONFIG, as_json: AsJson = False) -> None:
     """List the tenants that have settings, videos or keys."""
     storage = find_storage(config)
     found = [] if storage is None else [asdict(tenant) for tenant in storage.tenants.list()]
@@ -170,13 +170,21 @@ def list_tenants(config: Config = CONFIG, as_json: AsJson = False) -> None:
 
 @webhooks.command("list")
 def list_webhooks(
-    limit: Annotated[int, typer.Option(min=1, max=10_000, help="How many events.")] = 100, config: Config = CONFIG, as_json: AsJson = False
+    limit: Annotated[int, typer.Option(min=1, max=10_000, help="How many events.")] = 100,
+    config: Config = DEFAULT_CONFIG,
+    as_json: AsJson = False,
 ) -> None:
     """List events that could not be delivered, newest first, with the last error. They are kept for a week."""
     storage = find_storage(config)
     found = [] if storage is None else [_event_facts(delivery) for delivery in storage.outbox.given_up(limit)]
-    spare = ("traceparent", "created_at", "tries", "type", "tenant", "id")
-    _print(found, as_json=as_json, missing="unknown", nothing="none: every webhook was delivered, or is still tried", spare=spare)
+    optional_columns = ("traceparent", "created_at", "tries", "type", "tenant", "id")
+    _print(
+        found,
+        as_json=as_json,
+        missing="unknown",
+        nothing="none: every webhook was delivered, or is still tried",
+        optional_columns=optional_columns,
+    )
 
 
 def open_storage(config: Path) -> "Storage":
@@ -203,7 +211,7 @@ def require_tenant(storage: "Storage | None", tenant: str) -> None:
     """Raise InvalidRequestError unless there is such a tenant."""
     if tenant not in (known := _tenant_names(storage)):
         _refuse_blank(tenant)
-        way_out = suggest_name(tenant, known) or LISTS_TENANTS
+        way_out = suggest_name(tenant, known) or TENANT_LIST_HINT
         raise InvalidRequestError(f"there is no tenant {shown(tenant)}; {way_out}", field="tenant")
 
 
@@ -230,7 +238,7 @@ def _admit_tenant(storage: "Storage", tenant: str, *, is_returning: bool = False
     if flaw := find_flaw(tenant):
         way_out = "use letters of one alphabet, digits, ASCII punctuation and single spaces"
         raise InvalidRequestError(f"TENANT {show_name(tenant)} {flaw}; {way_out}", field="tenant")
-    return f"{tenant} is a new tenant; if you meant another one, {LISTS_TENANTS}"
+    return f"{tenant} is a new tenant; if you meant another one, {TENANT_LIST_HINT}"
 
 
 def _refuse_blank(tenant: str) -> None:
@@ -238,7 +246,7 @@ def _refuse_blank(tenant: str) -> None:
         raise InvalidRequestError(f"TENANT must be a name, such as acme, got {tenant!r}", field="tenant")
 
 
-def _key_facts(record: "KeyRecord") -> dict[str, Any]:
+def _key_as_json(record: "KeyRecord") -> dict[str, Any]:
     return {**asdict(record), "scopes": sorted(record.scopes)}
 
 
@@ -247,7 +255,7 @@ def _event_facts(delivery: "Delivery") -> dict[str, Any]:
     return {name: facts[name] for name in (*(name for name in facts if name not in ("payload", "error")), "error")}
 
 
-def _print(records: Sequence[dict[str, Any]], *, as_json: bool, missing: str, nothing: str, spare: Sequence[str] = ()) -> None:
+def _print(records: Sequence[dict[str, Any]], *, as_json: bool, missing: str, nothing: str, optional_columns: Sequence[str] = ()) -> None:
     """Print a line for each record, with `missing` where it has no value; or `nothing` if there is none."""
     if as_json:
         print_json({"data": records})
@@ -255,7 +263,11 @@ def _print(records: Sequence[dict[str, Any]], *, as_json: bool, missing: str, no
         err.say(nothing)
     else:
         rows = [[_cell(name, value, missing=missing) for name, value in record.items()] for record in records]
-        print_rows([name.removesuffix("_at") for name in records[0]], rows, spare=[name.removesuffix("_at") for name in spare])
+        print_rows(
+            [name.removesuffix("_at") for name in records[0]],
+            rows,
+            optional_columns=[name.removesuffix("_at") for name in optional_columns],
+        )
 
 
 def _cell(name: str, value: Any, *, missing: str) -> str:
@@ -265,4 +277,4 @@ def _cell(name: str, value: Any, *, missing: str) -> str:
         return show_name(value)
     if isinstance(value, list):
         return ", ".join(value)
-    return moment(value) if name.endswith("_at") else str(value)
+    return format_time(value) if name.endswith("_at") else str(value)

@@ -40,13 +40,13 @@ if TYPE_CHECKING:
 
 START_SECONDS = 600  # a start fails after this long without progress
 # The time between two readiness polls. Each poll makes Serve describe all deployments, which takes CPU time from the start.
-READY_SECONDS = 1.0
+READY_POLL_SECONDS = 1.0
 # A config may name the generated gRPC servicer. It is replaced by GRPC_FRONT, which wraps it with admission control.
 GENERATED_SERVICER = "deployments.api.proto.aiprod.v1.video_pb2_grpc.add_VideoServiceServicer_to_server"
 GRPC_FRONT = "deployments.api.front.grpc.add_video_service"
 # The names of two environment variables.
-NICENESS = "RAY_worker_niceness"
-TOKEN = "RAY_AUTH_TOKEN"
+NICENESS_VARIABLE = "RAY_worker_niceness"
+TOKEN_VARIABLE = "RAY_AUTH_TOKEN"
 # The environment variables of the local Ray cluster.
 ENVIRONMENT = {
     # Require a token: whoever can call Ray can run code, and other users of this machine can reach Ray's ports.
@@ -59,7 +59,7 @@ ENVIRONMENT = {
     # Ray would prestart workers that no deployment here can use.
     "RAY_prestart_worker_first_driver": "0",
     # Keep the normal priority. Ray's default is lower, so every other process would get the CPU before the stages.
-    NICENESS: "0",
+    NICENESS_VARIABLE: "0",
     # Adds our middlewares to the HTTP proxy: admission control, and backpressure for downloads.
     "RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH": "deployments.api.front.http.middlewares",
     # By default Serve reads gRPC messages of up to 2 GB before our code can refuse them.
@@ -77,7 +77,7 @@ ENVIRONMENT = {
     "RAY_LOG_MONITOR_MANY_FILES_THRESHOLD": "0",
 }
 # Turns off the Serve features that need replicas to listen on all addresses. `deployments/head/listeners.py` closes those ports.
-WITHOUT_WIDE_PORTS = {
+WITHOUT_PUBLIC_PORTS = {
     "RAY_SERVE_USE_GRPC_BY_DEFAULT": "0",
     "RAY_SERVE_PROXY_USE_GRPC": "0",
     "RAY_SERVE_ENABLE_DIRECT_INGRESS": "0",
@@ -143,7 +143,7 @@ def running_server(
     from deployments.storage.claims import claim_storage
 
     address = _resolve(host)
-    with tempfile.TemporaryDirectory() as folder, interruptible(), ExitStack() as held:
+    with tempfile.TemporaryDirectory() as folder, interruptible(), ExitStack() as cleanup:
         settings, families = _config_for(config, host=address, port=port, grpc_port=grpc_port, api_args=api_args)
         chosen = settings.proxies.http_options.port
         grpc = settings.proxies.grpc_options.port if settings.content.get("grpc_options") else None
@@ -153,12 +153,12 @@ def running_server(
         args = settings.api.args
         if data is not None and args.data is None:
             args = args.model_copy(update={"data": str(data)})
-        held.enter_context(claim_storage(args, url=url))
-        held.enter_context(hold_port(chosen, host=address, option="--port"))
+        cleanup.enter_context(claim_storage(args, url=url))
+        cleanup.enter_context(hold_port(chosen, host=address, option="--port"))
         if grpc is not None:
-            held.enter_context(hold_port(grpc, host=address, option="--grpc-port"))
-        held.enter_context(_checking_memory(settings, families, warn))
-        temp = held.enter_context(_private_temp())
+            cleanup.enter_context(hold_port(grpc, host=address, option="--grpc-port"))
+        cleanup.enter_context(_checking_memory(settings, families, warn))
+        temp = cleanup.enter_context(_private_temp())
         needs_keys = _has_keys(args) or args.keys
         for family in families:
             family.pull()  # after all that can refuse the start; here it shows its progress, and has no limit of time
@@ -170,14 +170,14 @@ def running_server(
         events = Path(folder) / "events"
         os.mkfifo(events)
         environment = _spinning(settings) | _cache_reserve(settings) | temp | {PROGRESS_FILE: str(progress), EVENTS_PIPE: str(events)}
-        environment |= WITHOUT_WIDE_PORTS | {HOST: address}
+        environment |= WITHOUT_PUBLIC_PORTS | {HOST: address}
         if not dashboard:
             environment |= {name: os.environ.get(name, value) for name, value in WITHOUT_DASHBOARD.items()}
         if data is not None:
             environment["AIPROD_DATA"] = str(data)
         with nullcontext() if starting is None else starting(events):
             process = _start(path, options, log=log, environment=environment)
-            held.callback(_stop, process)
+            cleanup.callback(_stop, process)
             try:
                 seconds = _wait_until_ready(url, process=process, start_timeout=start_timeout, progress=progress)
             except ServerError as error:
@@ -372,19 +372,19 @@ def _short_name(temp: Path) -> Iterator[str]:
         yield str(link)
 
 
-def own_cluster() -> dict[str, str]:
+def private_cluster_environment() -> dict[str, str]:
     """Return the environment for a local Ray cluster that only its own processes can use.
 
     A token or a niceness of workers that the user has set stays.
     """
-    chosen = {name: os.environ[name] for name in (NICENESS, TOKEN) if os.environ.get(name)}
-    return ENVIRONMENT | {TOKEN: secrets.token_hex(32)} | chosen
+    chosen = {name: os.environ[name] for name in (NICENESS_VARIABLE, TOKEN_VARIABLE) if os.environ.get(name)}
+    return ENVIRONMENT | {TOKEN_VARIABLE: secrets.token_hex(32)} | chosen
 
 
 def _start(config: Path, options: list[str], *, log: IO[bytes] | None, environment: dict[str, str]) -> subprocess.Popen[bytes]:
     return subprocess.Popen(
         [sys.executable, "-P", "-m", "deployments.local.cluster", config, *options],
-        env=child_environment() | own_cluster() | environment,
+        env=child_environment() | private_cluster_environment() | environment,
         stdin=subprocess.DEVNULL,
         stdout=log or sys.stderr.fileno(),
         stderr=log or sys.stderr.fileno(),
@@ -406,7 +406,7 @@ def _wait_until_ready(url: str, *, process: subprocess.Popen[bytes], start_timeo
                 raise ServerError(f"application {', '.join(failed)} could not start")
             if process.poll() is not None:
                 raise ServerError("the server ended before it was ready")
-            time.sleep(READY_SECONDS)
+            time.sleep(READY_POLL_SECONDS)
             if (latest := progress.stat().st_mtime_ns) != touched:
                 touched = latest
                 advanced = time.monotonic()

@@ -59,7 +59,7 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
         raise ServerError(_ram_shortage(f"at least {format_bytes(minimum)}", families))
     # Rehearse the groups that leave little memory for activations. The findings are the reasons why no video fits, by family.
     if tight := [group for group in groups if _max_weights(group, families) + MIN_WORKING_BYTES > gpu.memory_gb * 1e9]:
-        with start_rehearsal(REFUSALS, _question(config, tight, gpu), is_urgent=True) as findings:
+        with start_rehearsal(REFUSALS, _rehearsal_inputs(config, tight, gpu), is_urgent=True) as findings:
             refusals = findings()
         # The server starts if at least one family fits.
         if refusals and all(refusals.get(family.name) for family in families):
@@ -76,7 +76,7 @@ def memory_warnings(config: ServeConfig, families: Sequence[Family], gpu: GPUKin
         warn(f"warning: {_ram_shortage(f'up to {format_bytes(waiting)}', families)}")
     elif waiting + loading > host_memory.ram_for_weights():
         warn(f"warning: {_ram_shortage_while_loading(waiting + loading)}")
-    with start_rehearsal(WARNINGS, _question(config, likely_groups(placed), gpu), is_urgent=False) as findings:
+    with start_rehearsal(WARNINGS, _rehearsal_inputs(config, likely_groups(placed), gpu), is_urgent=False) as findings:
 
         def tell() -> None:
             for warnings in findings().values():
@@ -111,6 +111,6 @@ def _max_weights(group: Group, families: Sequence[Family]) -> float:
     return sum(each.weights * (2 if each.family in wide else 1) for each in group)
 
 
-def _question(config: ServeConfig, groups: Sequence[Group], gpu: GPUKind) -> dict[str, Any]:
+def _rehearsal_inputs(config: ServeConfig, groups: Sequence[Group], gpu: GPUKind) -> dict[str, Any]:
     placed = [[asdict(each) for each in group] for group in groups]
     return {"families": list(config.served_args.values()), "groups": placed, "gpu": asdict(gpu)}

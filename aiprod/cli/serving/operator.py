@@ -14,8 +14,8 @@ from aiprod.cli.exits import FAILED, AsJson, Refusals, ServerUrl, err, json_resu
 from aiprod.cli.groups import group
 from aiprod.cli.serving import filters
 from aiprod.cli.serving.drain import POLL_SECONDS
-from aiprod.cli.terminal import job_facts, moment, print_facts, print_rows
-from aiprod.cli.videos.ids import HINT, whole_act_id, whole_job_id
+from aiprod.cli.terminal import format_time, job_fields, print_fields, print_rows
+from aiprod.cli.videos.ids import ID_HELP, expand_act_id, expand_job_id
 from aiprod_client import Client, JobFilter, Retries
 from aiprod_client.operator_api import Record
 from aiprod_client.responses import video_of
@@ -27,7 +27,7 @@ operator = group("operator", help="See, cancel and retry all tenants' jobs, and 
 
 Ids = Annotated[
     list[str] | None,
-    typer.Argument(metavar="[ID]...", help=f"Only these jobs: the id of each, {HINT}.", show_default=False),
+    typer.Argument(metavar="[ID]...", help=f"Only these jobs: the id of each, {ID_HELP}.", show_default=False),
 ]
 All = Annotated[bool, typer.Option("--all", help="Needed if no ID and no filter is given.")]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Count the jobs, and change nothing.")]
@@ -37,12 +37,12 @@ After = Annotated[str | None, typer.Option(metavar="ID", help="Begin after this 
 
 
 @dataclass(frozen=True)
-class Change:
+class BulkAction:
     """Describes a bulk action on jobs: cancel or retry."""
 
     send: Callable[..., Record]  # the client's method that performs the action
     verb: str  # its past participle for messages, such as "cancelled"
-    why_not: Callable[[Record], str | None]  # returns why the action cannot apply to a job, or None if it can
+    find_obstacle: Callable[[Record], str | None]  # returns why the action cannot apply to a job, or None if it can
 
 
 @operator.command("status")
@@ -78,26 +78,26 @@ def list_jobs(
     """List the jobs of all tenants, the newest first. The time is that of a job's end, or of a live job's creation."""
     with _client(server) as client:
         where = client.resolve_names(JobFilter(tenant, key, user, model, status, error, since, until))
-        page = client.list_jobs(where, limit=limit, after=after and whole_job_id(client, after, where))
-    _print_page(page, _job_line, spare=("user", "time", "model"), as_json=as_json)
+        page = client.list_jobs(where, limit=limit, after=after and expand_job_id(client, after, where))
+    _print_page(page, _job_line, optional_columns=("user", "time", "model"), as_json=as_json)
 
 
 @operator.command()
 def show(
-    video: Annotated[str, typer.Argument(metavar="ID", help=f"The job's id, {HINT}.", show_default=False)],
+    video: Annotated[str, typer.Argument(metavar="ID", help=f"The job's id, {ID_HELP}.", show_default=False)],
     server: ServerUrl = None,
     as_json: AsJson = False,
 ) -> None:
     """Show a job of any tenant."""
     with _client(server) as client:
-        job = client.retrieve_job(whole_job_id(client, video))
+        job = client.retrieve_job(expand_job_id(client, video))
     if as_json:
         print_json(job)
         return
-    facts = job_facts(video_of(job))
+    facts = job_fields(video_of(job))
     facts += [(name, _cell(name, job[name])) for name in ("tenant", "key", "user", "attempts") if job[name]]
-    facts += [(name, moment(job[name])) for name in ("ended_at", "retried_at") if job[name]]
-    print_facts(facts)
+    facts += [(name, format_time(job[name])) for name in ("ended_at", "retried_at") if job[name]]
+    print_fields(facts)
 
 
 @operator.command()
@@ -119,7 +119,7 @@ def cancel(
     """Cancel live jobs. With no other filter than --tenant or --key, their batches end too."""
     where = JobFilter(tenant, key, user, model, status, None, since, until)
     with _client(server) as client:
-        change = Change(partial(client.cancel_jobs, all=every), "cancelled", _why_not_cancelled)
+        change = BulkAction(partial(client.cancel_jobs, all=every), "cancelled", _why_not_cancelled)
         _run(client, change, where, ids, dry_run=dry_run, yes=yes, as_json=as_json)
 
 
@@ -146,7 +146,7 @@ def retry(
     """
     where = JobFilter(tenant, key, user, model, status, error, since, until)
     with _client(server) as client:
-        change = Change(partial(client.retry_jobs, all=every), "retried", _why_not_retried)
+        change = BulkAction(partial(client.retry_jobs, all=every), "retried", _why_not_retried)
         _run(client, change, where, ids, dry_run=dry_run, yes=yes, as_json=as_json)
 
 
@@ -183,8 +183,8 @@ def show_log(
 ) -> None:
     """List what operators have done, and with which key. --json has the ids of the changed jobs."""
     with _client(server) as client:
-        page = client.operator_log(action=action, limit=limit, after=after and whole_act_id(client, after))
-    _print_page(page, _act_line, spare=("key_name",), as_json=as_json)
+        page = client.operator_log(action=action, limit=limit, after=after and expand_act_id(client, after))
+    _print_page(page, _act_line, optional_columns=("key_name",), as_json=as_json)
 
 
 def _client(server: str | None) -> Client:
@@ -203,7 +203,7 @@ def _wait_until_idle(client: Client) -> dict[str, Any]:
 
 def _run(
     client: Client,
-    change: Change,
+    change: BulkAction,
     where: JobFilter,
     typed_ids: Sequence[str] | None,
     *,
@@ -226,7 +226,7 @@ def _run(
     refusals.exit_if_any()
 
 
-def _confirm(change: Change, where: JobFilter) -> list[str]:
+def _confirm(change: BulkAction, where: JobFilter) -> list[str]:
     """Ask a person at a terminal about the jobs and batches that match now, and return their ids."""
     counted = change.send(where, dry_run=True)
     if counted["jobs"] + counted["batches"] != len(counted["ids"]):
@@ -239,7 +239,7 @@ def _confirm(change: Change, where: JobFilter) -> list[str]:
 
 def _change_named(
     client: Client,
-    change: Change,
+    change: BulkAction,
     where: JobFilter,
     typed_ids: Sequence[str],
     refusals: Refusals,
@@ -250,7 +250,7 @@ def _change_named(
     ids: list[str] = []
     for typed in typed_ids:
         with refusals.noting():
-            ids.append(whole_job_id(client, typed, where))
+            ids.append(expand_job_id(client, typed, where))
     if not ids:  # without ids, a request would select by the filters alone
         return {"jobs": 0, "batches": 0, "ids": []}
     ids = list(dict.fromkeys(ids))
@@ -262,7 +262,7 @@ def _change_named(
         is_changed = change.send(where, ids=[job_id], dry_run=True)["jobs"] if dry_run else job_id in result["ids"]
         if not is_changed:
             with refusals.noting():
-                reason = change.why_not(client.retrieve_job(job_id)) or "it does not match the filters"
+                reason = change.find_obstacle(client.retrieve_job(job_id)) or "it does not match the filters"
                 refusals.add(f"{job_id} cannot be {change.verb}: {reason}")
     return result
 
@@ -289,7 +289,7 @@ def _count(result: Record) -> str:
 def _describe_state(status: Record) -> str:
     lines: list[str] = []
     if status["paused"]:
-        lines.append(f"paused since {moment(status['paused_at'])}, until `aiprod operator resume`")
+        lines.append(f"paused since {format_time(status['paused_at'])}, until `aiprod operator resume`")
     if status["draining"]:
         lines.append("this cluster is drained, until `aiprod drain --undo`")
     held = ", ".join(map(show_name, status["held_tenants"]))
@@ -304,13 +304,13 @@ def _print_page(
     page: Record,
     line_of: Callable[[Record], Mapping[str, str]],
     *,
-    spare: Sequence[str],
+    optional_columns: Sequence[str],
     as_json: bool,
 ) -> None:
     if as_json:
         print_json(page)
     elif lines := [line_of(record) for record in page["data"]]:
-        print_rows(list(lines[0]), [list(line.values()) for line in lines], spare=spare)
+        print_rows(list(lines[0]), [list(line.values()) for line in lines], optional_columns=optional_columns)
         if page["has_more"]:
             err.say(f"there are more: --after {page['last_id']}")
     else:
@@ -336,7 +336,7 @@ def _job_line(job: Record) -> dict[str, str]:
 
 def _act_line(act: Record) -> dict[str, str]:
     return {
-        "time": moment(act["created_at"]),
+        "time": format_time(act["created_at"]),
         "key": act["key"] or "-",
         "key_name": act["key_name"] or "-",
         "action": act["action"],

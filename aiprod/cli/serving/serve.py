@@ -14,24 +14,24 @@ from aiprod.cli.exits import err, report, warn
 from aiprod.cli.models import named_models
 from aiprod.cli.serving.local_server import START_SECONDS, ServerError, log_hint, running_server
 from aiprod.cli.serving.log_rotation import rotating
-from aiprod.cli.sizing.options import AsPools, LatencyGoal, TypicalField, typical_request
+from aiprod.cli.sizing.options import AsPools, LatencyGoal, TypicalRequestFields, typical_request
 from aiprod.cli.terminal import (
     job_lines,
     startup_progress,
 )
-from aiprod.cli.videos.outputs import refuse_dash
-from aiprod.default_config import CONFIG
+from aiprod.cli.videos.outputs import refuse_stdout
+from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_components.errors import ConfigError, InvalidRequestError
 
 
 def serve(
-    names: Annotated[list[str] | None, typer.Argument(metavar="[MODEL]...", help=named_models.MODEL, show_default=False)] = None,
+    names: Annotated[list[str] | None, typer.Argument(metavar="[MODEL]...", help=named_models.MODEL_HELP, show_default=False)] = None,
     config: Annotated[Path | None, typer.Option(help="The serve config: families, replicas, GPUs. [default: the miniature's]")] = None,
     model: Annotated[str | None, typer.Option(help="Serve this family with a config made for this machine's GPUs, such as ltx2.")] = None,
     weights: Annotated[str | None, typer.Option(help="The folder of weights for --model, or ORG/NAME on the hub.")] = None,
     arg: named_models.ModelsArg = None,
     pools: AsPools = False,
-    request: TypicalField = None,
+    request: TypicalRequestFields = None,
     slo: LatencyGoal = None,
     save: Annotated[Path | None, typer.Option(help="Write the config that was made for the model to this file.")] = None,
     data: Annotated[Path | None, typer.Option(help="The folder of jobs, videos and keys. [default: the config's]")] = None,
@@ -52,7 +52,7 @@ def serve(
     ] = False,
 ) -> None:
     """Run the server on this machine until Ctrl-C. Prints a line for each video that is made."""
-    refuse_dash(save)
+    refuse_stdout(save)
     # The args of each model that the command names. If there are any, a config is generated for them.
     families = _families_to_serve(names or (), model=model, weights=weights, more=arg or (), config=config, save=save)
     if not families and (pools or request or slo is not None):
@@ -70,7 +70,7 @@ def serve(
             err.say(f"the server's log is {log.name}")
             stack.callback(_remove_if_empty, Path(log.name))  # nothing was started
             stack.enter_context(rotating(log))
-        start = partial(running_server, config or CONFIG, port=port, grpc_port=grpc_port, host=host, start_timeout=start_timeout)
+        start = partial(running_server, config or DEFAULT_CONFIG, port=port, grpc_port=grpc_port, host=host, start_timeout=start_timeout)
         starting = None if verbose else partial(startup_progress, console=err)
         server = stack.enter_context(start(log=log, dashboard=dashboard, api_args=args, warn=warn, starting=starting))
         addresses = server.url if server.grpc is None else f"{server.url}, gRPC at {server.grpc}"

@@ -12,15 +12,15 @@ import typer
 from aiprod.cli.exits import FAILED, AsJson, err, print_json, print_result
 from aiprod.cli.groups import group
 from aiprod.cli.serving.keys import Config, find_storage, open_storage
-from aiprod.cli.terminal import print_facts
-from aiprod.default_config import CONFIG
+from aiprod.cli.terminal import print_fields
+from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_components.errors import InvalidRequestError
 
 storage = group("storage", help="The artifact store, when it is full, or after it or the database was lost or restored.")
 
 
 @storage.command()
-def adopt(config: Config = CONFIG, as_json: AsJson = False) -> None:
+def adopt(config: Config = DEFAULT_CONFIG, as_json: AsJson = False) -> None:
     """Let the server start on a database and an artifact store that do not belong together.
 
     No file is deleted. A server with the store's former database no longer starts on it.
@@ -38,7 +38,7 @@ def adopt(config: Config = CONFIG, as_json: AsJson = False) -> None:
 def prune(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Count, and change nothing.")] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask. Needed in a script.")] = False,
-    config: Config = CONFIG,
+    config: Config = DEFAULT_CONFIG,
     as_json: AsJson = False,
 ) -> None:
     """Delete the stored videos, files and results that the database does not know.
@@ -60,7 +60,7 @@ def prune(
     if as_json:
         print_json({**counts, "video_ids": sorted(found.videos)})
     else:
-        print_facts((name, str(count)) for name, count in counts.items())
+        print_fields((name, str(count)) for name, count in counts.items())
     if dry_run or not any(counts.values()):
         return
     if not (yes or typer.confirm(f"Delete these from {opened.artifacts.url}? This cannot be undone.", err=True)):
@@ -74,7 +74,7 @@ def expire(
     days: Annotated[int, typer.Option(min=0, max=36_500, help="Keep the jobs of so many days.", show_default=False)],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Count, and change nothing.")] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask. Needed in a script.")] = False,
-    config: Config = CONFIG,
+    config: Config = DEFAULT_CONFIG,
     as_json: AsJson = False,
 ) -> None:
     """Let the old jobs of all tenants expire now, with their videos. The server then deletes them.

@@ -55,7 +55,7 @@ def usage(
         print_json(report)
     elif report["data"]:
         rows = [[_cell(name, row[name]) for name in report["columns"]] for row in report["data"]]
-        print_rows(report["columns"], rows, spare=("replica_seconds", "cancelled"))
+        print_rows(report["columns"], rows, optional_columns=("replica_seconds", "cancelled"))
     else:
         err.say(NO_USAGE_MESSAGE)
     for warning in report["warnings"]:

@@ -12,10 +12,10 @@ from aiprod.capacity.shipped_configs import shipped_configs
 from aiprod.cli.exits import AsJson, ServerUrl, err, print_json, warn
 from aiprod.cli.groups import group
 from aiprod.cli.models.named_models import ModelsArg, args_of_models, checked
-from aiprod.cli.sizing.options import MAX_JOBS, TypicalField, typical_request
+from aiprod.cli.sizing.options import MAX_JOBS, TypicalRequestFields, typical_request
 from aiprod.cli.terminal import Terminal, make_table
 from aiprod.cli.videos.outputs import check_output
-from aiprod.default_config import CONFIG
+from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_client.client import Client
 from aiprod_components.errors import AiprodError, InvalidRequestError
 from aiprod_components.files.user_files import check_unedited
@@ -47,13 +47,13 @@ def plan(
     model: Annotated[list[str] | None, typer.Option(help="A model to lay out. Can be repeated. [default: the config's]")] = None,
     gpus: Annotated[str | None, typer.Option(help=GPUS_HELP)] = None,
     arg: ModelsArg = None,
-    request: TypicalField = None,
+    request: TypicalRequestFields = None,
     server: Annotated[str | None, typer.Option(metavar="URL", help="Size the layout by the receipts of this server's videos.")] = None,
     traffic: TrafficFile = None,
     slo: Annotated[str | None, typer.Option(help=SLO_HELP)] = None,
     times: Annotated[Path, typer.Option(help="The times of the stages: a YAML file.")] = TIMES,
     pools: Annotated[Path, typer.Option(help="The hardware and its prices: a YAML file.")] = POOLS,
-    config: Config = CONFIG,
+    config: Config = DEFAULT_CONFIG,
     output: Output = None,
     as_json: AsJson = False,
 ) -> None:
@@ -201,7 +201,7 @@ def calibrate(
     result: Annotated[Path | None, typer.Option("--result", help="The JSON of a load test; its rows need the jobs' stages or ids.")] = None,
     traffic: TrafficFile = None,
     pools: Annotated[Path, typer.Option(help="Where the stages ran: a YAML file.")] = POOLS,
-    config: Config = CONFIG,
+    config: Config = DEFAULT_CONFIG,
     server: ServerUrl = None,
     as_json: AsJson = False,
 ) -> None:

@@ -10,7 +10,7 @@ import typer
 from aiprod.capacity.gpus import OLDER_GPUS, GPUKind, find_gpu, format_bytes
 from aiprod.capacity.shipped_configs import shipped_configs
 from aiprod.cli.exits import AsJson, err, print_json, warn
-from aiprod.cli.models.named_models import FamilyArg, checked, family_args, make_with, split_model
+from aiprod.cli.models.named_models import FamilyArg, build_family, checked, family_args, split_model
 from aiprod.cli.sizing.options import AsPools
 from aiprod.cli.terminal import Terminal, make_table
 from aiprod.cli.videos.outputs import check_output
@@ -127,13 +127,13 @@ def _family(args: dict[str, Any], pipeline: str) -> "Family":
     from aiprod_components.families.base import RANDOM
 
     if "weights" in args or args["name"] == "miniature":
-        return make_with(args)
+        return build_family(args)
     if args["name"] not in FAMILIES:
         way_out = "name one of `aiprod models`, or a folder with --weights; a model on another server needs no GPU here"
         raise InvalidRequestError(f"model {args['name']} is none of {', '.join(FAMILIES)}; {way_out}", field="model")
     given = checked(args).model_dump(exclude_unset=True)
     if (published := family_without_weights(args["name"], hint=pipeline, options=given)) is None:
-        return make_with(args | {"weights": RANDOM})
+        return build_family(args | {"weights": RANDOM})
     options = given.keys() - {"name", *ACCELERATION_ARGS, "tiny_decoder"}
     if others := options - set(published.options.names()) | options & set(published.options.on_the_hub):
         raise InvalidRequestError(f"--arg {min(others)} needs the model's folder; name it with --weights", field="arg")

@@ -45,8 +45,8 @@ def find_costs(
     describes the requests. Measured times, from a `server` or a `times` file, replace the computed ones, and are assumed to come
     from the first pool's GPU. `with_ranks` also considers replicas that span several GPUs. Raises AiprodError.
     """
-    _refuse_both(request=request, traffic=traffic, server=server)
-    _refuse_both(server=server, times=times)
+    _check_exclusive(request=request, traffic=traffic, server=server)
+    _check_exclusive(server=server, times=times)
     gpu = with_gpus(pools)[0].gpu_kind
     families = families or [make_family_for_layout(args) for args in models]
     for family in families:
@@ -88,7 +88,7 @@ def plan_cluster(costs: Costs, pools: Sequence[Pool], *, goal: Slo | None, traff
     return plan_for_goal(costs, pools, goal, traffic=arrivals, form="pools", node_gpus=None if knows_nodes else MAX_RANKS)
 
 
-def _refuse_both(**options: object) -> None:
+def _check_exclusive(**options: object) -> None:
     given = [name for name, value in options.items() if value]
     if len(given) > 1:
         problem = f"--{given[0]} and --{given[1]} both say what the work is"

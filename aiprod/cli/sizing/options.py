@@ -6,12 +6,12 @@ from typing import Annotated, Any
 
 import typer
 
-from aiprod.cli.videos.options import once
+from aiprod.cli.videos.options import dict_without_repeats
 from aiprod_components.errors import InvalidRequestError
 
 MAX_JOBS = 1000  # the most jobs whose measured stage times are read from a server
-REQUEST = "A field of the typical request that the layout is sized for, such as size=1280x704. Can be repeated."
-TypicalField = Annotated[list[str] | None, typer.Option("--request", metavar="FIELD=VALUE", help=REQUEST)]
+REQUEST_HELP = "A field of the typical request that the layout is sized for, such as size=1280x704. Can be repeated."
+TypicalRequestFields = Annotated[list[str] | None, typer.Option("--request", metavar="FIELD=VALUE", help=REQUEST_HELP)]
 LATENCY_HELP = "A latency to keep, such as p95=60s. Several GPUs then work on one video where that helps."
 LatencyGoal = Annotated[str | None, typer.Option("--slo", help=LATENCY_HELP)]
 AsPools = Annotated[
@@ -22,7 +22,7 @@ AsPools = Annotated[
 
 def typical_request(fields: Sequence[str] | None) -> dict[str, Any]:
     """Return the request body that the FIELD=VALUE pairs of `--request` describe. Raises InvalidRequestError, also for a repeated field."""
-    return once(map(_split, fields or ()), option="--request")
+    return dict_without_repeats(map(_split, fields or ()), option="--request")
 
 
 def _split(text: str) -> tuple[str, Any]:

@@ -53,7 +53,7 @@ def counted(what: str, total: int) -> Iterator[Callable[[int], None]]:
         yield lambda done: bars.update(bar, completed=done)
 
 
-class OnTerminal:
+class TerminalWatcher:
     """Shows the messages and progress bars of a training run on stderr."""
 
     counted = staticmethod(counted)
@@ -117,14 +117,14 @@ def cache(
 ) -> None:
     """Encode the clips as training does, which then starts at once."""
     with err.status("loading"):
-        from aiprod.cli.models.named_models import family_args, make_with
+        from aiprod.cli.models.named_models import build_family, family_args
         from aiprod.training.data.buckets import make_buckets
         from aiprod.training.data.cache import Cache, default_cache, default_facts
         from aiprod.training.data.check import check_clips, trains_audio
         from aiprod.training.data.rows import read_rows
         from aiprod_components.local import best_device
 
-        family = make_with(family_args(model, weights))
+        family = build_family(family_args(model, weights))
         rows = read_rows(clips, encoding=encoding)
         folder = default_cache()
         latent_cache = Cache(folder, family, device=best_device())
@@ -133,7 +133,7 @@ def cache(
     used = [clip for clip in checked if clip.bucket is not None]
 
     def encode(shard: "Sequence[Clip]") -> "list[Example]":
-        return Cache(folder, make_with(family_args(model, weights)), device=best_device()).encode_clips(shard, watch=lambda done: None)
+        return Cache(folder, build_family(family_args(model, weights)), device=best_device()).encode_clips(shard, watch=lambda done: None)
 
     with counted("encoding", len(used)) as watch:
         if workers is None:

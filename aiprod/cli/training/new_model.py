@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from aiprod.cli.exits import err, warn
-from aiprod.cli.terminal import print_facts, print_rows
+from aiprod.cli.terminal import print_fields, print_rows
 from aiprod.cli.training.data import together
 from aiprod.cli.training.supervision import supervised
 from aiprod.cli.training.workers import train_on
@@ -41,14 +41,14 @@ def train_new_model(
         run = plan_model(source, overrides, parts=parts, folder=folder, watcher=watcher, fit=fit, anew=anew, workers=workers)
         anew = False  # if `supervised` retries after a damaged file, resume instead of starting again
         # A plan whose recipe names a GPU (`card`) is for another machine, so this machine's limits are not checked.
-        plan = _show(run, workers=workers, is_here=not only_plan or run.recipe.card is None)
+        plan = _show_model_plan(run, workers=workers, is_here=not only_plan or run.recipe.card is None)
         # `run.rounds` is keyed by the parts that still need training.
         if only_plan:
             return {"folder": str(run.folder), "results": [], "missing_parts": list(run.rounds), **plan}
         train_on(workers, training_of(run), watcher)
         missing = list(run.progress.rounds_left(run.recipe))
-        _tell_end(run, missing=missing)
-        print_facts([("result", str(run.output))])
+        _print_outcome(run, missing=missing)
+        print_fields([("result", str(run.output))])
         return {"folder": str(run.folder), "results": [str(run.output)], "missing_parts": missing, **plan}
 
     return supervised(plan_and_train)
@@ -95,7 +95,7 @@ def _print_plan(
 
     target = target_of(recipe, workers=workers)
     needs = needs_of(recipe, footage, target)
-    print_facts([*facts, *facts_of(needs, target, parts)])
+    print_fields([*facts, *facts_of(needs, target, parts)])
     rows = list(rows_of(needs, parts)) if parts else []
     if rows:
         print_rows(HEADER, rows)
@@ -105,7 +105,7 @@ def _print_plan(
     return {"plan": table, "recipe": recipe.model_dump(mode="json")}
 
 
-def _show(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
+def _show_model_plan(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
     """Print what is trained, on which clips, and at what cost. `is_here` is false if the plan is for another machine."""
     from aiprod.training.finetune.estimate import duration
     from aiprod.training.pretrain.curriculum import has_folders
@@ -140,7 +140,7 @@ def _show(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
     return plan | {"recipe": recipe.model_dump(mode="json")}
 
 
-def _tell_end(run: "ModelRun", *, missing: Sequence[str]) -> None:
+def _print_outcome(run: "ModelRun", *, missing: Sequence[str]) -> None:
     from aiprod.training.finetune.report import report_in
     from aiprod.training.model_upload import MODEL_CARD_FILE
 

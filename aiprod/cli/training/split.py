@@ -11,7 +11,7 @@ import typer
 from aiprod.cli.exits import FAILED, AsJson, err, print_result, warn
 from aiprod.cli.interrupts import interruptible
 from aiprod.cli.training.workers import Workers, data_workers
-from aiprod.cli.videos.outputs import refuse_dash
+from aiprod.cli.videos.outputs import refuse_stdout
 from aiprod_components.errors import InvalidRequestError
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ def split(
     as_json: AsJson = False,
 ) -> None:
     """Split long videos at their scene cuts into clips, each with its audio. Repeat an interrupted command to resume it."""
-    refuse_dash(output)
+    refuse_stdout(output)
     with err.status("loading"):
         from aiprod.training.data.archive import Split, list_films, split_films
         from aiprod.training.data.files import readable

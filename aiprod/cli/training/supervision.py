@@ -5,7 +5,7 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from aiprod.cli.interrupts import killed_if_stuck
-from aiprod.cli.training.data import OnTerminal
+from aiprod.cli.training.data import TerminalWatcher
 
 if TYPE_CHECKING:
     from aiprod.training.finetune.dataset import Watcher
@@ -17,11 +17,11 @@ def supervised(plan_and_train: Callable[["Watcher"], T]) -> T:
     """Call `plan_and_train` with a watcher that shows progress and reports hangs. Call it again after a damaged clip or cache entry."""
     import torch
 
-    from aiprod.training.supervision import HangReporter, outlast_damage
+    from aiprod.training.supervision import HangReporter, retry_after_damage
     from aiprod_components.devices.detection import expand_segments
 
     if torch.cuda.is_available():
         expand_segments()  # turns on CUDA's expandable segments, against fragmentation
-    watcher = HangReporter(OnTerminal())
+    watcher = HangReporter(TerminalWatcher())
     with killed_if_stuck():
-        return outlast_damage(partial(plan_and_train, watcher), watcher)
+        return retry_after_damage(partial(plan_and_train, watcher), watcher)

@@ -18,12 +18,12 @@ from aiprod.cli.encoding_option import Encoding
 from aiprod.cli.exits import AsJson, err, json_result, print_result, warn
 from aiprod.cli.interrupts import interruptible
 from aiprod.cli.models.named_models import family_args, names_weights
-from aiprod.cli.terminal import print_facts
+from aiprod.cli.terminal import print_fields
 from aiprod.cli.training.data import together
 from aiprod.cli.training.new_model import train_new_model
 from aiprod.cli.training.supervision import supervised
 from aiprod.cli.training.workers import train_on
-from aiprod.cli.videos.outputs import refuse_dash
+from aiprod.cli.videos.outputs import refuse_stdout
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_yaml
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 SHOWN_CAPTIONS = 5  # sample captions printed with the plan
 REAL_MODEL = "wan2.2-5b"  # suggested instead of the miniature: the newest Wan that one consumer GPU can train at full size
-RECIPES = (".yaml", ".yml")  # the file extensions of recipes, and of curricula (runs with several phases)
+RECIPE_SUFFIXES = (".yaml", ".yml")  # the file extensions of recipes, and of curricula (runs with several phases)
 
 Source = Annotated[
     Path | None,
@@ -101,7 +101,7 @@ def train(
     """Train a LoRA or a whole model on clips of your own. A run that was stopped goes on with the same command."""
     if source is None:
         raise InvalidRequestError("name a folder of clips, such as: aiprod train clips/ --trigger zorb", field="clips")
-    refuse_dash(output)
+    refuse_stdout(output)
     if new_model is not None or part or anew or _is_model_run(source):
         for_loras = {"model": model, "trigger": trigger, "control": control, "full": full, "from-lora": from_lora}
         for_loras["take-name"] = take_name
@@ -116,8 +116,8 @@ def train(
             run = train_new_model(source, overrides, parts=part or [], anew=anew, folder=folder, workers=workers, only_plan=only_plan)
             record["runs"] = [run]
         return
-    has_phases = source.suffix in RECIPES and isinstance(content := read_yaml(source).content, dict) and "phases" in content
-    if source.suffix in RECIPES and not has_phases:
+    has_phases = source.suffix in RECIPE_SUFFIXES and isinstance(content := read_yaml(source).content, dict) and "phases" in content
+    if source.suffix in RECIPE_SUFFIXES and not has_phases:
         if steps is not None:
             raise InvalidRequestError(f"--steps is for clips, and {source} is a recipe; write schedule.steps={steps}", field="steps")
         for_clips = {"model": model, "weights": weights, "trigger": trigger, "control": control, "full": full, "from-lora": from_lora}
@@ -174,7 +174,7 @@ def _move_name(source: Path) -> dict[str, Any] | None:
     offer(recipe, family, folder=source, takes_name=True)
     err.say(f"servers now answer {recipe.name} with the LoRA of {source}")
     results = [str(file) for file in lora_files(recipe, family, folder=source)]
-    print_facts(("result", each) for each in results)
+    print_fields(("result", each) for each in results)
     return {"folder": str(source), "results": results, "served": True, "recipe": recipe.model_dump(mode="json")}
 
 
@@ -217,9 +217,9 @@ def _carry_out(
                 is_lora = run.recipe.kind != "full"
                 holder = offer(run.recipe, run.family, folder=run.folder, takes_name=take_name) if is_lora else None
                 is_served = is_lora and holder is None
-                _tell_end(run, result_of(run), holder=holder)
+                _print_outcome(run, result_of(run), holder=holder)
                 results = [run.folder] if run.recipe.kind == "full" else list(run.results)
-                print_facts(("result", str(each)) for each in results)
+                print_fields(("result", str(each)) for each in results)
             records.append(_describe(run, results) | {"served": is_served})
 
     supervised(plan_and_train)
@@ -243,7 +243,7 @@ def _tell_recipes_end(folder: Path, output: Path | None, *, as_json: bool) -> No
     print_result(f"result {weights}", {"runs": [{"folder": str(folder), "results": [weights]}]}, as_json=as_json)
 
 
-def _tell_end(run: "Run", result: Path, *, holder: Path | None) -> None:
+def _print_outcome(run: "Run", result: Path, *, holder: Path | None) -> None:
     """Say how to use the result. `holder` is the other run or file that is already served under the LoRA's name, if any."""
     from aiprod.training.finetune.model_card import options_for
     from aiprod.training.finetune.report import report_in
@@ -306,7 +306,7 @@ def _show(run: "Run") -> None:
         ("folder", str(run.folder)),
     ]
     facts += [("caption", caption) for clip in run.used for caption in clip.row.captions][:SHOWN_CAPTIONS]
-    print_facts(facts)
+    print_fields(facts)
     for warning in run.warnings_of_clips:
         warn(f"warning: {warning}")
     if warning := run.warning:

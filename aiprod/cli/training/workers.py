@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from aiprod.cli.serving.local_server import own_cluster
+from aiprod.cli.serving.local_server import private_cluster_environment
 
 if TYPE_CHECKING:
     from aiprod.training.data.shards import MapShards
@@ -27,9 +27,9 @@ def train_on(workers: int, training: "Training", watcher: "Watcher") -> None:
             training.train_alone(watcher)
             return
         _prepare_ray()
-        from aiprod.training.on_ray.train_workers import train_together
+        from aiprod.training.on_ray.train_workers import train_on_workers
 
-        train_together(training, workers=workers, watcher=watcher)
+        train_on_workers(training, workers=workers, watcher=watcher)
 
 
 def data_workers(workers: int, *, runs_model: bool) -> "MapShards":
@@ -43,4 +43,4 @@ def data_workers(workers: int, *, runs_model: bool) -> "MapShards":
 def _prepare_ray() -> None:
     """Set the environment for a private local Ray cluster, unless RAY_ADDRESS names one. Call it before Ray is imported."""
     if "RAY_ADDRESS" not in os.environ:
-        os.environ.update(own_cluster())
+        os.environ.update(private_cluster_environment())

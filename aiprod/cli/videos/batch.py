@@ -13,28 +13,28 @@ from typing import Annotated
 import typer
 
 from aiprod.cli.encoding_option import Encoding
-from aiprod.cli.exits import FAILED, RETURN_SECONDS, AsJson, ServerUrl, err, print_json, print_result, warn
+from aiprod.cli.exits import FAILED, RESTART_WAIT_SECONDS, AsJson, ServerUrl, err, print_json, print_result, warn
 from aiprod.cli.groups import group
-from aiprod.cli.terminal import moment, print_rows, progress_lines
-from aiprod.cli.videos.batch_folder import TABLE, BatchFolder, Outcome, Pending, name_of
-from aiprod.cli.videos.batch_requests import Medium, Row
-from aiprod.cli.videos.ids import HINT, whole_batch_id
+from aiprod.cli.terminal import format_time, print_rows, progress_lines
+from aiprod.cli.videos.batch_folder import RESULTS_TABLE, BatchFolder, Outcome, PendingBatch, video_file_name
+from aiprod.cli.videos.batch_requests import MediaPlaceholder, Row
+from aiprod.cli.videos.ids import ID_HELP, expand_batch_id
 from aiprod.cli.videos.options import with_settings
-from aiprod.cli.videos.outputs import ENDINGS, command_inputs, refuse_dash
+from aiprod.cli.videos.outputs import SUFFIXES, command_inputs, refuse_stdout
 from aiprod_client.batches import MAX_LINES, Batch, BatchResult
 from aiprod_client.client import Client
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.retries import Retries
 from aiprod_client.settings import VideoSettings
 
-# QUICK gives up after one retry. PATIENT retries for long enough that the server can restart.
-QUICK = Retries(most=1)
-PATIENT = Retries(most=round(RETURN_SECONDS / Retries.longest_delay))
+# ONE_RETRY gives up after one retry. RETRIES_FOR_RESTART retries for long enough that the server can restart.
+ONE_RETRY = Retries(most=1)
+RETRIES_FOR_RESTART = Retries(most=round(RESTART_WAIT_SECONDS / Retries.longest_delay))
 SHOWN_MESSAGES = 5  # the most errors or warnings printed; results.csv has all
 # The most media files, and their total bytes, that one batch may upload: half of what a tenant may store by default.
 MAX_MEDIA = 5000
 MAX_MEDIA_BYTES = 1_000_000_000
-UPLOAD_SECONDS = 30 * 86_400  # uploads expire after 30 days, so that an abandoned batch does not fill the tenant's quota for good
+UPLOAD_EXPIRY_SECONDS = 30 * 86_400  # uploads expire after 30 days, so that an abandoned batch does not fill the tenant's quota for good
 
 batches = group("batches", help="List and cancel the batches of a server.")
 
@@ -44,7 +44,7 @@ def batch(
     file: Annotated[
         Path, typer.Argument(help="A table or workbook with a column `prompt`, JSON lines, or a prompt on each line.", show_default=False)
     ],
-    output: Annotated[Path, typer.Option("--output", "-o", help=f"The folder for the videos and {TABLE}.", show_default=False)],
+    output: Annotated[Path, typer.Option("--output", "-o", help=f"The folder for the videos and {RESULTS_TABLE}.", show_default=False)],
     hours: Annotated[int, typer.Option(min=1, max=168, help="Rows that are not finished after so many hours expire.")] = 24,
     server: ServerUrl = None,
     ignore_column: Annotated[list[str] | None, typer.Option(metavar="NAME", help="A column to leave out. Can be repeated.")] = None,
@@ -65,7 +65,7 @@ def batch(
     """
     from aiprod.cli.videos.batch_rows import read_rows  # loads the pipelines, which other commands do without
 
-    refuse_dash(output)
+    refuse_stdout(output)
     rows = read_rows(
         file,
         settings,
@@ -78,14 +78,14 @@ def batch(
     )
     if refused := [row for row in rows if row.error]:  # warn now, not hours later when the batch ends
         warn(f"{len(refused)} of {len(rows)} rows are not sent; the first: {refused[0].error}")
-    with Client(server, retries=QUICK) as client:
+    with Client(server, retries=ONE_RETRY) as client:
         client.list_batches(limit=1)  # fails quickly if there is no server; the long retries below are only for a restart
     folder = BatchFolder(output, inputs={*command_inputs(), *(path for row in rows for path in row.files)})
     rows = folder.recognize(rows)
     valid = [row for row in rows if row.error is None]
     folder.check(valid)
     try:
-        with Client(server, retries=PATIENT) as client:
+        with Client(server, retries=RETRIES_FOR_RESTART) as client:
             _make(client, valid, folder, hours=hours)
     finally:
         table = folder.write_table(rows)
@@ -117,7 +117,7 @@ def _show_warnings(outcomes: Iterable[Outcome]) -> None:
         rows = f"{first} and {len(others)} more" if others else first
         warn(f"warning for {rows}: {warning}")
     if len(ids) > SHOWN_MESSAGES:
-        warn(f"{TABLE} has all {len(ids)} warnings")
+        warn(f"{RESULTS_TABLE} has all {len(ids)} warnings")
 
 
 def _make(client: Client, rows: Sequence[Row], folder: BatchFolder, *, hours: int) -> None:
@@ -145,7 +145,7 @@ def _make(client: Client, rows: Sequence[Row], folder: BatchFolder, *, hours: in
 def _parts(rows: Iterable[Row]) -> Iterator[list[Row]]:
     """Split rows into batches whose media the server can store at once."""
     part: list[Row] = []
-    media: set[Medium] = set()
+    media: set[MediaPlaceholder] = set()
     size = 0
     for row in rows:
         if len(part) >= MAX_LINES or len(media) >= MAX_MEDIA or size >= MAX_MEDIA_BYTES:
@@ -161,20 +161,20 @@ def _parts(rows: Iterable[Row]) -> Iterator[list[Row]]:
         yield part
 
 
-def _upload(client: Client, rows: Sequence[Row], *, hours: int) -> Pending:
+def _upload(client: Client, rows: Sequence[Row], *, hours: int) -> PendingBatch:
     """Upload each medium once, then the requests. If that fails, delete the media again."""
     media = {medium for row in rows for medium in row.media}
-    file_ids: dict[Medium, str] = {}
+    file_ids: dict[MediaPlaceholder, str] = {}
     try:
         with progress_lines(console=err) as show:
             for medium in media:
-                file_ids[medium] = client.upload_media(medium.source, expires_after=UPLOAD_SECONDS)
+                file_ids[medium] = client.upload_media(medium.source, expires_after=UPLOAD_EXPIRY_SECONDS)
                 show("media", "uploading", len(file_ids), len(media))
-        file_id = client.upload_requests(((row.id, row.body_with(file_ids)) for row in rows), expires_after=UPLOAD_SECONDS)
+        file_id = client.upload_requests(((row.id, row.body_with(file_ids)) for row in rows), expires_after=UPLOAD_EXPIRY_SECONDS)
     except BaseException:
         _delete_files(client, file_ids.values())
         raise
-    return Pending(file_id, hours, {row.id: row.digest for row in rows}, list(file_ids.values()))
+    return PendingBatch(file_id, hours, {row.id: row.digest for row in rows}, list(file_ids.values()))
 
 
 def _delete_files(client: Client, file_ids: Iterable[str | None]) -> None:
@@ -183,7 +183,7 @@ def _delete_files(client: Client, file_ids: Iterable[str | None]) -> None:
             client.delete_file(file_id)
 
 
-def _collect(client: Client, pending: Pending, folder: BatchFolder) -> bool:
+def _collect(client: Client, pending: PendingBatch, folder: BatchFolder) -> bool:
     """Create a batch, or find it again, and download its videos as they are finished. Return whether it was still running."""
     sent = client.create_batch(pending.file_id, hours=pending.hours, idempotency_key=pending.file_id)
     try:
@@ -212,7 +212,7 @@ def _download(client: Client, result: BatchResult, *, id: str, digest: str, fold
         if error.status != 404:
             raise
         return Outcome(id, digest, error="the video was deleted or has expired before it was downloaded; run the command again")
-    usual = name_of(id, ENDINGS.get(video.media_type or "", ".mp4"))
+    usual = video_file_name(id, SUFFIXES.get(video.media_type or "", ".mp4"))
     name = folder.files.write(usual, content.data)
     renamed = [] if name == usual else [f"{usual} is another file, so the result is {name}"]
     return Outcome(id, digest, name, video.id, video.seed, warnings=[*video.warnings, *renamed])
@@ -232,23 +232,27 @@ def list_batches(
     limit: Annotated[int, typer.Option(min=1, max=100, help="How many batches.")] = 20, server: ServerUrl = None, as_json: AsJson = False
 ) -> None:
     """List the newest batches."""
-    with Client(server, retries=QUICK) as client:
+    with Client(server, retries=ONE_RETRY) as client:
         found = client.list_batches(limit=limit)
     if as_json:
         print_json({"data": [each.record for each in found]})
     elif found:
-        print_rows(("id", "made", "status"), ((each.id, moment(each.record["created_at"]), _state(each)) for each in found), spare=["made"])
+        print_rows(
+            ("id", "made", "status"),
+            ((each.id, format_time(each.record["created_at"]), _state(each)) for each in found),
+            optional_columns=["made"],
+        )
     else:
         err.say("no batches; make one with: aiprod batch prompts.csv -o videos")
 
 
 @batches.command()
 def cancel(
-    id: Annotated[str, typer.Argument(metavar="ID", help=f"The batch's id, {HINT}.", show_default=False)],
+    id: Annotated[str, typer.Argument(metavar="ID", help=f"The batch's id, {ID_HELP}.", show_default=False)],
     server: ServerUrl = None,
     as_json: AsJson = False,
 ) -> None:
     """Cancel a batch. Its finished videos stay."""
-    with Client(server, retries=QUICK) as client:
-        cancelled = client.cancel_batch(whole_batch_id(client, id))
+    with Client(server, retries=ONE_RETRY) as client:
+        cancelled = client.cancel_batch(expand_batch_id(client, id))
     print_result(f"{cancelled.id} is {cancelled.status}", dict(cancelled.record), as_json=as_json)

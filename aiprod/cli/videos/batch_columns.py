@@ -25,7 +25,7 @@ from deployments.service.parsing.uploads import MEDIA_NAMES, URL
 PROMPT_COLUMNS = ("prompt", "prompts", "positive_prompt", "prompt_en", "caption", "text")
 # If a table has none of those, its prompts may be in a single column named like video_prompt, Scene prompt or promptText.
 # The pattern excludes names of negative, unconditional and enhanced prompts, and "My prompts", which is a table's title.
-LIKE_PROMPT = re.compile(
+PROMPT_LIKE_COLUMN = re.compile(
     r"(?!n[ _-]|enhance|.*(neg|uncond))(?:[\w.-]*(prompt|caption)s?|[\w.-]+ (prompt|caption))(?:[ _-]?(text|en))?",
     re.IGNORECASE,
 )
@@ -59,7 +59,7 @@ FIELDS = {
     *(name for name, rule in other_clients.FIELDS.items() if not isinstance(rule, Neutral | Ignored)),
 }
 # The fields whose cells stay strings.
-TEXTS = {
+TEXT_FIELDS = {
     *("prompt", "custom_id", "webhook_url", "user", "input_reference"),
     *(each.name for each in fields(VideoSettings) if str in get_args(each.type)),
 }
@@ -68,9 +68,9 @@ NULLS = {"null", "NULL", "None", "nan", "NaN", "NA", "<NA>", "N/A", "n/a", "#N/A
 # A number as people type it: with a decimal point or comma, and perhaps spaces between thousands.
 NUMBER = re.compile(r"-?(\d+|\d{1,3}( \d{3})+)([.,]\d+)?")
 # An ambiguous number: a seed of 1,000 may be 1 or 1000. No float field reaches a thousand, so there 23,976 means 23.976.
-THOUSANDS = re.compile(r"-?[1-9]\d{0,2},\d{3}")
+THOUSANDS_COMMA = re.compile(r"-?[1-9]\d{0,2},\d{3}")
 THOUSANDS_POINT = re.compile(r"[1-9]\d{0,2}\.000")  # such as 1.000, which would pass for the integer 1
-ROUNDED = re.compile(r"\d[.,]\d+[Ee]\+\d+")  # how spreadsheets write a long number
+SCIENTIFIC_NUMBER = re.compile(r"\d[.,]\d+[Ee]\+\d+")  # how spreadsheets write a long number
 # The fields that take floats.
 FRACTIONS = {
     *(each.name for each in fields(VideoSettings) if float in get_args(each.type)),
@@ -86,7 +86,7 @@ IMAGE_ENDING = r"\.(?:png|jpe?g|jfif|webp|avif|hei[cf]|bmp|tiff?)"
 MEDIUM_ENDING = rf"(?:{IMAGE_ENDING}|\.(?:mp4|mov|webm|mkv|wav|mp3))"
 # An image's file name at the end of a cell or of a list element, or an image's data URL.
 IMAGE_FILE = re.compile(rf"""(?<=\S){IMAGE_ENDING}(?:\s*$|['",;|?])|data:image/""", re.IGNORECASE)
-OF_IMAGES = re.compile(r"image|img|photo|picture|frame")  # matches the name of a column that may hold images
+IMAGE_COLUMN = re.compile(r"image|img|photo|picture|frame")  # matches the name of a column that may hold images
 LIKE_A_TYPO = 0.75  # the similarity from which a name counts as a misspelt field: one wrong letter in four
 
 
@@ -115,7 +115,7 @@ def _similar_fields(name: str) -> list[str]:
 def names_image(column: str, cell: Any) -> bool:
     """Return whether a cell has the file or the URL of an image, or a list of them."""
     text = str(cell)
-    return bool(IMAGE_FILE.search(text) or (URL.match(text) and OF_IMAGES.search(field_of(column))))
+    return bool(IMAGE_FILE.search(text) or (URL.match(text) and IMAGE_COLUMN.search(field_of(column))))
 
 
 def is_blank(field: str, cell: Any) -> bool:
@@ -135,7 +135,7 @@ def read_cell(field: str, cell: Any) -> tuple[str, Any]:
         return "resolution", cell
     if field == "aspect_ratio" and (time := RATIO_AS_TIME.fullmatch(cell)):
         return field, f"{time[1]}:{time[2]}"
-    if field in TEXTS:
+    if field in TEXT_FIELDS:
         return field, cell
     if field in ("lora", "loras") and not cell.startswith(("[", "{")):
         chosen = (read_lora(each.replace(",", ".")) for each in re.split(r";|,(?!\d)", cell) if each.strip())
@@ -146,9 +146,9 @@ def read_cell(field: str, cell: Any) -> tuple[str, Any]:
     number = NUMBER.fullmatch(unicodedata.normalize("NFKC", cell))
     if field == "seed" and THOUSANDS_POINT.fullmatch(cell):
         raise InvalidRequestError(f"has the seed {cell}, whose point may mark decimals or thousands; write it without a point")
-    if field == "seed" and ROUNDED.fullmatch(cell):
+    if field == "seed" and SCIENTIFIC_NUMBER.fullmatch(cell):
         raise InvalidRequestError(f"has the seed {cell}, which may have lost digits; format its column as text, and write all digits")
-    if number and field not in FRACTIONS and THOUSANDS.fullmatch(number[0]):
+    if number and field not in FRACTIONS and THOUSANDS_COMMA.fullmatch(number[0]):
         return field, cell
     try:
         return field, json.loads(number[0].replace(" ", "").replace(",", ".") if number else cell)

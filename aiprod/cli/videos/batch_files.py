@@ -11,8 +11,8 @@ from typing import Any
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files import user_files
 
-CHECKSUMS = ".written.jsonl"  # the journal of written files and their checksums
-REPLACED = ".replaced"  # the subfolder for backups of replaced files that have no checksum
+CHECKSUMS_FILE = ".written.jsonl"  # the journal of written files and their checksums
+BACKUP_FOLDER = ".replaced"  # the subfolder for backups of replaced files that have no checksum
 
 
 class WrittenFiles:
@@ -20,7 +20,7 @@ class WrittenFiles:
 
     `inputs` are the batch's own input files, which are never replaced. `listed` are the file names that the folder's results
     journal records. Releases before 0.5.0 stored no checksums, so a listed file without one may have been edited: it is
-    replaced, but a copy is kept in the subfolder REPLACED.
+    replaced, but a copy is kept in the subfolder BACKUP_FOLDER.
     """
 
     def __init__(self, folder: Path, *, listed: Collection[str], inputs: Iterable[Path]) -> None:
@@ -28,7 +28,7 @@ class WrittenFiles:
         self._listed = listed
         self._inputs = {_identity(path) for path in inputs} - {None}  # device and inode numbers
         self._checksums = defaultdict[str, set[str]](set)  # every checksum that was written, by file name
-        for line in read_journal(folder / CHECKSUMS):
+        for line in read_journal(folder / CHECKSUMS_FILE):
             self._checksums[line["file"]].add(line["sha256"])
 
     def check(self, names: Iterable[str]) -> None:
@@ -48,8 +48,8 @@ class WrittenFiles:
             name = user_files.write_new(path, content).name
         elif not is_already_written:
             if path.exists() and name not in self._checksums:
-                (self._folder / REPLACED).mkdir(exist_ok=True)
-                user_files.write_new(self._folder / REPLACED / name, path.read_bytes())
+                (self._folder / BACKUP_FOLDER).mkdir(exist_ok=True)
+                user_files.write_new(self._folder / BACKUP_FOLDER / name, path.read_bytes())
             self._note(name, checksum)  # before writing, so that a kill cannot leave an unrecorded file
             user_files.write_file(path, content)
         self._note(name, checksum)
@@ -69,7 +69,7 @@ class WrittenFiles:
     def _note(self, name: str, checksum: str) -> None:
         if checksum not in self._checksums[name]:
             self._checksums[name].add(checksum)
-            add_to_journal(self._folder / CHECKSUMS, {"file": name, "sha256": checksum})
+            add_to_journal(self._folder / CHECKSUMS_FILE, {"file": name, "sha256": checksum})
 
 
 def read_journal(path: Path) -> list[dict[str, Any]]:

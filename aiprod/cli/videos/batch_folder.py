@@ -19,18 +19,18 @@ from pathlib import Path
 
 from aiprod.cli.videos.batch_files import WrittenFiles, add_to_journal, read_journal
 from aiprod.cli.videos.batch_requests import INLINE_DIGEST_LENGTH, Row
-from aiprod.cli.videos.outputs import ENDINGS, FORMATS
+from aiprod.cli.videos.outputs import FORMATS, SUFFIXES
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import write_file
 
-TABLE = "results.csv"
+RESULTS_TABLE = "results.csv"
 UNSAFE_IN_NAMES = re.compile(r'[\x00-\x1f<>:"/\\|?*\ud800-\udfff]|^[.\s-]')  # characters that are unsafe in a file name
-LONGEST_NAME = 50  # characters of a row's id that its file name keeps
+MAX_NAME_LENGTH = 50  # characters of a row's id that its file name keeps
 FORMULA = re.compile(r"\s*[=+\-@＝＋－＠]|[\t\r\n]")  # the start of a cell that a spreadsheet would evaluate
 
 
 @dataclass(frozen=True)
-class Pending:
+class PendingBatch:
     """Records a batch that has been sent to the server, and whose results are not all downloaded yet."""
 
     file_id: str  # the id of the uploaded input file; also the batch's idempotency key
@@ -65,14 +65,14 @@ class BatchFolder:
         recorded = [Outcome(**line) for line in read_journal(self._journal)]
         self._outcomes = {outcome.id: outcome for outcome in recorded}
         # The files that earlier runs have written: the videos in the journal, and the table.
-        listed = {outcome.file for outcome in recorded} | ({TABLE} if recorded or self._pending.exists() else set[str]())
+        listed = {outcome.file for outcome in recorded} | ({RESULTS_TABLE} if recorded or self._pending.exists() else set[str]())
         self.files = WrittenFiles(path, listed=listed, inputs=inputs)
 
     def check(self, rows: Iterable[Row]) -> None:
         """Raise InvalidRequestError if writing the table, or a video that is still missing, would overwrite a user's file."""
         sent = pending.digests if (pending := self.read_pending()) else {}
         missing = (row for row in rows if not self.has_video(row.id, row.digest) and sent.get(row.id) != row.digest)
-        self.files.check([*(name_of(row.id, _likely_ending(row)) for row in missing), TABLE])
+        self.files.check([*(video_file_name(row.id, _likely_suffix(row)) for row in missing), RESULTS_TABLE])
 
     def recognize(self, rows: Sequence[Row]) -> list[Row]:
         """Give each row the id and the digest under which its request was made or sent before."""
@@ -84,10 +84,10 @@ class BatchFolder:
             rows = [_with_known_digest(row, inline) for row in rows]
         return _with_known_ids(rows, known)
 
-    def read_pending(self) -> Pending | None:
-        return Pending(**json.loads(self._pending.read_bytes())) if self._pending.exists() else None
+    def read_pending(self) -> PendingBatch | None:
+        return PendingBatch(**json.loads(self._pending.read_bytes())) if self._pending.exists() else None
 
-    def write_pending(self, pending: Pending) -> None:
+    def write_pending(self, pending: PendingBatch) -> None:
         write_file(self._pending, json.dumps(asdict(pending)))
 
     def forget_pending(self) -> None:
@@ -119,13 +119,13 @@ class BatchFolder:
             cells = (row.id, row.prompt, made.file, made.seed, made.video, made.error, " | ".join(made.warnings))
             table.writerow(_as_text(cell) if isinstance(cell, str) else cell for cell in cells)
         # With a byte order mark, without which Excel takes it for another encoding.
-        return self.path / self.files.write(TABLE, text.getvalue().encode("utf-8-sig", errors="replace"))
+        return self.path / self.files.write(RESULTS_TABLE, text.getvalue().encode("utf-8-sig", errors="replace"))
 
 
-def _likely_ending(row: Row) -> str:
+def _likely_suffix(row: Row) -> str:
     """Return how a row's file will end, unless the model has other defaults."""
     output_format = row.body.get("output_format") or ("png" if row.body.get("num_frames") == 1 else "mp4")
-    return next((ending for ending in ENDINGS.values() if FORMATS[ending] == output_format), ".mp4")
+    return next((ending for ending in SUFFIXES.values() if FORMATS[ending] == output_format), ".mp4")
 
 
 def _with_known_digest(row: Row, inline: set[str]) -> Row:
@@ -153,9 +153,9 @@ def _with_known_ids(rows: Sequence[Row], known: Mapping[str, str]) -> list[Row]:
     return [row if stays(row) else replace(row, id=ids[row.id]) for row in rows]
 
 
-def name_of(id: str, ending: str) -> str:
+def video_file_name(id: str, ending: str) -> str:
     """Return the name of a request's file, which is in the folder whatever its id is, and that of no other id."""
-    name = UNSAFE_IN_NAMES.sub("_", id)[:LONGEST_NAME]
+    name = UNSAFE_IN_NAMES.sub("_", id)[:MAX_NAME_LENGTH]
     return name + ("" if name == id else f"-{hashlib.sha256(ascii(id).encode()).hexdigest()[:8]}") + ending
 
 

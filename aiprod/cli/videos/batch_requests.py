@@ -13,7 +13,7 @@ INLINE_DIGEST_LENGTH = 16  # the hex digits of `Row.inline_digest`, the request 
 
 
 @dataclass(frozen=True)
-class Medium:
+class MediaPlaceholder:
     """Is a placeholder for a media file in a request body, until the file is uploaded. Files with the same content compare equal."""
 
     digest: str  # the hash of the content
@@ -34,7 +34,7 @@ class Row:
     blanks: Mapping[str, Any] = field(default_factory=dict[str, Any])  # the fields whose cells are null or empty
 
     @property
-    def media(self) -> set[Medium]:
+    def media(self) -> set[MediaPlaceholder]:
         return set(_media_in(self.body))
 
     @property
@@ -42,7 +42,7 @@ class Row:
         """The paths of all media files that the row names, including files with equal content."""
         return [medium.source for medium in _media_in(self.body) if isinstance(medium.source, Path)]
 
-    def body_with(self, file_ids: Mapping[Medium, str]) -> dict[str, Any]:
+    def body_with(self, file_ids: Mapping[MediaPlaceholder, str]) -> dict[str, Any]:
         """Return the body to send, with each placeholder replaced by the id of its uploaded file."""
         return _replace_media(self.body, lambda _, medium: {"file_id": file_ids[medium]})
 
@@ -61,15 +61,15 @@ def _hash(body: Mapping[str, Any]) -> str:
     return hashlib.sha256(json.dumps(body, sort_keys=True).encode()).hexdigest()
 
 
-def _media_in(value: Any) -> Iterator[Medium]:
-    if isinstance(value, Medium):
+def _media_in(value: Any) -> Iterator[MediaPlaceholder]:
+    if isinstance(value, MediaPlaceholder):
         yield value
     elif isinstance(value, dict | list):
         for inner in value.values() if isinstance(value, dict) else value:
             yield from _media_in(inner)
 
 
-def _replace_media(value: Any, entry: Callable[[str, Medium], dict[str, str]]) -> Any:
+def _replace_media(value: Any, entry: Callable[[str, MediaPlaceholder], dict[str, str]]) -> Any:
     """Replace each medium and its key by what `entry` returns for the two."""
     if isinstance(value, list):
         return [_replace_media(inner, entry) for inner in value]
@@ -77,7 +77,7 @@ def _replace_media(value: Any, entry: Callable[[str, Medium], dict[str, str]]) -
         return value
     replaced: dict[str, Any] = {}
     for key, inner in value.items():
-        if isinstance(inner, Medium):
+        if isinstance(inner, MediaPlaceholder):
             replaced |= entry(key, inner)
         else:
             replaced[key] = _replace_media(inner, entry)

@@ -10,18 +10,18 @@ from typing import Any
 
 from aiprod.cli.videos.batch_columns import (
     FIELDS,
-    LIKE_PROMPT,
     PROMPT_COLUMNS,
+    PROMPT_LIKE_COLUMN,
     field_of,
     is_blank,
     names_image,
     read_cell,
     resembled_field,
 )
-from aiprod.cli.videos.batch_requests import Medium, Row, digest_of
+from aiprod.cli.videos.batch_requests import MediaPlaceholder, Row, digest_of
 from aiprod.cli.videos.inline_options import split_prompt
-from aiprod.cli.videos.outputs import IMAGES, for_an_image
-from aiprod.cli.videos.prompt_files import NAME_THE_COLUMN, Say, read_prompt_file
+from aiprod.cli.videos.outputs import IMAGE_FORMATS, with_image_defaults
+from aiprod.cli.videos.prompt_files import PROMPT_COLUMN_HINT, Say, read_prompt_file
 from aiprod_client.batches import MAX_LINES
 from aiprod_client.settings import VideoSettings
 from aiprod_components.errors import InvalidRequestError, shown
@@ -38,7 +38,7 @@ from deployments.service.parsing.uploads import LIST_URL_KEYS, URL, URL_KEYS
 
 Fields = dict[str, Any]
 
-LENGTHS = {"seconds", "num_frames"}  # the fields that set a video's length
+LENGTH_FIELDS = {"seconds", "num_frames"}  # the fields that set a video's length
 # Pairs of fields that set the same thing. A row that sets one side does not inherit the other from the command's options.
 ALTERNATIVES = (
     ({"seconds"}, {"num_frames"}),
@@ -50,8 +50,8 @@ ALTERNATIVES = (
     ({"lora"}, {"loras"}),
     ({"sigmas"}, SCHEDULE),
 )
-LONGEST_WORDS = 40  # the most characters of the prompt that a generated row id includes
-LONGEST_ID = 512  # the most characters of a row id
+MAX_PROMPT_IN_ID = 40  # the most characters of the prompt that a generated row id includes
+MAX_ID_LENGTH = 512  # the most characters of a row id
 SHOWN_COLUMNS = 20  # the most column names that a message lists
 
 
@@ -106,7 +106,7 @@ def _prompt_columns(path: Path, columns: Collection[str], say: Say) -> dict[str,
     """Return the column of the prompts in each of its spellings. Raises InvalidRequestError where that is not clear."""
     names = {field_of(column) for column in columns}
     name = next((each for each in PROMPT_COLUMNS if each in names), None)
-    alike = {field_of(column): column for column in columns if LIKE_PROMPT.fullmatch(column)}
+    alike = {field_of(column): column for column in columns if PROMPT_LIKE_COLUMN.fullmatch(column)}
     if name in ("caption", "text") and "video_prompt" in alike:  # then these may be a post's words, or what is spoken
         name = None
     if name is None and len(alike) == 1:
@@ -116,7 +116,7 @@ def _prompt_columns(path: Path, columns: Collection[str], say: Say) -> dict[str,
     needs_prompts = names.isdisjoint(("body", "reference_video"))
     if name is None and (alike or (needs_prompts and not names <= FIELDS)):
         problem = f"has nothing in a column `prompt`, but has {_listed(alike.values() or columns)}"
-        raise InvalidRequestError(f"{path} {problem}; {NAME_THE_COLUMN}", field="file")
+        raise InvalidRequestError(f"{path} {problem}; {PROMPT_COLUMN_HINT}", field="file")
     return {column: "prompt" for column in columns if field_of(column) == name}
 
 
@@ -137,9 +137,9 @@ class _RowReader:
         self._roles = roles
         self._filled_by_roles = set(roles.values())
         self._plain_prompts = plain_prompts
-        self._files: dict[str, Medium] = {}
+        self._files: dict[str, MediaPlaceholder] = {}
         self._lines_by_id: dict[str, int] = {}
-        self._options = _hold_media(for_an_image(settings).body(""))
+        self._options = _hold_media(with_image_defaults(settings).body(""))
         del self._options["prompt"]
 
     def read(self, record: Record, position: int) -> Iterator[Row]:
@@ -217,7 +217,7 @@ class _RowReader:
             return [body]
         if url != IMAGES_ENDPOINT:
             raise InvalidRequestError(f"has the url {shown(url)}; write {ENDPOINT} or {IMAGES_ENDPOINT}")
-        fields = {name: value for name, value in body.items() if name in own or name not in LENGTHS}
+        fields = {name: value for name, value in body.items() if name in own or name not in LENGTH_FIELDS}
         _, images = read_images(Body(fields, is_json=True))
         return [image.fields for image in images]
 
@@ -229,7 +229,7 @@ class _RowReader:
         for field in own.keys() & LIST_URL_KEYS.keys():
             listed = own[field] if isinstance(own[field], list) else [own[field]]
             body[field] = [self._medium(each, LIST_URL_KEYS[field]) for each in listed]
-        if own.get("output_format") in IMAGES and LENGTHS.isdisjoint(own):
+        if own.get("output_format") in IMAGE_FORMATS and LENGTH_FIELDS.isdisjoint(own):
             body["num_frames"] = 1
         replaced = _replaced_options(body)
         return {name: value for name, value in self._options.items() if name not in replaced} | body
@@ -244,8 +244,8 @@ class _RowReader:
     def _claim(self, id: str, line: int) -> None:
         if (known := self._lines_by_id.get(id.casefold())) is not None:
             raise InvalidRequestError(f"has the id {shown(id)} of line {known}; give each row its own")
-        if len(id) > LONGEST_ID:
-            raise InvalidRequestError(f"has an id of {len(id)} characters; write at most {LONGEST_ID}")
+        if len(id) > MAX_ID_LENGTH:
+            raise InvalidRequestError(f"has an id of {len(id)} characters; write at most {MAX_ID_LENGTH}")
         self._lines_by_id[id.casefold()] = line
 
 
@@ -255,19 +255,19 @@ def _check_own_column(column: str, cell: Any, *, beside: Fields) -> None:
     if names_image(column, cell):
         way_out = f"if it is the first frame, add --image-column {shown(column)}. If not, rename the column to its field, or {otherwise}"
         raise InvalidRequestError(f"names a picture in {shown(column)}: {way_out}")
-    if not LIKE_PROMPT.fullmatch(column) and (meant := resembled_field(field_of(column), beside=beside)):
+    if not PROMPT_LIKE_COLUMN.fullmatch(column) and (meant := resembled_field(field_of(column), beside=beside)):
         raise InvalidRequestError(f"has {shown(column)}: did you mean {meant}? If not, {otherwise}")
 
 
 def _id_in(key: str, *, prompt: str) -> str | None:
     """Return a row's key in an object of rows, if it is a name rather than a sentence."""
-    return key if key != prompt and len(key) <= LONGEST_WORDS else None
+    return key if key != prompt and len(key) <= MAX_PROMPT_IN_ID else None
 
 
 def _named_row(own_id: Any, *, prompt: str, position: int) -> Row:
     if not is_blank("custom_id", own_id):
         return Row(str(own_id), prompt, {}, has_own_id=True)
-    words = "-".join(words_in(prompt.lower()))[:LONGEST_WORDS]
+    words = "-".join(words_in(prompt.lower()))[:MAX_PROMPT_IN_ID]
     return Row(f"{position:05}-{words}".strip("-"), prompt, {})
 
 
@@ -286,7 +286,7 @@ def _how_to_ignore(column: str) -> str:
     return f"leave the column out with --ignore-column {shown(column)}"
 
 
-def _find_medium(name: str, folder: Path) -> Medium:
+def _find_medium(name: str, folder: Path) -> MediaPlaceholder:
     """Hash the file that a cell names, also with Windows' backslashes. Raises InvalidRequestError."""
     try:
         path = folder / name
@@ -296,7 +296,7 @@ def _find_medium(name: str, folder: Path) -> Medium:
         if not 1 <= size <= MAX_BYTES:
             raise InvalidRequestError(f"names a file of {size} bytes, {shown(name)}; it must have 1 to {MAX_BYTES}")
         with path.open("rb") as file:
-            return Medium(hashlib.file_digest(file, "sha256").hexdigest(), size, path)
+            return MediaPlaceholder(hashlib.file_digest(file, "sha256").hexdigest(), size, path)
     except (OSError, ValueError) as error:
         message = f"names a file that cannot be read ({error}); paths begin in {folder.absolute()}"
         raise InvalidRequestError(message) from error
@@ -311,4 +311,4 @@ def _hold_media(value: Any, key: str = "") -> Any:
     if key not in URL_KEYS.values() or not str(value).startswith("data:"):
         return value
     data = base64.b64decode(value.partition(",")[2])
-    return Medium(hashlib.sha256(data).hexdigest(), len(data), data)
+    return MediaPlaceholder(hashlib.sha256(data).hexdigest(), len(data), data)

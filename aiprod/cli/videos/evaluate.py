@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from aiprod.cli.exits import AsJson, print_json, warn
-from aiprod.cli.terminal import print_facts
+from aiprod.cli.terminal import print_fields
 from aiprod.cli.training.data import counted
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.hub.catalogue import DEFAULT_PARTS, or_default
@@ -24,7 +24,7 @@ Dino = Annotated[
 ]
 
 # The printed label of each distance, by its field in the result of `compare_videos`.
-NAMES = {
+METRIC_LABELS = {
     "dinov2_frechet": "Fréchet distance of DINOv2's features",
     "dinov2_paired": "cosine distance of DINOv2's features in pairs",
     "frechet": "Fréchet distance of the miniature's latents",
@@ -57,5 +57,5 @@ def evaluate(one: Folder, other: Folder, dinov2: Dino = None, fvd: I3D = None, l
     if as_json:
         print_json(asdict(found))
         return
-    distances = {name: getattr(found, field) for field, name in NAMES.items()}
-    print_facts([("pairs", str(found.pairs)), *((name, f"{far:.4g}") for name, far in distances.items() if far is not None)])
+    distances = {name: getattr(found, field) for field, name in METRIC_LABELS.items()}
+    print_fields([("pairs", str(found.pairs)), *((name, f"{far:.4g}") for name, far in distances.items() if far is not None)])

@@ -11,7 +11,7 @@ import typer
 
 from aiprod.capacity.shipped_configs import shipped_configs
 from aiprod.cli import exits
-from aiprod.cli.exits import RETURN_SECONDS, AsJson, err, print_json, print_result
+from aiprod.cli.exits import RESTART_WAIT_SECONDS, AsJson, err, print_json, print_result
 from aiprod.cli.interrupts import interruptible, killed_if_stuck
 from aiprod.cli.models import named_models
 from aiprod.cli.terminal import (
@@ -28,8 +28,8 @@ from aiprod.cli.terminal import (
     times_table,
 )
 from aiprod.cli.videos.backend_choice import choose_server, confirming_downloads
-from aiprod.cli.videos.options import warner, with_settings
-from aiprod.cli.videos.outputs import as_named, check_media_output, for_an_image, is_stdout, write_named_by, write_output
+from aiprod.cli.videos.options import make_warning_printer, with_settings
+from aiprod.cli.videos.outputs import check_media_output, is_stdout, with_format_of_path, with_image_defaults, write_named_by, write_output
 from aiprod_client.client import Client
 from aiprod_client.connection import DEFAULT_SERVER
 from aiprod_client.settings import VideoSettings
@@ -44,7 +44,7 @@ Prompt = Annotated[str, typer.Argument(help="What the video shows, in any langua
 Weights = Annotated[
     str | None, typer.Option(help="A folder of weights for --model, or ORG/NAME on the hub. The video is then made in this process.")
 ]
-OnlyServer = Annotated[
+OptionalServerUrl = Annotated[
     str | None, typer.Option("--server", help=f"The server's URL. [default: $AIPROD_SERVER, or {DEFAULT_SERVER} if it answers]")
 ]
 
@@ -61,7 +61,7 @@ def generate(
             "[default: named by the prompt]",
         ),
     ] = None,
-    server: OnlyServer = None,
+    server: OptionalServerUrl = None,
     local: Annotated[bool, typer.Option("--local", help="Make the video in this process, even if a server answers.")] = False,
     weights: Weights = None,
     arg: named_models.FamilyArg = None,
@@ -77,8 +77,8 @@ def generate(
     """
     check_media_output(output, as_json=as_json)
     if output is not None:
-        settings = as_named(settings, output)
-    settings = for_an_image(settings)
+        settings = with_format_of_path(settings, output)
+    settings = with_image_defaults(settings)
     # The option that forces the video to be made in this process, if any.
     local_option = "--local" if local else "--weights" if weights else "--arg" if arg else None
     if settings.model and named_models.is_path(settings.model):
@@ -91,7 +91,7 @@ def generate(
     if user:
         settings = _for_user(settings, user, server=server_url)
     err.say(f"asking {server_url}" if server_url else "running in this process")
-    warn = warner()
+    warn = make_warning_printer()
     if server_url:
         video = _ask(server_url, prompt, settings, warn=warn)
     else:
@@ -122,7 +122,7 @@ def plan(prompt: Prompt, as_json: AsJson = False, *, settings: VideoSettings) ->
     from aiprod_components.plan import cost_of
     from deployments.service.catalogue import describe_plan
 
-    settings = for_an_image(settings)
+    settings = with_image_defaults(settings)
     planned = plan_for_model(prompt, settings, make=family_named)
     described = describe_plan(planned)
     if as_json:
@@ -134,11 +134,11 @@ def plan(prompt: Prompt, as_json: AsJson = False, *, settings: VideoSettings) ->
         for step in planned.plan.steps:
             if step.call.left_out:
                 out.say(f"{step.name} leaves out {step.call.left_out}")
-    warner()(planned.warnings)
+    make_warning_printer()(planned.warnings)
 
 
 def models(
-    server: OnlyServer = None,
+    server: OptionalServerUrl = None,
     local: Annotated[bool, typer.Option("--local", help="Ask no server.")] = False,
     as_json: AsJson = False,
 ) -> None:
@@ -185,7 +185,7 @@ def _ask(server: str, prompt: str, settings: VideoSettings, *, warn: Warn) -> Ge
     # SIGTERM cancels the video too, not only Ctrl-C.
     try:
         with interruptible(), Client(server) as client, job_progress(console=err, warn=warn) as show:
-            video = client.generate(prompt, settings, on_change=show, patience=RETURN_SECONDS)
+            video = client.generate(prompt, settings, on_change=show, patience=RESTART_WAIT_SECONDS)
     except KeyboardInterrupt:
         err.say("stopped; the server was told to cancel the video")
         raise
@@ -214,7 +214,7 @@ def _run_here(prompt: str, settings: VideoSettings, *, weights: str | None, more
     from aiprod.cli.videos import inprocess
 
     planned = inprocess.plan_for_model(
-        prompt, settings, make=lambda model: named_models.make_with(named_models.family_args(model, weights, more)), weights=weights
+        prompt, settings, make=lambda model: named_models.build_family(named_models.family_args(model, weights, more)), weights=weights
     )
     _check_lora_folder(planned.family, planned.plan, asked_for=settings.loras or ())
     if planned.family.warning:

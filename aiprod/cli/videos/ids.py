@@ -11,57 +11,57 @@ from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.names import LAST, find_id, id_prefix_of
 
 # Continues the help text of each id argument, as in "The video's id, or its beginning, ...".
-HINT = "or its beginning, or `last` for the newest"
-PAGE = 100  # ids fetched per request
+ID_HELP = "or its beginning, or `last` for the newest"
+PAGE_SIZE = 100  # ids fetched per request
 ALL_JOBS = JobFilter()
 
 
-def whole_id(typed: str, ids: Iterable[str], *, kind: str) -> str:
+def expand_id(typed: str, ids: Iterable[str], *, kind: str) -> str:
     """Expand `typed` to a whole id among `ids`, which are ordered newest first. `kind` is the ids' prefix, such as "video".
 
     Text that matches no id is returned unchanged, so that the caller reports it as unknown.
     """
-    found = _as_whole(typed, kind=kind) or find_id(typed, ids, kind=kind)
+    found = _as_full_id(typed, kind=kind) or find_id(typed, ids, kind=kind)
     if found is None and typed == LAST:
         raise InvalidRequestError(f"there is no {kind} yet", field=kind)
     return found or typed
 
 
-def whole_video_id(client: Client, typed: str, *, of_any_tenant: bool = False) -> str:
+def expand_video_id(client: Client, typed: str, *, of_any_tenant: bool = False) -> str:
     """Expand the id of one of the caller's own videos. With `of_any_tenant`, an operator's API key also finds other tenants' videos."""
-    found = whole_id(typed, _own_video_ids(client, typed), kind="video")
-    if of_any_tenant and _as_whole(found, kind="video") is None:
+    found = expand_id(typed, _own_video_ids(client, typed), kind="video")
+    if of_any_tenant and _as_full_id(found, kind="video") is None:
         with suppress(AiprodClientError):  # the API key lacks the operator scope
             return find_id(typed, _all_video_ids(client, typed, ALL_JOBS), kind="video") or typed
     return found
 
 
-def whole_job_id(client: Client, typed: str, where: JobFilter = ALL_JOBS) -> str:
+def expand_job_id(client: Client, typed: str, where: JobFilter = ALL_JOBS) -> str:
     """Return the id of any tenant's job; `last` is the newest that matches `where`. Raises InvalidRequestError."""
-    found = _as_whole(typed, kind="video") or find_id(typed, _all_video_ids(client, typed, where), kind="video")
+    found = _as_full_id(typed, kind="video") or find_id(typed, _all_video_ids(client, typed, where), kind="video")
     if found is None:
         error = "there is no job to be the `last`" if typed == LAST else f"no job's id begins with {shown(typed)}"
         raise InvalidRequestError(f"{error}; `aiprod operator jobs` shows those there are", field="id")
     return found
 
 
-def whole_batch_id(client: Client, typed: str) -> str:
-    return whole_id(typed, _batch_ids(client), kind="batch")
+def expand_batch_id(client: Client, typed: str) -> str:
+    return expand_id(typed, _batch_ids(client), kind="batch")
 
 
-def whole_act_id(client: Client, typed: str) -> str:
+def expand_act_id(client: Client, typed: str) -> str:
     """Expand the id of an act, an entry in the log of operators' actions."""
-    return whole_id(typed, _act_ids(client), kind="act")
+    return expand_id(typed, _act_ids(client), kind="act")
 
 
-def _as_whole(typed: str, *, kind: str) -> str | None:
+def _as_full_id(typed: str, *, kind: str) -> str | None:
     """Return the id if all of its digits were typed. Then no list need be read."""
     beginning = id_prefix_of(typed, kind=kind) or ""
     return beginning if re.fullmatch(rf"{kind}_[0-9a-f]{{32}}", beginning) else None
 
 
 def _own_video_ids(client: Client, typed: str) -> Iterator[str]:
-    yield from (job.id for job in client.iterate(limit=1 if typed == LAST else PAGE))
+    yield from (job.id for job in client.iterate(limit=1 if typed == LAST else PAGE_SIZE))
 
 
 def _all_video_ids(client: Client, typed: str, where: JobFilter) -> Iterator[str]:
@@ -71,13 +71,13 @@ def _all_video_ids(client: Client, typed: str, where: JobFilter) -> Iterator[str
 
 def _batch_ids(client: Client) -> Iterator[str]:
     after = None
-    while page := client.list_batches(limit=PAGE, after=after):
+    while page := client.list_batches(limit=PAGE_SIZE, after=after):
         yield from (batch.id for batch in page)
         after = page[-1].id
 
 
 def _act_ids(client: Client) -> Iterator[str]:
     after = None
-    while page := client.operator_log(limit=PAGE, after=after)["data"]:
+    while page := client.operator_log(limit=PAGE_SIZE, after=after)["data"]:
         yield from (act["id"] for act in page)
         after = page[-1]["id"]

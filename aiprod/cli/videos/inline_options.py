@@ -15,7 +15,7 @@ from aiprod_components.errors import InvalidRequestError, shown
 Setting = tuple[str, Any]  # a field and its value
 
 # The request field for each short option of the training tools musubi-tuner and sd-scripts.
-LETTERS = {
+SHORT_OPTIONS = {
     "w": "width",
     "h": "height",
     "f": "num_frames",
@@ -31,7 +31,7 @@ AMBIGUOUS_LETTERS = {"s", "w"}  # ambiguous letters: in Midjourney they mean `st
 NUMBER = re.compile(r"\d+(\.\d+)?")
 ANY_TEXT = re.compile(r".*", re.DOTALL)
 # The fields that an inline option may set, each with the pattern of its value.
-VALUES = {
+VALUE_PATTERNS = {
     **dict.fromkeys(("width", "height", "num_frames", "seed", "num_inference_steps"), re.compile(r"\d+")),
     **dict.fromkeys(("seconds", "fps", "guidance_scale", "flow_shift"), NUMBER),
     **dict.fromkeys(("prompt", "negative_prompt"), ANY_TEXT),
@@ -43,7 +43,7 @@ OPTION = re.compile(r"""(?<![^\s,;])--(?P<name>[A-Za-z][\w-]*+)(?<!-)(?:[\s=]+(?
 # Two patterns for the text after a `--word` that is punctuation in a sentence, and not an option.
 ASIDE = re.compile(r"[^-\d]{0,200}[^\W\d]--(?!\w)")  # words up to closing dashes, as in "the sea --calm and blue-- at dawn"
 TWO_WORDS = re.compile(r"\s+[^\W\d_]+,?\s+[^\W\d_]")  # two more words, where an option would have one value
-TAKE_WORDS = {"n", "i", "no", "neg", "style", *FIELDS}  # options whose values may be several words
+MULTI_WORD_OPTIONS = {"n", "i", "no", "neg", "style", *FIELDS}  # options whose values may be several words
 LORA = re.compile(r"<lora:([^:<>]+)(?::(-?\d*\.?\d+))?>", re.IGNORECASE)  # <lora:NAME> or <lora:NAME:SCALE>
 IMAGE_MARK = "@@"  # separates a prompt from its first frame: "a cat@@cat.png"
 # Text that looks like a setting, and is still in the prompt after the accepted settings were removed. Such a prompt is refused.
@@ -87,7 +87,7 @@ def split_prompt(written: str) -> tuple[str, list[Setting]]:
         text = named[0]
         settings.remove(("prompt", text))
     before, mark, image = text.rpartition(IMAGE_MARK)
-    if mark and VALUES["input_reference"].fullmatch(image.strip()):
+    if mark and VALUE_PATTERNS["input_reference"].fullmatch(image.strip()):
         text = before.strip()
         settings.append(("input_reference", image.strip()))
     if loras := [{"name": name.strip(), "scale": float(scale or 1)} for name, scale in LORA.findall(text)]:
@@ -123,15 +123,15 @@ def _is_prose(found: re.Match[str]) -> bool:
     name = found["name"]
     if ASIDE.match(found.string, found.end("name")):
         return True
-    return name.isalpha() and field_of(name) not in TAKE_WORDS and TWO_WORDS.match(found.string, found.end("name")) is not None
+    return name.isalpha() and field_of(name) not in MULTI_WORD_OPTIONS and TWO_WORDS.match(found.string, found.end("name")) is not None
 
 
 def _read_options(options: list[_Option]) -> Iterator[Setting]:
-    letters = {option.name for option in options} & LETTERS.keys()
+    letters = {option.name for option in options} & SHORT_OPTIONS.keys()
     for option in options:
-        field = LETTERS.get(option.name) or field_of(option.name)
+        field = SHORT_OPTIONS.get(option.name) or field_of(option.name)
         is_ambiguous = option.name in letters and letters <= AMBIGUOUS_LETTERS
-        if is_ambiguous or field not in VALUES or not VALUES[field].fullmatch(option.value):
+        if is_ambiguous or field not in VALUE_PATTERNS or not VALUE_PATTERNS[field].fullmatch(option.value):
             raise _refusal(str(option))
         yield read_cell(field, option.value)
 

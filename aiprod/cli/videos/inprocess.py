@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from aiprod.cli.models.named_models import family_args, make_with, names_weights
+from aiprod.cli.models.named_models import build_family, family_args, names_weights
 from aiprod.local.generation import generate as generate
 from aiprod.local.generation import read_request
 from aiprod.local.model_names import DEFAULT_FAMILY, split_model
@@ -30,7 +30,7 @@ def plan_for_model(prompt: str, settings: VideoSettings, *, make: Callable[[str]
 def family_named(name: str, *, hint: str = "") -> Family:
     """Build a family for planning only, without reading its weights. `hint` is a name that may reveal the model's version."""
     if names_weights(name):
-        return make_with(family_args(name, None))
+        return build_family(family_args(name, None))
     # The built-in model and the published ones of the CATALOGUE know their own weights. Any other family gets random ones.
     return family_without_weights(name, hint=hint) or make_family(name, weights=None if name in (DEFAULT_FAMILY, *CATALOGUE) else RANDOM)
 

@@ -11,19 +11,29 @@ from typing import Annotated, Any
 import typer
 
 from aiprod.cli.durations import read_expires_in
-from aiprod.cli.exits import RETURN_SECONDS, AsJson, Refusals, ServerUrl, err, json_result, print_json, print_result, warn
+from aiprod.cli.exits import RESTART_WAIT_SECONDS, AsJson, Refusals, ServerUrl, err, json_result, print_json, print_result, warn
 from aiprod.cli.groups import group
-from aiprod.cli.terminal import Terminal, Warn, describe_left_out, job_facts, job_progress, moment, print_facts, print_jobs, times_table
-from aiprod.cli.videos.ids import HINT, whole_video_id
-from aiprod.cli.videos.options import once, warner, with_settings
+from aiprod.cli.terminal import (
+    Terminal,
+    Warn,
+    describe_left_out,
+    format_time,
+    job_fields,
+    job_progress,
+    print_fields,
+    print_jobs,
+    times_table,
+)
+from aiprod.cli.videos.ids import ID_HELP, expand_video_id
+from aiprod.cli.videos.options import dict_without_repeats, make_warning_printer, with_settings
 from aiprod.cli.videos.outputs import (
-    ENDINGS,
     GIF,
     STDOUT,
-    as_named,
+    SUFFIXES,
     check_media_output,
-    for_an_image,
     is_stdout,
+    with_format_of_path,
+    with_image_defaults,
     write_named_by,
     write_output,
     write_stdout,
@@ -65,8 +75,8 @@ class Target(StrEnum):
 
 app = group("jobs", help="List, watch, download, cancel and reuse the videos of a server.")
 
-VideoId = Annotated[str, typer.Argument(metavar="ID", help=f"The video's id, {HINT}.", show_default=False)]
-VideoIds = Annotated[list[str], typer.Argument(metavar="ID...", help=f"The id of each video, {HINT}.", show_default=False)]
+VideoId = Annotated[str, typer.Argument(metavar="ID", help=f"The video's id, {ID_HELP}.", show_default=False)]
+VideoIds = Annotated[list[str], typer.Argument(metavar="ID...", help=f"The id of each video, {ID_HELP}.", show_default=False)]
 NewPrompt = Annotated[str, typer.Argument(metavar="PROMPT", help="What the new video shows.", show_default=False)]
 NewFile = Annotated[
     Path | None,
@@ -89,7 +99,7 @@ def list_jobs(
 ) -> None:
     """List videos."""
     with _client(server) as client:
-        page = client.list(limit=limit, after=after and whole_video_id(client, after), order=order.value)
+        page = client.list(limit=limit, after=after and expand_video_id(client, after), order=order.value)
     if as_json:
         print_json({"data": [job.record for job in page.data], "last_id": page.last_id, "has_more": page.has_more})
         return
@@ -105,11 +115,11 @@ def list_jobs(
 def show(video: VideoId, server: ServerUrl = None, as_json: AsJson = False) -> None:
     """Show everything about a video."""
     with _client(server) as client:
-        job = client.retrieve(whole_video_id(client, video, of_any_tenant=True))
+        job = client.retrieve(expand_video_id(client, video, of_any_tenant=True))
     if as_json:
         print_json(dict(job.record))
     else:
-        print_facts(job_facts(job))
+        print_fields(job_fields(job))
 
 
 @app.command()
@@ -126,7 +136,7 @@ def watch(
     """
     if output is not None:
         check_media_output(output, as_json=as_json)
-    job = _wait(server, video, output, show_warnings=warner(), timeout=timeout)
+    job = _wait(server, video, output, show_warnings=make_warning_printer(), timeout=timeout)
     if not is_stdout(output):
         print_result(output or f"{job.id} is {job.status}", dict(job.record), as_json=as_json)
 
@@ -163,9 +173,9 @@ def download(
     """Download a finished video. Interrupted downloads resume."""
     check_media_output(output, as_json=as_json)
     with Client(server) as client:
-        job = client.retrieve(whole_video_id(client, video))
+        job = client.retrieve(expand_video_id(client, video))
         path = _download(client, job, output, variant=variant.value)
-    warner()(job.warnings)
+    make_warning_printer()(job.warnings)
     if not is_stdout(path):
         print_result(path, {"id": job.id, "output": str(path), "warnings": job.warnings}, as_json=as_json)
 
@@ -181,13 +191,13 @@ def link(
     """Print a signed link that opens a video without an API key. With --json, print all its links."""
     seconds = read_expires_in(expires_in)
     with _client(server) as client:
-        job = client.retrieve(whole_video_id(client, video))
+        job = client.retrieve(expand_video_id(client, video))
         links = asdict(client.links(job, expires_in=seconds))
-    warner()(job.warnings)
+    make_warning_printer()(job.warnings)
     if as_json:
         print_json(links)
         return
-    err.say(f"the link expires at {moment(links['expires_at'])}, or when the video is deleted")
+    err.say(f"the link expires at {format_time(links['expires_at'])}, or when the video is deleted")
     if links["ends_with_key"]:
         warn(f"your API key expires then; a link for {expires_in} needs a key that lasts as long")
     typer.echo(links[to])
@@ -202,11 +212,11 @@ def play(
     """Pass a video on while it is made, as in `aiprod jobs play last | ffplay -`. Create it with --stream."""
     output = output or Path(STDOUT)
     check_media_output(output)
-    show_warnings = warner()
+    show_warnings = make_warning_printer()
     with Client(server) as client:
-        job = client.retrieve(whole_video_id(client, video))
+        job = client.retrieve(expand_video_id(client, video))
         show_warnings(job.warnings)
-        pieces = client.play(job, patience=RETURN_SECONDS)
+        pieces = client.play(job, patience=RESTART_WAIT_SECONDS)
         first = next(pieces, b"")  # before a file is emptied for a video that has failed
         if is_stdout(output):
             write_stdout(chain([first], pieces))
@@ -233,10 +243,10 @@ def create(
 ) -> None:
     """Ask for a video, as `aiprod generate` does, and do not wait for it. Prints its id."""
     if output is not None:
-        settings = as_named(settings, output)
+        settings = with_format_of_path(settings, output)
     options = _job_options(user, metadata)
-    once([*settings.more.items(), *options.items()], option="the command")
-    _create(server, lambda client: client.create(prompt, for_an_image(settings), **options), output, as_json=as_json)
+    dict_without_repeats([*settings.more.items(), *options.items()], option="the command")
+    _create(server, lambda client: client.create(prompt, with_image_defaults(settings), **options), output, as_json=as_json)
 
 
 @app.command()
@@ -251,7 +261,7 @@ def remix(
 ) -> None:
     """Make a video like another one with a new prompt. Seed and settings stay. Prints the new id."""
     options = _job_options(user, metadata)
-    _create(server, lambda client: client.remix(whole_video_id(client, video), prompt, **options), output, as_json=as_json)
+    _create(server, lambda client: client.remix(expand_video_id(client, video), prompt, **options), output, as_json=as_json)
 
 
 @app.command()
@@ -265,7 +275,7 @@ def finish(
 ) -> None:
     """Make the video of a draft, which was asked for with --draft. Prints the new id."""
     options = _job_options(user, metadata)
-    _create(server, lambda client: client.finish(whole_video_id(client, video), **options), output, as_json=as_json)
+    _create(server, lambda client: client.finish(expand_video_id(client, video), **options), output, as_json=as_json)
 
 
 @app.command()
@@ -281,12 +291,12 @@ def extend(
 ) -> None:
     """Make a video that continues another one. Prints the new id."""
     options = _job_options(user, metadata)
-    _create(server, lambda client: client.extend(whole_video_id(client, video), prompt, seconds, **options), output, as_json=as_json)
+    _create(server, lambda client: client.extend(expand_video_id(client, video), prompt, seconds, **options), output, as_json=as_json)
 
 
 def _job_options(user: str | None, metadata: list[str] | None) -> dict[str, Any]:
     """Return those of `--user` and `--metadata` that are given, as arguments of the client."""
-    options = {"user": user, "metadata": once(map(_read_label, metadata or []), option="--metadata")}
+    options = {"user": user, "metadata": dict_without_repeats(map(_read_label, metadata or []), option="--metadata")}
     return {name: value for name, value in options.items() if value}
 
 
@@ -308,7 +318,7 @@ def _change_each(client: Client, typed: list[str], change: Callable[[str], str],
     videos: list[str] = []
     for each in typed:  # all first: a deletion changes what `last` means
         with refusals.noting():
-            videos.append(whole_video_id(client, each, of_any_tenant=of_any_tenant))
+            videos.append(expand_video_id(client, each, of_any_tenant=of_any_tenant))
     with json_result(as_json) as record:
         record["data"] = []
         for video in dict.fromkeys(videos):
@@ -325,7 +335,7 @@ def _create(server: str | None, create: Callable[[Client], VideoJob], output: Pa
     with _client(server) as client:
         job = create(client)
     err.say(f"{job.status}; follow it with: aiprod jobs watch {job.id}")
-    show_warnings = warner()
+    show_warnings = make_warning_printer()
     show_warnings(job.warnings)
     if output is not None:
         job = _wait(server, job.id, output, show_warnings=show_warnings)
@@ -336,10 +346,10 @@ def _create(server: str | None, create: Callable[[Client], VideoJob], output: Pa
 def _wait(server: str | None, video: str, output: Path | None, *, show_warnings: Warn, timeout: float | None = None) -> VideoJob:
     """Show a video's progress and warnings until it is finished, and download it if there is an output."""
     with Client(server) as client:
-        whole = whole_video_id(client, video)
+        whole = expand_video_id(client, video)
         try:
             with job_progress(console=err, warn=show_warnings) as shown:
-                job = client.wait(whole, timeout=timeout, on_change=shown, patience=RETURN_SECONDS)
+                job = client.wait(whole, timeout=timeout, on_change=shown, patience=RESTART_WAIT_SECONDS)
         except KeyboardInterrupt:
             warn(f"stopped waiting; the video goes on, and this ends it: aiprod jobs cancel {whole}")
             raise
@@ -362,6 +372,6 @@ def _download(client: Client, job: VideoJob, path: Path | None, *, variant: str 
         size = write_output(content.data, path)
     ending = path.suffix.lower().replace(".jpeg", ".jpg")
     err.say(f"{path}: {size:,} bytes, {'image/gif' if ending == GIF else content.media_type}")
-    if ending not in ("", GIF, right := ENDINGS.get(content.media_type, ending)):
+    if ending not in ("", GIF, right := SUFFIXES.get(content.media_type, ending)):
         warn(f"{path} is {content.media_type}; rename it to {path.with_suffix(right)}, or programs may not open it")
     return path

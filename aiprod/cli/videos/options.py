@@ -36,7 +36,9 @@ RENAMED = {
 }
 FLAGS = {name: f"--{RENAMED.get(name, name).replace('_', '-')}" for name in SETTINGS}  # each setting's option, such as --frames
 # The option that replaces each API field's name in messages. Fields that are ordinary words, such as `size`, are not replaced.
-NAMES = {name: flag for name, flag in FLAGS.items() if "_" in name or name in ("keyframes", "tracks")} | {"input_reference": "--image"}
+FLAGS_IN_MESSAGES = {name: flag for name, flag in FLAGS.items() if "_" in name or name in ("keyframes", "tracks")} | {
+    "input_reference": "--image"
+}
 # The settings that have an option of their own, but can also be given as --set FIELD=VALUE.
 ALSO_BY_SET = {"seconds", "guidance_scale_2", "guidance_interval", "guidance_reuse_after", "boundary_ratio", "flow_shift"}
 # The repeatable options, each with its metavar and its help.
@@ -49,19 +51,19 @@ REPEATED = {
     "loras": ("NAME[=SCALE]", "A LoRA of the family and its scale."),
     "more": ("FIELD=VALUE", "Any other field of the API; the value is JSON or text."),
 }
-# The settings under each heading of the help, separated by spaces. All others go under the heading INPUTS.
+# The settings under each heading of the help, separated by spaces. All others go under the heading INPUTS_SECTION.
 SECTIONS = {
     "Model": "model pipeline loras more",
     "Video": "size num_frames seconds fps output_format stream",
     "Sampling": "num_inference_steps guidance_scale guidance_scale_2 boundary_ratio flow_shift negative_prompt seed",
     "Speed and quality": "acceleration guidance_interval guidance_reuse_after draft best_of quality_threshold",
 }
-INPUTS = "Inputs and controls"
+INPUTS_SECTION = "Inputs and controls"
 
 
 def _option(name: str) -> Any:
     """Return the annotated type that makes a setting a typer option."""
-    section = next((title for title, names in SECTIONS.items() if name in names.split()), INPUTS)
+    section = next((title for title, names in SECTIONS.items() if name in names.split()), INPUTS_SECTION)
     option = functools.partial(typer.Option, FLAGS[name], rich_help_panel=section)
     if name in REPEATED:
         metavar, text = REPEATED[name]
@@ -76,10 +78,10 @@ OPTIONS = {name: _option(name) for name in SETTINGS if name != "reference_video"
 
 
 def with_option_names(message: str) -> str:
-    return re.sub(rf"\b({'|'.join(NAMES)})\b", lambda found: NAMES[found[0]], message)
+    return re.sub(rf"\b({'|'.join(FLAGS_IN_MESSAGES)})\b", lambda found: FLAGS_IN_MESSAGES[found[0]], message)
 
 
-def warner() -> Warn:
+def make_warning_printer() -> Warn:
     """Return a function that prints each warning once. Most arrive before the work starts, so the user can still press Ctrl-C."""
     said = set[str]()
 
@@ -95,7 +97,7 @@ def warner() -> Warn:
 def _for_options(error: InvalidRequestError | AiprodClientError) -> str:
     """Return an error's message with the names of options, and the way to give a missing field that has none."""
     field = error.param if isinstance(error, AiprodClientError) else error.field
-    needs_set = error.subcode == Subcode.FIELD_MISSING and field not in {"prompt", *OPTIONS, *NAMES}
+    needs_set = error.subcode == Subcode.FIELD_MISSING and field not in {"prompt", *OPTIONS, *FLAGS_IN_MESSAGES}
     hint = f"give what has no option by --set, as in --set {field}=VALUE" if needs_set else None
     return with_hint(with_option_names(error.message), hint)
 
@@ -115,10 +117,10 @@ def with_settings(command: Callable[..., None]) -> Callable[..., None]:
             (chosen["reference_video"],) = chosen.pop("reference_videos")
         chosen["keyframes"] = tuple(map(_keyframe, chosen["keyframes"] or []))
         chosen["tracks"] = tuple(map(_track, chosen["tracks"] or []))
-        chosen["loras"] = once(map(read_lora, chosen["loras"] or []), option="--lora")
+        chosen["loras"] = dict_without_repeats(map(read_lora, chosen["loras"] or []), option="--lora")
         named = [(name, value) for name in ALSO_BY_SET if (value := chosen.pop(name)) is not None]
         others = [*map(_other, chosen["more"] or []), *named]
-        chosen["more"] = once(others, option="--set")
+        chosen["more"] = dict_without_repeats(others, option="--set")
         try:
             command(**arguments, settings=VideoSettings(**chosen))
         except (InvalidRequestError, AiprodClientError) as error:
@@ -160,7 +162,7 @@ def read_lora(text: str) -> tuple[str, float]:
         raise InvalidRequestError(f"lora must be NAME or NAME=SCALE, such as style=0.8, got {text!r}", field="loras") from error
 
 
-def once(pairs: Iterable[tuple[str, Any]], *, option: str) -> dict[str, Any]:
+def dict_without_repeats(pairs: Iterable[tuple[str, Any]], *, option: str) -> dict[str, Any]:
     """Return the pairs as a dict. Raises InvalidRequestError if `option` gives a name twice."""
     found: dict[str, Any] = {}
     for name, value in pairs:

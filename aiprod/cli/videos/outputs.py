@@ -17,7 +17,7 @@ from aiprod_components.files.generated import mark_as_generated
 from aiprod_components.words import words_in
 
 # The file extension of each media type.
-ENDINGS = {
+SUFFIXES = {
     "video/mp4": ".mp4",
     "image/png": ".png",
     "image/webp": ".webp",
@@ -29,12 +29,12 @@ GIF = ".gif"
 STDOUT = "-"
 # The output format to request for each file extension. A GIF is converted from an mp4.
 FORMATS = {GIF: "mp4", ".jpg": "jpeg"} | {f".{name}": name for name in ("mp4", "png", "jpeg", "webp", "m4a", "wav")}
-IMAGES = ("png", "jpeg", "webp")  # the output formats that are still images
-MAX_WORDS, LONGEST_NAME = 8, 60  # the most words and characters of a file name that is derived from the prompt
+IMAGE_FORMATS = ("png", "jpeg", "webp")  # the output formats that are still images
+MAX_WORDS, MAX_NAME_LENGTH = 8, 60  # the most words and characters of a file name that is derived from the prompt
 GIF_MAX_RATE = 50  # frames per second; browsers stretch frames shorter than 20 ms to 100 ms
 # Command parameters that name an output or are plain text. Any other parameter may name an input file, which must not be overwritten.
 NOT_INPUTS = {"output", "out", "save", "prompt", "prompts", "negative_prompt", "video", "user", "metadata"}
-AROUND_A_FILE = re.compile(r"[=,:]")  # separators around a file name in an argument, as in 16=middle.png and H100:8,report.json:2
+FILE_SEPARATORS = re.compile(r"[=,:]")  # separators around a file name in an argument, as in 16=middle.png and H100:8,report.json:2
 
 
 def is_stdout(path: Path | None) -> bool:
@@ -54,7 +54,7 @@ def check_media_output(path: Path | None, *, as_json: bool = False) -> None:
         raise InvalidRequestError("a terminal cannot show a video; add `| ffplay -`, or name a file with -o", field="output")
 
 
-def refuse_dash(path: Path | None) -> None:
+def refuse_stdout(path: Path | None) -> None:
     """Raise InvalidRequestError if the path is `-`. Commands that cannot write to stdout call this."""
     if str(path) == STDOUT:
         raise InvalidRequestError("this command cannot write to stdout (-); name a path", field="output")
@@ -62,7 +62,7 @@ def refuse_dash(path: Path | None) -> None:
 
 def check_output(path: Path) -> None:
     """Raise InvalidRequestError if no file can be written there, or if another argument of the command names that file."""
-    refuse_dash(path)
+    refuse_stdout(path)
     user_files.check_output(path, inputs=command_inputs())
 
 
@@ -73,13 +73,13 @@ def command_inputs() -> Iterator[Path]:
             for each in value if isinstance(value, list | tuple) else [value]:
                 if isinstance(each, str | Path):
                     text = str(each)
-                    yield from map(Path, {text, text.partition("=")[2], *AROUND_A_FILE.split(text)} - {""})
+                    yield from map(Path, {text, text.partition("=")[2], *FILE_SEPARATORS.split(text)} - {""})
 
 
 def write_named_by(prompt: str, data: bytes, media_type: str) -> Path:
     """Write a new file of the current folder that is named by the prompt, and return it."""
-    name = "-".join(words_in(prompt.lower())[:MAX_WORDS])[:LONGEST_NAME].strip("-") or "video"
-    path = user_files.write_new(Path(name + ENDINGS.get(media_type, ".mp4")), data)
+    name = "-".join(words_in(prompt.lower())[:MAX_WORDS])[:MAX_NAME_LENGTH].strip("-") or "video"
+    path = user_files.write_new(Path(name + SUFFIXES.get(media_type, ".mp4")), data)
     mark_as_generated(path)
     return path
 
@@ -126,7 +126,7 @@ def _as_gif(video: bytes) -> bytes:
     return file.getvalue()
 
 
-def as_named(settings: VideoSettings, output: Path) -> VideoSettings:
+def with_format_of_path(settings: VideoSettings, output: Path) -> VideoSettings:
     """Take the format from the file's name, unless the settings have one."""
     ending = output.suffix.lower()
     if ending == GIF and settings.output_format not in (None, "mp4"):
@@ -138,11 +138,11 @@ def as_named(settings: VideoSettings, output: Path) -> VideoSettings:
     return replace(settings, output_format=FORMATS[ending])
 
 
-def for_an_image(settings: VideoSettings) -> VideoSettings:
+def with_image_defaults(settings: VideoSettings) -> VideoSettings:
     """Ask for one frame where the format has no more."""
     if settings.output_format == "jpg":
         settings = replace(settings, output_format="jpeg")
-    if settings.output_format not in IMAGES or "seconds" in settings.more:
+    if settings.output_format not in IMAGE_FORMATS or "seconds" in settings.more:
         return settings
     if settings.num_frames not in (None, 1):
         kind = settings.output_format

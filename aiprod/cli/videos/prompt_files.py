@@ -9,8 +9,8 @@ from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 
-from aiprod.cli.videos.batch_columns import FIELDS, LIKE_PROMPT, PROMPT_COLUMNS, field_of
-from aiprod.cli.videos.workbooks import WORKBOOKS, read_workbook
+from aiprod.cli.videos.batch_columns import FIELDS, PROMPT_COLUMNS, PROMPT_LIKE_COLUMN, field_of
+from aiprod.cli.videos.workbooks import WORKBOOK_SUFFIXES, read_workbook
 from aiprod_components.errors import InvalidRequestError, MissingColumnError, shown
 from aiprod_components.files.tables import read_table
 from aiprod_components.files.tables.grids import HEADER_SEARCH_LINES, NON_DATA_LINE, SEPARATORS, Sheet, read_sheet, split_line
@@ -19,12 +19,12 @@ from aiprod_components.files.text_files import read_user_text
 
 Say = Callable[[str], object]  # prints a note for the user
 
-ANY_PROMPT_COLUMN = (*PROMPT_COLUMNS, LIKE_PROMPT)  # the accepted names of the prompt column, and a pattern for similar names
+ANY_PROMPT_COLUMN = (*PROMPT_COLUMNS, PROMPT_LIKE_COLUMN)  # the accepted names of the prompt column, and a pattern for similar names
 # Two hints for error messages.
-NAME_THE_COLUMN = "name the column of the prompts with --prompt-column NAME"
-KEEP_THE_LINES = "if each line is a prompt, write `prompt` on a line above them"
-TABLES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson")  # the extensions of files that are never read as a list
-JSON_BEGINS = re.compile(r'\s*[\[{][\s{]*"')  # the start of a JSON array or object
+PROMPT_COLUMN_HINT = "name the column of the prompts with --prompt-column NAME"
+PROMPT_LIST_HINT = "if each line is a prompt, write `prompt` on a line above them"
+TABLE_SUFFIXES = (".csv", ".tsv", ".json", ".jsonl", ".ndjson")  # the extensions of files that are never read as a list
+JSON_START = re.compile(r'\s*[\[{][\s{]*"')  # the start of a JSON array or object
 JSON_PROMPT = re.compile(r'(^|[{,])\s*"(\w*prompts?|caption)"\s*:', re.IGNORECASE)  # a line of JSON with a prompt
 ALIGNMENT = re.compile(r" {3,}")  # spaces that separate aligned columns
 COLUMN_NAME = re.compile(r"(\S{1,40}( \S{1,40}){0,3})?")  # a cell that is short enough to be a column's name
@@ -34,9 +34,9 @@ ROW_COLUMNS = {"custom_id", "seed", "index", "idx"}  # column names that mark a 
 TITLE_LINES = 5
 MENTIONS_PROMPT = re.compile(r"prompt|caption", re.IGNORECASE)
 # Document formats that are refused, because each of their lines would be taken for a prompt.
-DOCUMENTS = (".rtf", ".yaml", ".yml", ".toml", ".xml", ".html", ".htm", ".pdf")
+DOCUMENT_SUFFIXES = (".rtf", ".yaml", ".yml", ".toml", ".xml", ".html", ".htm", ".pdf")
 # Recognizes those formats by the start of their content.
-DOCUMENT_BEGINS = re.compile(r"(?i)\s*({\\rtf|%PDF|<\?xml|<!doctype|<html|---\n|\w+:\n\s*- |- prompt:)")
+DOCUMENT_START = re.compile(r"(?i)\s*({\\rtf|%PDF|<\?xml|<!doctype|<html|---\n|\w+:\n\s*- |- prompt:)")
 COMMENT = re.compile(r"\s*#(?!\d)")  # a comment line; but "#1 fan" is a prompt
 
 
@@ -48,13 +48,13 @@ def read_prompt_file(
     `column` is the name of the prompt column, if the user gave one. Raises InvalidRequestError.
     """
     ending = path.suffix.lower()
-    may_be_list = ending not in (*WORKBOOKS, *TABLES) and not column
+    may_be_list = ending not in (*WORKBOOK_SUFFIXES, *TABLE_SUFFIXES) and not column
     if may_be_list and (records := _read_list(path, say, encoding)) is not None:
         return records
-    table = _read_sheets(path, say, column) if ending in WORKBOOKS else _read_table(path, column, encoding)
+    table = _read_sheets(path, say, column) if ending in WORKBOOK_SUFFIXES else _read_table(path, column, encoding)
     _check_unread_keys(table, path, ignored)
     if table.note:
-        say(f"{path} {table.note}{f'; {KEEP_THE_LINES}' if may_be_list and table.titles else ''}")
+        say(f"{path} {table.note}{f'; {PROMPT_LIST_HINT}' if may_be_list and table.titles else ''}")
     # A single line of OpenAI's batch format, {"body": {...}}, is parsed as one row with the key "body". Restore its nesting.
     return [replace(record, fields={"body": record.fields}, key="") if record.key == "body" else record for record in table.records]
 
@@ -72,11 +72,11 @@ def _read_table(path: Path, column: str | None, encoding: str | None) -> Table:
     try:
         table = read_table(path, columns=[(column,) if column else ANY_PROMPT_COLUMN], encoding=encoding)
     except MissingColumnError as error:
-        for_lists = "" if column or path.suffix.lower() in TABLES else f"; {KEEP_THE_LINES}"
-        raise InvalidRequestError(f"{error.message}, or {NAME_THE_COLUMN}{for_lists}", field=error.field) from error
+        for_lists = "" if column or path.suffix.lower() in TABLE_SUFFIXES else f"; {PROMPT_LIST_HINT}"
+        raise InvalidRequestError(f"{error.message}, or {PROMPT_COLUMN_HINT}{for_lists}", field=error.field) from error
     records = table.records
     if records and (names := _names_below_title(records[0])):
-        message = f"{path}: line {records[0].line} seems to name columns, {shown(names)}; {NAME_THE_COLUMN}; {KEEP_THE_LINES}"
+        message = f"{path}: line {records[0].line} seems to name columns, {shown(names)}; {PROMPT_COLUMN_HINT}; {PROMPT_LIST_HINT}"
         raise InvalidRequestError(message, field="file")
     return table
 
@@ -93,16 +93,16 @@ def _read_list(path: Path, say: Say, encoding: str | None) -> list[Record] | Non
     """Read a prompt from each line. Return None for a file that begins like a table."""
     way_out = "save it as plain text with a prompt on each line, as CSV or as JSON lines"
     no_list = f"{path} is no list or table of prompts; {way_out}"
-    if path.suffix.lower() in DOCUMENTS:
+    if path.suffix.lower() in DOCUMENT_SUFFIXES:
         raise InvalidRequestError(no_list, field="file")
     lines = read_user_text(path, encoding=encoding).split("\n")
     filled = {number: line for number, line in enumerate(lines, 1) if line.strip()}
     content = {number: line for number, line in filled.items() if not _is_comment(line)}
     first_lines = list(islice(content.values(), HEADER_SEARCH_LINES))
     head = "".join(f"{line}\n" for line in first_lines)
-    if DOCUMENT_BEGINS.match(head) or "\0" in head:
+    if DOCUMENT_START.match(head) or "\0" in head:
         raise InvalidRequestError(no_list, field="file")
-    if JSON_BEGINS.match(head) or any(map(_has_prompt_column, first_lines[:1])) or _is_table(first_lines, path):
+    if JSON_START.match(head) or any(map(_has_prompt_column, first_lines[:1])) or _is_table(first_lines, path):
         return None
     if comments := filled.keys() - content.keys():
         say(f"comments skipped: {len(comments)}, the first on line {min(comments)}")
@@ -113,7 +113,7 @@ def _is_table(lines: Sequence[str], path: Path) -> bool:
     """Return whether a text's first lines are a table, also below a title. Raises InvalidRequestError for JSON below one."""
     for above, line in enumerate(lines):
         if JSON_PROMPT.search(line):
-            way_out = f"remove the lines that are not JSON; {KEEP_THE_LINES}"
+            way_out = f"remove the lines that are not JSON; {PROMPT_LIST_HINT}"
             raise InvalidRequestError(f"{path} has JSON below {shown(lines[0])}; {way_out}", field="file")
         may_be_header = above <= TITLE_LINES or MENTIONS_PROMPT.search(line)
         if (may_be_header and _names_columns(line)) or line.strip().lower() == "prompt":
@@ -133,7 +133,9 @@ def _names_columns(line: str) -> bool:
         if len(cells) < 2 or not all(map(COLUMN_NAME.fullmatch, cells)):
             continue
         names = {field_of(cell) for cell in cells if cell}
-        known = {name for name in names if name in FIELDS or name in ROW_COLUMNS or name in PROMPT_COLUMNS or LIKE_PROMPT.fullmatch(name)}
+        known = {
+            name for name in names if name in FIELDS or name in ROW_COLUMNS or name in PROMPT_COLUMNS or PROMPT_LIKE_COLUMN.fullmatch(name)
+        }
         has_prompts = any(word in ("prompt", "prompts") for name in names for word in name.split("_"))
         if separator in ",;" and f"{separator} " in line:  # as in a sentence
             has_several = len(known) > 1 and (has_prompts or "custom_id" in known)
@@ -160,7 +162,7 @@ def _read_sheets(path: Path, say: Say, column: str | None) -> Table:
             raise InvalidRequestError(f"{problem}; join them, or hide all but one", field="file")
         if filled:
             return _read_sheet(sheets[filled[0]], path, filled[0], known)
-    way_out = f"write that above the prompts, or {NAME_THE_COLUMN}"
+    way_out = f"write that above the prompts, or {PROMPT_COLUMN_HINT}"
     raise InvalidRequestError(f"{path} has no sheet with rows in a column `{usual[0]}`; {way_out}", field="file")
 
 

@@ -10,7 +10,7 @@ from aiprod.cli.videos import workbook_process
 from aiprod_components.errors import DecoderError, InvalidRequestError
 from aiprod_components.files.tables.grids import Sheet
 
-WORKBOOKS = (".xlsx", ".xlsm", ".xlsb", ".xls", ".ods")
+WORKBOOK_SUFFIXES = (".xlsx", ".xlsm", ".xlsb", ".xls", ".ods")
 # The child's memory limit in bytes is BASE_MEMORY, plus MEMORY_PER_BYTE for each byte of the file.
 BASE_MEMORY = 200_000_000
 MEMORY_PER_BYTE = 200

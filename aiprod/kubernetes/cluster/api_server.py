@@ -29,10 +29,10 @@ WATCH_SECONDS = 300  # how long one watch request stays open
 # Retry only when the API server says that it is busy (429).
 RETRIES = Retry(total=3, connect=0, read=0, other=0, status_forcelist=[429], allowed_methods=None, raise_on_status=False, retry_after_max=5)
 # The content types of Kubernetes' kinds of PATCH request.
-APPLY = "application/apply-patch+yaml"
+APPLY_PATCH = "application/apply-patch+yaml"
 JSON_PATCH = "application/json-patch+json"
 MERGE_PATCH = "application/merge-patch+json"
-WAYS_OUT = {  # the hint for each HTTP status
+STATUS_HINTS = {  # the hint for each HTTP status
     401: "log in to the cluster again, or name another --context",
     403: "docs/clusters/kubernetes.md lists the rights that each command needs",
 }
@@ -169,7 +169,7 @@ class ApiServer:
             raise self._no_answer(error) from error
         if response.status >= 300:
             kind = UnavailableError if response.status >= 500 or response.status == 429 else KubernetesError
-            way_out = f"; {WAYS_OUT[response.status]}" if response.status in WAYS_OUT else ""
+            way_out = f"; {STATUS_HINTS[response.status]}" if response.status in STATUS_HINTS else ""
             raise kind(f"{refusal}{way_out}", status=response.status)
         for warning in response.headers.getlist("Warning"):
             if warning not in self._warned:

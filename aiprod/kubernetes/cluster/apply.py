@@ -5,10 +5,10 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from urllib.parse import quote
 
-from aiprod.kubernetes.cluster.api_server import APPLY, ApiServer, KubernetesError, Object, UnavailableError
+from aiprod.kubernetes.cluster.api_server import APPLY_PATCH, ApiServer, KubernetesError, Object, UnavailableError
 from aiprod.kubernetes.cluster.manifests import Manifest
 from aiprod.kubernetes.cluster.preconditions import unmet_preconditions
-from aiprod.kubernetes.cluster.variables import DIGESTS_MANAGER, add_digests, keep_digests, note_first_digests
+from aiprod.kubernetes.cluster.variables import DIGESTS_MANAGER, add_digests, keep_digests, record_first_digests
 
 OPERATORS = {"ray.io": "KubeRay", "monitoring.coreos.com": "Prometheus' operator"}  # the operator that provides each API group
 KUBERAY = "kuberay-operator"  # KubeRay's name as a field manager
@@ -32,7 +32,7 @@ class Change:
         """Apply one manifest after the other, and yield each when it is done."""
         # Before any Secret changes, record hashes of the values that the running pods have; see `variables.py`.
         for service in (each for each in self._manifests if each.kind == "RayService"):
-            note_first_digests(self._server, namespace=service.namespace, name=service.name)
+            record_first_digests(self._server, namespace=service.namespace, name=service.name)
         for number, manifest in enumerate(self._manifests):
             try:
                 if manifest.kind == "RayService":
@@ -90,14 +90,14 @@ class Change:
         add_digests(self._server, service)
         self._send(service)
         keep_digests(self._server, service)
-        note_first_digests(self._server, namespace=service.namespace, name=service.name)
+        record_first_digests(self._server, namespace=service.namespace, name=service.name)
 
     def _send(self, manifest: Manifest, **query: str) -> None:
         resource = self._resources[manifest.api_version, manifest.kind]
         namespace = f"/namespaces/{quote(manifest.namespace)}" if resource["namespaced"] else ""
         path = f"{_root(manifest.api_version)}{namespace}/{resource['name']}/{quote(manifest.name)}"
         # Client-side apply keeps a copy in an annotation, for which KubeRay's objects are too large.
-        send = partial(self._server.patch, path, manifest.body, content_type=APPLY, **query)
+        send = partial(self._server.patch, path, manifest.body, content_type=APPLY_PATCH, **query)
         try:
             send(fieldValidation="Strict", force=str(self._force).lower())
         except KubernetesError as error:

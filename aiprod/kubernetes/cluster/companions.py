@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from urllib.parse import quote
 
 from aiprod.kubernetes.cluster.api_server import ApiServer, Object
-from aiprod.kubernetes.cluster.service import WAITS, parse_pod
+from aiprod.kubernetes.cluster.service import WAITING_PREFIX, parse_pod
 from aiprod.kubernetes.overlay.pods import WEIGHTS_LABEL
 
 
@@ -25,8 +25,8 @@ class Companions:
     @property
     def is_downloading(self) -> bool:
         """Whether a download is running. A Job whose pod cannot start does not count, since it never fails by itself."""
-        # The problem of a pod that cannot start begins with WAITS.
-        return any(not self.problems.get(job, "").startswith(WAITS) for job in self.downloads)
+        # The problem of a pod that cannot start begins with WAITING_PREFIX.
+        return any(not self.problems.get(job, "").startswith(WAITING_PREFIX) for job in self.downloads)
 
 
 def jobs_path(namespace: str) -> str:

@@ -35,8 +35,8 @@ class Manifest:
 
     def needed_secrets(self) -> Iterator[tuple[str, str | None]]:
         """Yield (name, key) for each Secret that a pod needs in order to start. The key is None if the whole Secret is referenced."""
-        # `_maps` yields every nested mapping, with the key under which it stands.
-        for location in _maps(self.body):
+        # `_nested_mappings` yields every nested mapping, with the key under which it stands.
+        for location in _nested_mappings(self.body):
             match location:
                 case (_, {"optional": True}) | ("envFrom", {"secretRef": {"optional": True}}):
                     pass
@@ -49,7 +49,7 @@ class Manifest:
 
     def runtime_classes(self) -> set[str]:
         """Return the RuntimeClasses that this object's pods name."""
-        return {str(each["runtimeClassName"]) for _, each in _maps(self.body) if each.get("runtimeClassName")}
+        return {str(each["runtimeClassName"]) for _, each in _nested_mappings(self.body) if each.get("runtimeClassName")}
 
 
 def references(node: Any, kind: str, location: str = "") -> Iterator[tuple[str, Object]]:
@@ -130,12 +130,12 @@ for _tag, _read in {"timestamp": _text, "value": _text, "merge": _text, "int": _
     _Loader.add_constructor(f"tag:yaml.org,2002:{_tag}", _read)
 
 
-def _maps(node: Any, field: str = "") -> Iterator[tuple[str, Object]]:
+def _nested_mappings(node: Any, field: str = "") -> Iterator[tuple[str, Object]]:
     """Yield every map in a document, with the field that holds it or its list."""
     if isinstance(node, dict):
         yield field, node
         for name, value in node.items():
-            yield from _maps(value, name)
+            yield from _nested_mappings(value, name)
     elif isinstance(node, list):
         for value in node:
-            yield from _maps(value, field)
+            yield from _nested_mappings(value, field)

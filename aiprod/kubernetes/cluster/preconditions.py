@@ -10,10 +10,10 @@ from aiprod.kubernetes.cluster.api_server import ApiServer, Object
 from aiprod.kubernetes.cluster.manifests import Manifest
 from aiprod.kubernetes.overlay.pods import CACHE_CLAIM, GPU
 
-STORAGE = "/apis/storage.k8s.io/v1"  # the API path of storage objects
+STORAGE_API = "/apis/storage.k8s.io/v1"  # the API path of storage objects
 # The annotations that mark a cluster's default storage class.
-IS_DEFAULT = ("storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class")
-OPERATOR = "app.kubernetes.io/component=kuberay-operator"  # the label selector for the pod of KubeRay's operator
+DEFAULT_CLASS_ANNOTATIONS = ("storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class")
+OPERATOR_SELECTOR = "app.kubernetes.io/component=kuberay-operator"  # the label selector for the pod of KubeRay's operator
 OPERATORS_POLICY = "networkpolicy.networking.k8s.io/operator-to-head"  # our NetworkPolicy that lets the operator reach Ray's head
 
 
@@ -21,7 +21,7 @@ def unmet_preconditions(server: ApiServer, manifests: Sequence[Manifest]) -> Ite
     """Yield a message, with its remedy, for each thing that would keep pods from starting."""
     yield from _claims_without_class(server, _new_claims(server, manifests))
     yield from _missing_runtime_classes(server, manifests)
-    yield from _operator_shut_out(server, manifests)
+    yield from _operator_blocked_by_policy(server, manifests)
 
 
 def ownership_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
@@ -33,9 +33,9 @@ def ownership_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iter
         spec = claim.body.get("spec", {})
         if "ReadWriteMany" not in spec.get("accessModes", ()):
             continue
-        classes = server.visible_items(f"{STORAGE}/storageclasses") or []
+        classes = server.visible_items(f"{STORAGE_API}/storageclasses") or []
         provisioner = (_class_of(spec, classes) or {}).get("provisioner")
-        for driver in server.visible_items(f"{STORAGE}/csidrivers") or ():
+        for driver in server.visible_items(f"{STORAGE_API}/csidrivers") or ():
             if driver["metadata"]["name"] == provisioner and (policy := driver["spec"].get("fsGroupPolicy")) != "File":
                 problem = f"the volume of claim {claim.name} may belong to root, since its driver {provisioner} has fsGroupPolicy {policy}"
                 yield f"{problem}; if pods cannot write there, see docs/clusters/kubernetes.md#a-volume-that-belongs-to-root"
@@ -68,7 +68,7 @@ def _new_claims(server: ApiServer, manifests: Sequence[Manifest]) -> list[Manife
 
 
 def _claims_without_class(server: ApiServer, claims: Sequence[Manifest]) -> Iterator[str]:
-    classes = server.visible_items(f"{STORAGE}/storageclasses") if claims else None
+    classes = server.visible_items(f"{STORAGE_API}/storageclasses") if claims else None
     if classes is None:
         return
     # A volume that was made by hand binds by its class's name, which no object needs to have.
@@ -93,7 +93,7 @@ def _way_to_name_class(claim: Manifest) -> str:
 def _class_of(claim: Object, classes: Sequence[Object]) -> Object | None:
     if (name := claim.get("storageClassName")) is not None:
         return next((each for each in classes if each["metadata"]["name"] == name), None)
-    return next((each for each in classes if "true" in map(each["metadata"].get("annotations", {}).get, IS_DEFAULT)), None)
+    return next((each for each in classes if "true" in map(each["metadata"].get("annotations", {}).get, DEFAULT_CLASS_ANNOTATIONS)), None)
 
 
 def _missing_runtime_classes(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
@@ -108,11 +108,13 @@ def _missing_runtime_classes(server: ApiServer, manifests: Sequence[Manifest]) -
         yield f"the cluster has no RuntimeClass {name}; {way_out}"
 
 
-def _operator_shut_out(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
+def _operator_blocked_by_policy(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator[str]:
     for policy in (each for each in manifests if str(each) == OPERATORS_POLICY):
         match policy.body:
             case {"spec": {"ingress": [{"from": [{"namespaceSelector": {"matchExpressions": [{"values": list(admitted)}]}}, _]}]}}:
-                found = {pod["metadata"]["namespace"] for pod in server.visible_items("/api/v1/pods", labelSelector=OPERATOR) or ()}
+                found = {
+                    pod["metadata"]["namespace"] for pod in server.visible_items("/api/v1/pods", labelSelector=OPERATOR_SELECTOR) or ()
+                }
                 if found and found.isdisjoint(admitted):
                     problem = f"KubeRay runs in namespace {min(found)}, and NetworkPolicy {policy.name} admits {', '.join(admitted)}"
                     yield f"{problem}; move KubeRay, or add its namespace by a patch"

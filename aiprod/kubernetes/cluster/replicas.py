@@ -16,31 +16,31 @@ from aiprod.kubernetes.cluster.pod_commands import run_in_head
 from aiprod.kubernetes.cluster.service import Cluster, Service
 from deployments.config.defaults import DISPATCHER, INGRESS
 
-ANSWER_SECONDS = 60  # the timeout of one script
+SCRIPT_SECONDS = 60  # the timeout of one script
 # The part that both scripts share: an HTTP opener that bypasses proxies, and sends Ray's auth token.
 OPENER = """\
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 opener.addheaders = [("Authorization", "Bearer " + os.environ.get("RAY_AUTH_TOKEN", ""))]"""
-FETCH = f"""  # a script that prints the body of each URL
+FETCH_SCRIPT = f"""  # a script that prints the body of each URL
 import os, sys, urllib.request
 {OPENER}
 for url in sys.argv[1:]:
     print(opener.open(url, timeout=20).read().decode())
 """
 # URLs of Ray's dashboard: Serve's applications, and the record of one worker, whose id is appended.
-APPLICATIONS = "http://127.0.0.1:8265/api/serve/applications/"
-WORKER = "http://127.0.0.1:8265/api/v0/workers?filter_keys=worker_id&filter_predicates=%3D&filter_values="
+APPLICATIONS_URL = "http://127.0.0.1:8265/api/serve/applications/"
+WORKER_URL = "http://127.0.0.1:8265/api/v0/workers?filter_keys=worker_id&filter_predicates=%3D&filter_values="
 # A script that prints a value of `HeadState`. Ray writes each worker's record to Redis when the worker starts, and the dashboard
 # reads it from there. So if the record of Serve's controller is missing, Redis has lost Ray's state.
-ASK_STATE = f"""
+HEAD_STATE_SCRIPT = f"""
 import json, os, urllib.request
 {OPENER}
 state = "down"
 try:
-    serve = json.load(opener.open("{APPLICATIONS}", timeout=20))
+    serve = json.load(opener.open("{APPLICATIONS_URL}", timeout=20))
     if serve["applications"]:
         state = "whole"
-        workers = json.load(opener.open("{WORKER}" + serve["controller_info"]["worker_id"], timeout=20))["data"]["result"]
+        workers = json.load(opener.open("{WORKER_URL}" + serve["controller_info"]["worker_id"], timeout=20))["data"]["result"]
         if not workers["result"] and workers["num_after_truncation"] == workers["total"]:
             state = "forgotten"
 except OSError:
@@ -83,17 +83,17 @@ class HeadState(Enum):
 def read_head_state(server: ApiServer, service: Service, cluster: Cluster) -> HeadState:
     """Ask the head for its state. Raises KubernetesError if it cannot be asked, which says nothing about its state."""
     try:
-        printed = "".join(run_in_head(server, service, cluster.name, ["python", "-Ic", ASK_STATE], seconds=ANSWER_SECONDS))
+        printed = "".join(run_in_head(server, service, cluster.name, ["python", "-Ic", HEAD_STATE_SCRIPT], seconds=SCRIPT_SECONDS))
         return HeadState(printed.strip())
     except (KubernetesError, ValueError) as error:
-        cause = str(error).replace(ASK_STATE, "…")
+        cause = str(error).replace(HEAD_STATE_SCRIPT, "…")
         raise KubernetesError(f"the head of cluster {cluster.name} cannot be asked for its state: {cause}") from error
 
 
 def read_replicas(server: ApiServer, service: Service, cluster: Cluster) -> list[Replica]:
     """Ask the head for Serve's replicas. Raises KubernetesError if it does not respond."""
     try:
-        applications = json.loads(_fetch(server, service, cluster, [APPLICATIONS]))["applications"]
+        applications = json.loads(_fetch(server, service, cluster, [APPLICATIONS_URL]))["applications"]
     except json.JSONDecodeError as error:
         raise KubernetesError(f"the head of cluster {cluster.name} describes its applications with {error.doc[:200]!r}") from error
     return [
@@ -114,9 +114,9 @@ def count_open_calls(server: ApiServer, service: Service, cluster: Cluster) -> i
 def _fetch(server: ApiServer, service: Service, cluster: Cluster, urls: Sequence[str]) -> str:
     printed: list[str] = []
     try:
-        for output in run_in_head(server, service, cluster.name, ["python", "-Ic", FETCH, *urls], seconds=ANSWER_SECONDS):
+        for output in run_in_head(server, service, cluster.name, ["python", "-Ic", FETCH_SCRIPT, *urls], seconds=SCRIPT_SECONDS):
             printed.append(output)  # noqa: PERF402 - needed after a failure too
     except KubernetesError as error:
-        cause = cause_in("".join(printed)) or str(error).replace(FETCH, "…")
+        cause = cause_in("".join(printed)) or str(error).replace(FETCH_SCRIPT, "…")
         raise KubernetesError(f"the head of cluster {cluster.name} cannot read {', '.join(urls)}: {cause}") from error
     return "".join(printed)

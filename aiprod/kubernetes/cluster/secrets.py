@@ -5,11 +5,11 @@ from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from urllib.parse import quote
 
-from aiprod.kubernetes.cluster.api_server import APPLY, MERGE_PATCH, ApiServer
+from aiprod.kubernetes.cluster.api_server import APPLY_PATCH, MERGE_PATCH, ApiServer
 from aiprod.kubernetes.cluster.manifests import Manifest
 from aiprod_components.errors import InvalidRequestError
 
-NAME = "aiprod"  # the Secret's name
+SECRET_NAME = "aiprod"  # the Secret's name
 PEPPER = "AIPROD_PEPPER"  # the secret with which API keys are hashed
 # The Deployments that `--trial-stores` adds. The overlay runs these stores itself, so their passwords can be generated.
 TRIAL_STORES = ("deployment.apps/postgresql", "deployment.apps/redis", "deployment.apps/s3")
@@ -26,7 +26,7 @@ def write_secret(
     """
     namespace = manifests[-1].namespace
     root = f"/api/v1/namespaces/{quote(namespace)}"
-    path = f"{root}/secrets/{NAME}"
+    path = f"{root}/secrets/{SECRET_NAME}"
     found = server.find(path)
     existing: dict[str, str] = (found or {}).get("data") or {}
     if PEPPER in existing and PEPPER in given and existing[PEPPER] != _encode(given[PEPPER]):
@@ -45,8 +45,8 @@ def write_secret(
     if found is None:
         for manifest in manifests:
             if (manifest.kind, manifest.name) == ("Namespace", namespace) and not server.find(root):
-                server.patch(root, manifest.body, content_type=APPLY)
-        empty = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": NAME}}
+                server.patch(root, manifest.body, content_type=APPLY_PATCH)
+        empty = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": SECRET_NAME}}
         server.create(f"{root}/secrets", empty | {"data": data})
     elif data:
         # Send the version that was read, so that the patch fails instead of replacing a pepper that somebody has just written.
@@ -58,7 +58,7 @@ def write_secret(
 
 def _needed_keys(manifests: Sequence[Manifest]) -> set[str]:
     needed = [pair for manifest in manifests for pair in manifest.needed_secrets()]
-    return {key for name, key in needed if name == NAME and key}
+    return {key for name, key in needed if name == SECRET_NAME and key}
 
 
 def _encode(value: str) -> str:

@@ -17,34 +17,34 @@ import yaml
 from aiprod.capacity.pools import POOL_LABEL as POOL
 from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError, Object, read_quantity
 from aiprod.kubernetes.cluster.causes import cause_in
-from aiprod.kubernetes.overlay.pods import API_LABEL, DOWNLOAD, GPU
+from aiprod.kubernetes.overlay.pods import API_LABEL, DOWNLOAD_ANNOTATION, GPU
 from deployments.head.unplaced import matches
 
 HEAD = "head"  # the `pool` of a head pod
 NO_MAXIMUM = 2**31 - 1  # KubeRay's default for `maxReplicas`
-FAILING = ("DEPLOY_FAILED", "UNHEALTHY")  # Serve's statuses that mean failure
-DIGEST = "ray.io/hash-without-replicas-and-workers-to-delete"  # KubeRay's annotation with the hash of a cluster's spec
+FAILURE_STATUSES = ("DEPLOY_FAILED", "UNHEALTHY")  # Serve's statuses that mean failure
+SPEC_HASH_ANNOTATION = "ray.io/hash-without-replicas-and-workers-to-delete"  # KubeRay's annotation with the hash of a cluster's spec
 
 # Annotations that the supervisor puts on a RayCluster.
-DRAINED = "aiprod-drained"  # the cluster was told to claim no more jobs
-RECOVERING = "undone"  # the value of DRAINED after the drain was undone, while the cluster's stages load again
-HOPELESS = "aiprod-hopeless"  # given up, for lack of weights or of progress; the value is `Service.attempt` at that time
-CAUSE = "aiprod-waited-for"  # what a cluster was waiting for when it was given up; its pods, which show that, are deleted later
-LOST = "aiprod-lost"  # the cluster has lost Ray's state
+DRAINED_ANNOTATION = "aiprod-drained"  # the cluster was told to claim no more jobs
+RECOVERING = "undone"  # the value of DRAINED_ANNOTATION after the drain was undone, while the cluster's stages load again
+GIVEN_UP_ANNOTATION = "aiprod-hopeless"  # given up, for lack of weights or of progress; the value is `Service.attempt` at that time
+CAUSE_ANNOTATION = "aiprod-waited-for"  # what a cluster was waiting for when it was given up; its pods, which show that, are deleted later
+LOST_ANNOTATION = "aiprod-lost"  # the cluster has lost Ray's state
 
-DEADLINE = "aiprod-progress-deadline-seconds"  # the user's annotation on the RayService: how long an upgrade may stall
-DEADLINE_SECONDS = 600  # the default of DEADLINE, as for a Kubernetes Deployment
-OWN_PODS = "app.kubernetes.io/part-of=aiprod,ray.io/cluster"  # the label selector for the pods of AIPROD's Ray clusters
-TAKES_CALLS = "ray.io/serve"  # the label by which the Kubernetes Service selects pods; KubeRay puts it on every worker
+DEADLINE_ANNOTATION = "aiprod-progress-deadline-seconds"  # the user's annotation on the RayService: how long an upgrade may stall
+DEADLINE_SECONDS = 600  # the default of DEADLINE_ANNOTATION, as for a Kubernetes Deployment
+OWN_PODS_SELECTOR = "app.kubernetes.io/part-of=aiprod,ray.io/cluster"  # the label selector for the pods of AIPROD's Ray clusters
+SERVE_LABEL = "ray.io/serve"  # the label by which the Kubernetes Service selects pods; KubeRay puts it on every worker
 GATE = {"name": "aiprod-handover"}  # a scheduling gate, which keeps a cluster's new pods from taking GPUs
-STARTING = ("ContainerCreating", "PodInitializing")  # the reasons for which a container waits during a normal start
+STARTING_REASONS = ("ContainerCreating", "PodInitializing")  # the reasons for which a container waits during a normal start
 SCHEDULER_SUFFIX = re.compile(r"\.? (no new claims to deallocate|preemption: ).*", re.DOTALL)  # the irrelevant end of a scheduler's message
-WAITS = "waits:"  # the prefix of `Pod.problem` for a pod that cannot start
-LATE = timedelta(minutes=1)  # a pod that still exists this long after its grace period is overdue
-SIZES = ("replicas", "minReplicas", "maxReplicas", "tolerations")  # a worker group's fields whose change starts no new cluster
-UNITS = {GPU: 1, "memory": 1, "cpu": 1000}  # the counted resources, with factors that give whole numbers: GPUs, bytes, millicores
+WAITING_PREFIX = "waits:"  # the prefix of `Pod.problem` for a pod that cannot start
+OVERDUE_AFTER = timedelta(minutes=1)  # a pod that still exists this long after its grace period is overdue
+IN_PLACE_FIELDS = ("replicas", "minReplicas", "maxReplicas", "tolerations")  # a worker group's fields whose change starts no new cluster
+RESOURCE_UNITS = {GPU: 1, "memory": 1, "cpu": 1000}  # the counted resources, with factors that give whole numbers: GPUs, bytes, millicores
 
-Resources = Counter[str]  # the amount of each resource of UNITS
+Resources = Counter[str]  # the amount of each resource of RESOURCE_UNITS
 
 
 @dataclass(frozen=True)
@@ -100,7 +100,9 @@ class Pod:
         """The resources that an unscheduled GPU pod requests, and that the scheduler reports as insufficient."""
         if self.node or self.is_ending or not self.gpus:
             return Resources()
-        return Resources({name: max(self.resources[name], 1) for name in UNITS if f"Insufficient {name}" in (self.waits_for or "")})
+        return Resources(
+            {name: max(self.resources[name], 1) for name in RESOURCE_UNITS if f"Insufficient {name}" in (self.waits_for or "")}
+        )
 
     @property
     def problem(self) -> str | None:
@@ -109,7 +111,7 @@ class Pod:
             return None
         if self.ended:
             return "; ".join(f"container {name} has ended: {why}" for name, why in self.ended.items())
-        return None if self.waits_for in (None, *STARTING) else f"{WAITS} {SCHEDULER_SUFFIX.sub('', self.waits_for)}"
+        return None if self.waits_for in (None, *STARTING_REASONS) else f"{WAITING_PREFIX} {SCHEDULER_SUFFIX.sub('', self.waits_for)}"
 
     def shares_nodes_with(self, other: "Pod") -> bool:
         return self.pool == other.pool or self.placement == other.placement
@@ -287,7 +289,9 @@ def read_service(server: ApiServer, *, namespace: str, name: str) -> Service:
 def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | None:
     """Return a RayService with its clusters and their pods, or None."""
     # The clusters first: one that KubeRay made after the service was read would pass for a retiring one.
-    stored = {each["metadata"]["name"]: each for each in server.items(ray_path(namespace, "rayclusters"), labelSelector=clusters_of(name))}
+    stored = {
+        each["metadata"]["name"]: each for each in server.items(ray_path(namespace, "rayclusters"), labelSelector=cluster_selector(name))
+    }
     found = server.find(ray_path(namespace, "rayservices", name))
     if found is None:
         return None
@@ -295,7 +299,9 @@ def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | N
     status = found.get("status") or {}
     active, pending = (_in_role(status.get(f"{role}ServiceStatus") or {}, stored) for role in ("active", "pending"))
     deadline = _deadline_of(found)
-    if pending and annotations_of(stored.get(pending.name, {})).get(HOPELESS) == _attempt(found["metadata"]["generation"], deadline):
+    if pending and annotations_of(stored.get(pending.name, {})).get(GIVEN_UP_ANNOTATION) == _attempt(
+        found["metadata"]["generation"], deadline
+    ):
         pending = replace(pending, is_hopeless=True)
     current = {cluster.name for cluster in (active, pending) if cluster}
     return Service(
@@ -312,13 +318,13 @@ def find_service(server: ApiServer, *, namespace: str, name: str) -> Service | N
         pending=pending,
         retiring=[_cluster(stored[name], {}) for name in sorted(stored.keys() - current)],
         pods=[pod for pod in read_pods(server, namespace=namespace) if pod.cluster in current or pod.cluster in stored],
-        download=annotations_of(found).get(DOWNLOAD),
+        download=annotations_of(found).get(DOWNLOAD_ANNOTATION),
         template=_without_sizes(spec.get("rayClusterConfig")),
         deadline=deadline,
     )
 
 
-def clusters_of(name: str) -> str:
+def cluster_selector(name: str) -> str:
     """Return the label selector for a RayService's clusters."""
     return f"ray.io/originated-from-crd=RayService,ray.io/originated-from-cr-name={name}"
 
@@ -336,7 +342,7 @@ def read_node(server: ApiServer, name: str) -> Resources | None:
 
 def read_pods(server: ApiServer, *, namespace: str) -> list[Pod]:
     """Return the pods of all of AIPROD's Ray clusters in a namespace, the head of each first."""
-    found = server.items(f"/api/v1/namespaces/{quote(namespace)}/pods", labelSelector=OWN_PODS)
+    found = server.items(f"/api/v1/namespaces/{quote(namespace)}/pods", labelSelector=OWN_PODS_SELECTOR)
     return sorted(map(parse_pod, found), key=lambda pod: (pod.cluster, pod.pool != HEAD, pod.pool, pod.name))
 
 
@@ -375,19 +381,19 @@ def parse_pod(pod: Object) -> Pod:
         address=status.get("podIP"),
         gpus=_count_gpus(spec),
         placement=_placement(spec),
-        is_overdue=due is not None and datetime.fromisoformat(due) + LATE < datetime.now(UTC),
-        takes_calls=labels.get(TAKES_CALLS) == "true",
+        is_overdue=due is not None and datetime.fromisoformat(due) + OVERDUE_AFTER < datetime.now(UTC),
+        takes_calls=labels.get(SERVE_LABEL) == "true",
         is_gated=GATE in spec.get("schedulingGates", ()),
         requests=sum((_resources(each.get("resources", {}).get("requests", {})) for each in spec["containers"]), Resources()),
     )
 
 
 def _resources(quantities: Object) -> Resources:
-    return Resources({name: int(read_quantity(quantities[name]) * unit) for name, unit in UNITS.items() if name in quantities})
+    return Resources({name: int(read_quantity(quantities[name]) * unit) for name, unit in RESOURCE_UNITS.items() if name in quantities})
 
 
 def _deadline_of(service: Object) -> int:
-    seconds = annotations_of(service).get(DEADLINE, "")
+    seconds = annotations_of(service).get(DEADLINE_ANNOTATION, "")
     return int(seconds) if seconds.isdecimal() and int(seconds) else DEADLINE_SECONDS
 
 
@@ -409,12 +415,12 @@ def _cluster(cluster: Object, applications: Object) -> Cluster:
         name=metadata["name"],
         applications=applications,
         pools=_pools(cluster["spec"]),
-        digest=annotations.get(DIGEST),
-        is_drained=annotations.get(DRAINED) == "true",
-        is_recovering=annotations.get(DRAINED) == RECOVERING,
+        digest=annotations.get(SPEC_HASH_ANNOTATION),
+        is_drained=annotations.get(DRAINED_ANNOTATION) == "true",
+        is_recovering=annotations.get(DRAINED_ANNOTATION) == RECOVERING,
         is_deleted="deletionTimestamp" in metadata,
-        is_lost=LOST in annotations,
-        waited_for=annotations.get(CAUSE),
+        is_lost=LOST_ANNOTATION in annotations,
+        waited_for=annotations.get(CAUSE_ANNOTATION),
     )
 
 
@@ -433,7 +439,7 @@ def _pools(spec: Object) -> list[Pool]:
 
 def _without_sizes(spec: object) -> object:
     if isinstance(spec, dict):
-        return {key: _without_sizes(value) for key, value in spec.items() if key not in SIZES}
+        return {key: _without_sizes(value) for key, value in spec.items() if key not in IN_PLACE_FIELDS}
     return [_without_sizes(each) for each in spec] if isinstance(spec, list) else spec
 
 

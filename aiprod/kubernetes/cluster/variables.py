@@ -13,24 +13,24 @@ import json
 from collections.abc import Iterable, Iterator
 from urllib.parse import quote
 
-from aiprod.kubernetes.cluster.api_server import APPLY, JSON_PATCH, MERGE_PATCH, ApiServer, KubernetesError, Object
+from aiprod.kubernetes.cluster.api_server import APPLY_PATCH, JSON_PATCH, MERGE_PATCH, ApiServer, KubernetesError, Object
 from aiprod.kubernetes.cluster.manifests import Manifest, references
 from aiprod.kubernetes.cluster.service import Cluster, Service, annotations_of, ray_path
 
 CONFIG_MAP = "ConfigMap"
 ANNOTATIONS = {CONFIG_MAP: "aiprod-variables", "Secret": "aiprod-secrets"}  # the annotation that holds each kind's digest
-FIRST = "-first"  # appended to those names, it gives the RayService's annotations with the first digests
+FIRST_SUFFIX = "-first"  # appended to those names, it gives the RayService's annotations with the first digests
 DIGESTS_MANAGER = "aiprod-variables"  # our field manager's name in server-side apply
 
 
-def note_first_digests(server: ApiServer, *, namespace: str, name: str, kinds: Iterable[str] = ANNOTATIONS) -> None:
+def record_first_digests(server: ApiServer, *, namespace: str, name: str, kinds: Iterable[str] = ANNOTATIONS) -> None:
     """Record the digests of the current values as the first ones, unless the RayService has them. Call this before changing values."""
     path = ray_path(namespace, "rayservices", name)
     if stored := server.find(path):
         annotations = annotations_of(stored)
-        unrecorded_kinds = [kind for kind in kinds if ANNOTATIONS[kind] + FIRST not in annotations]
+        unrecorded_kinds = [kind for kind in kinds if ANNOTATIONS[kind] + FIRST_SUFFIX not in annotations]
         if digests := {
-            ANNOTATIONS[kind] + FIRST: digest for kind in unrecorded_kinds if (digest := _digest(server, stored, namespace, kind))
+            ANNOTATIONS[kind] + FIRST_SUFFIX: digest for kind in unrecorded_kinds if (digest := _digest(server, stored, namespace, kind))
         }:
             server.patch(path, {"metadata": {"annotations": digests}}, content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
 
@@ -41,11 +41,11 @@ def add_digests(server: ApiServer, service: Manifest) -> None:
     If the user may not read the values, the digest that is in the cluster is kept.
     """
     stored = server.find(ray_path(service.namespace, "rayservices", service.name))
-    head = head_of(service.body)
+    head = head_template(service.body)
     if stored is None or not head:
         return
     for kind, annotation in ANNOTATIONS.items():
-        if digest := _due_digest(stored, kind, _digest(server, service.body, service.namespace, kind)):
+        if digest := _expected_digest(stored, kind, _digest(server, service.body, service.namespace, kind)):
             head.setdefault("metadata", {}).setdefault("annotations", {})[annotation] = digest
 
 
@@ -54,14 +54,19 @@ def keep_digests(server: ApiServer, service: Manifest) -> None:
 
     Also remove the digests that this manifest does not have.
     """
-    applied = annotations_of(head_of(service.body))
+    applied = annotations_of(head_template(service.body))
     digests = {annotation: applied.get(annotation) for annotation in ANNOTATIONS.values()}
     path = ray_path(service.namespace, "rayservices", service.name)
     if present := {annotation: digest for annotation, digest in digests.items() if digest}:
-        body = {"apiVersion": service.api_version, "kind": service.kind, "metadata": {"name": service.name}, **in_head(present)}
-        server.patch(path, body, content_type=APPLY, fieldManager=DIGESTS_MANAGER, force="true")
-    if (digests.keys() - present.keys()) & annotations_of(head_of(server.find(path) or {})).keys():
-        server.patch(path, in_head(digests), content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
+        body = {
+            "apiVersion": service.api_version,
+            "kind": service.kind,
+            "metadata": {"name": service.name},
+            **head_annotations_patch(present),
+        }
+        server.patch(path, body, content_type=APPLY_PATCH, fieldManager=DIGESTS_MANAGER, force="true")
+    if (digests.keys() - present.keys()) & annotations_of(head_template(server.find(path) or {})).keys():
+        server.patch(path, head_annotations_patch(digests), content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
 
 
 class Variables:
@@ -72,13 +77,13 @@ class Variables:
         self._service = service
         self._path = ray_path(service.namespace, "rayservices", service.name)
         stored = server.find(self._path) or {}
-        self.due = _due_digest(stored, CONFIG_MAP, _digest(server, stored, service.namespace, CONFIG_MAP))
-        self.is_changed = self.due != annotations_of(head_of(stored)).get(ANNOTATIONS[CONFIG_MAP])
+        self.due = _expected_digest(stored, CONFIG_MAP, _digest(server, stored, service.namespace, CONFIG_MAP))
+        self.is_changed = self.due != annotations_of(head_template(stored)).get(ANNOTATIONS[CONFIG_MAP])
         self._names = {reference["name"] for _, reference in references(stored, CONFIG_MAP)}
 
     def take_up(self) -> None:
         """Let KubeRay start a cluster with the present values."""
-        patch = in_head({ANNOTATIONS[CONFIG_MAP]: self.due})
+        patch = head_annotations_patch({ANNOTATIONS[CONFIG_MAP]: self.due})
         self._server.patch(self._path, patch, content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
 
     def copy_for(self, cluster: Cluster) -> Iterator[str]:
@@ -100,18 +105,18 @@ class Variables:
             copy = f"{cluster.name}-{name}"
             metadata = {"name": copy, "ownerReferences": [owner]}
             body = {"apiVersion": "v1", "kind": CONFIG_MAP, "metadata": metadata, "data": original.get("data", {})}
-            self._server.patch(_path(CONFIG_MAP, namespace, copy), body, content_type=APPLY)
+            self._server.patch(_path(CONFIG_MAP, namespace, copy), body, content_type=APPLY_PATCH)
             patch = [{"op": "replace", "path": f"{place}/name", "value": copy} for place in places]
             self._server.patch(path, patch, content_type=JSON_PATCH)
             yield f"cluster {cluster.name} keeps its variables in configmap/{copy}"
 
 
-def _due_digest(stored: Object, kind: str, digest: str | None) -> str | None:
+def _expected_digest(stored: Object, kind: str, digest: str | None) -> str | None:
     """Return what the head of a stored RayService gets for values with this digest."""
     annotation = ANNOTATIONS[kind]
-    first = annotations_of(stored).get(annotation + FIRST)
+    first = annotations_of(stored).get(annotation + FIRST_SUFFIX)
     if first is None or digest is None:
-        return annotations_of(head_of(stored)).get(annotation)
+        return annotations_of(head_template(stored)).get(annotation)
     return None if digest == first else digest
 
 
@@ -139,9 +144,9 @@ def _path(kind: str, namespace: str, name: str) -> str:
     return f"/api/v1/namespaces/{quote(namespace)}/{kind.lower()}s/{quote(name)}"
 
 
-def head_of(service: Object) -> Object:
+def head_template(service: Object) -> Object:
     return service.get("spec", {}).get("rayClusterConfig", {}).get("headGroupSpec", {}).get("template", {})
 
 
-def in_head(annotations: Object) -> Object:
+def head_annotations_patch(annotations: Object) -> Object:
     return {"spec": {"rayClusterConfig": {"headGroupSpec": {"template": {"metadata": {"annotations": annotations}}}}}}

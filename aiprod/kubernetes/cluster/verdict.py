@@ -6,19 +6,19 @@ from typing import Literal
 
 from aiprod.kubernetes.cluster.causes import cause_in
 from aiprod.kubernetes.cluster.companions import Companions
-from aiprod.kubernetes.cluster.service import DEADLINE, FAILING, HEAD, Cluster, Event, Service
+from aiprod.kubernetes.cluster.service import DEADLINE_ANNOTATION, FAILURE_STATUSES, HEAD, Cluster, Event, Service
 from deployments.config.defaults import DISPATCHER, INGRESS
 
 # Appears in KubeRay's Event when Serve rejects the config. An HTTP status other than 400 only means that the head is starting.
-REFUSED = "UpdateDeployments fail: 400"
+CONFIG_REJECTED = "UpdateDeployments fail: 400"
 # The reasons of warning Events to ignore: every start and stop causes them, or the pod's own status says more.
-ROUTINE = (
+ROUTINE_WARNINGS = (
     *("Unhealthy", "FailedScheduling", "BackOff", "FailedPreStopHook"),
     *("FailedToUpdateServeApplications", "FailedToGetServeApplicationStatus", "FailedToUpdateHeadPodServeLabel"),
 )
 # Parts of messages for the user.
-DRAINED = "; it claims no more jobs, so videos wait for stages that have not loaded"
-LOST = "has lost Ray's state, as after the loss of Redis' data or of its head's node, and its API is down"
+DRAINED_MESSAGE = "; it claims no more jobs, so videos wait for stages that have not loaded"
+LOST_MESSAGE = "has lost Ray's state, as after the loss of Redis' data or of its head's node, and its API is down"
 REPLACE_BY_HAND = "the supervisor replaces it at most three times a day; beyond that, delete the RayService and apply again"
 NO_COMPANIONS = Companions()
 
@@ -56,7 +56,7 @@ def judge(service: Service, warnings: Sequence[Event], *, stale: Service | None,
     if is_done:
         return Verdict("serves", f"cluster {cluster.name} serves", problems)
     if cluster.is_lost:
-        return Verdict("fails", f"cluster {cluster.name} {LOST}; {REPLACE_BY_HAND}", problems)
+        return Verdict("fails", f"cluster {cluster.name} {LOST_MESSAGE}; {REPLACE_BY_HAND}", problems)
     way_out = "mend that and apply again"
     if service.pending and service.active and not service.active.is_lost:
         way_out += f"; cluster {service.active.name} {'gets its GPUs back' if is_paused else 'goes on serving'}"
@@ -67,7 +67,9 @@ def judge(service: Service, warnings: Sequence[Event], *, stale: Service | None,
     if cluster.is_hopeless:  # the supervisor has given it up
         causes = cluster.waited_for or name_obstacles(service, cluster)
         problem = f"cluster {cluster.name} has got no weights, or has made no progress for {service.deadline} s ({causes})"
-        return Verdict("fails", f"{problem}; if it is only slow, raise the RayService's annotation {DEADLINE}; else {way_out}", problems)
+        return Verdict(
+            "fails", f"{problem}; if it is only slow, raise the RayService's annotation {DEADLINE_ANNOTATION}; else {way_out}", problems
+        )
     return Verdict("waits", f"in cluster {cluster.name}, {_phase(service, cluster, companions)}", problems)
 
 
@@ -86,9 +88,9 @@ def _refusal(service: Service, warnings: Sequence[Event], *, stale: Service | No
         return f"{ready.message}; KubeRay has given up: delete the RayService, and apply again"
     is_observed = service.observed_generation >= service.generation
     # While Serve refuses a config KubeRay writes no status at all; a new cluster then never has applications.
-    refusals = [each.message for each in warnings if REFUSED in each.message and cluster and cluster.name in each.message]
+    refusals = [each.message for each in warnings if CONFIG_REJECTED in each.message and cluster and cluster.name in each.message]
     if refusals and not (is_observed and cluster and cluster.applications):
-        return f"Serve refuses the config: {cause_in(refusals[-1].partition(REFUSED)[2])}; correct serve_config.yaml"
+        return f"Serve refuses the config: {cause_in(refusals[-1].partition(CONFIG_REJECTED)[2])}; correct serve_config.yaml"
     # KubeRay does not count a spec that it finds invalid as observed.
     is_new = stale is None or (stale.ready, stale.updated_at) != (ready, service.updated_at)
     if not is_observed and ready.reason == "ValidationFailed" and is_new:
@@ -116,13 +118,13 @@ def _phase(service: Service, cluster: Cluster, companions: Companions) -> str:
     if cluster.is_running:
         return "the applications run, and the Service has no pod of it yet"
     if service.pending and service.active and service.active.is_gated:
-        return f"the stages load on cards that cluster {service.active.name} hands over" + DRAINED * service.active.is_drained
+        return f"the stages load on cards that cluster {service.active.name} hands over" + DRAINED_MESSAGE * service.active.is_drained
     return "the weights are fetched" if companions.downloads else "the stages load"
 
 
 def _failures(cluster: Cluster) -> Iterator[str]:
     """Name each cause once, with all deployments that it stops. An application stands for itself only where none of them does."""
-    failing = [state for state in cluster.states() if state.status in FAILING]
+    failing = [state for state in cluster.states() if state.status in FAILURE_STATUSES]
     explained = {state.application for state in failing if state.deployment}
     names: dict[tuple[str, str], list[str]] = {}
     for state in failing:
@@ -138,7 +140,7 @@ def _problems(service: Service, companions: Companions, warnings: Sequence[Event
     for cluster in service.clusters.values():
         amiss |= {f"pod/{pod.name}": pod.problem for pod in service.pods_in(cluster) if pod.problem}
     if service.active and service.active.is_lost and service.pending:
-        yield f"raycluster/{service.active.name}: {LOST}; cluster {service.pending.name} replaces it"
+        yield f"raycluster/{service.active.name}: {LOST_MESSAGE}; cluster {service.pending.name} replaces it"
     yield from (f"{subject}: {problem}" for subject, problem in amiss.items())
     if (cluster := service.pending or service.active) and not cluster.has_failed:
         yield from _failures(cluster)
@@ -152,4 +154,4 @@ def _problems(service: Service, companions: Companions, warnings: Sequence[Event
 
 def _is_routine(warning: Event) -> bool:
     """KubeRay also tries to create what it has just created, when its cache lags."""
-    return warning.reason in ROUTINE or warning.message.endswith("already exists")
+    return warning.reason in ROUTINE_WARNINGS or warning.message.endswith("already exists")

@@ -8,7 +8,7 @@ from tempfile import TemporaryDirectory
 
 from aiprod.capacity.pools import EPSILON, POOL_LABEL
 from aiprod.kubernetes.overlay.pods import API_LABEL, Object
-from aiprod.kubernetes.overlay.weights import catalogue_name, hub_names, paths
+from aiprod.kubernetes.overlay.weights import catalogue_name, hub_names, local_paths
 from aiprod_components.errors import CheckpointError, ConfigError
 from aiprod_components.families.base import Family
 from aiprod_components.hub.catalogue import download_of
@@ -16,7 +16,7 @@ from aiprod_components.stage_table import STAGES
 from aiprod_components.stages import stages_of
 from deployments.addresses import is_local_host
 from deployments.config.defaults import DISPATCHER, INGRESS
-from deployments.config.resources import NOUNS
+from deployments.config.resources import RESOURCE_NOUNS
 from deployments.config.serve_config import load_config, read_config
 from deployments.config.view import Deployment, ServeConfig
 from deployments.head.unplaced import matches, selector_values
@@ -27,7 +27,7 @@ Warn = Callable[[str], None]
 
 
 @dataclass(frozen=True)
-class Group:
+class WorkerGroup:
     """A KubeRay worker group."""
 
     name: str
@@ -52,9 +52,9 @@ class Demand:
     needs: Mapping[str, float]  # the resources of one replica
     replicas: int  # how many replicas it starts with
     selector: Mapping[str, str]
-    groups: Sequence[Group]
+    groups: Sequence[WorkerGroup]
 
-    def capacity_in(self, group: Group) -> float:
+    def capacity_in(self, group: WorkerGroup) -> float:
         """Return how many of this deployment's replicas a group could hold if it ran nothing else."""
         # Each resource limits the replicas per pod. EPSILON is a tolerance for rounding errors.
         counts = [self.per_node]
@@ -101,7 +101,7 @@ def check_on_pools(path: Path, worker_groups: Sequence[Object], *, warn: Warn) -
         warn(warning)
 
 
-def _read_group(group: Object) -> Group:
+def _read_group(group: Object) -> WorkerGroup:
     """Count resources as KubeRay does: the group's own, else Ray's options, else the container's."""
     template = group["template"]
     container: Object = next(iter(template.get("spec", {}).get("containers", ())), {})
@@ -114,11 +114,11 @@ def _read_group(group: Object) -> Group:
         "GPU": options.get("num-gpus", gpus),
         **{name.upper(): count for name, count in group.get("resources", {}).items()},
     }
-    return Group(
+    return WorkerGroup(
         name=group["groupName"],
         labels=group.get("labels", {}),
         pods=group.get("maxReplicas", math.inf),
-        resources={name: _whole(str(counts[name])) for name in NOUNS if counts[name] is not None},
+        resources={name: _whole(str(counts[name])) for name in RESOURCE_NOUNS if counts[name] is not None},
         has_database=API_LABEL.items() <= template.get("metadata", {}).get("labels", {}).items(),
         container=container,
     )
@@ -128,23 +128,23 @@ def _whole(quantity: str) -> int:
     return math.ceil(float(quantity[:-1]) / 1000 if quantity.endswith("m") else float(quantity))
 
 
-def _demands(config: ServeConfig, groups: Sequence[Group]) -> Iterator[Demand]:
+def _demands(config: ServeConfig, groups: Sequence[WorkerGroup]) -> Iterator[Demand]:
     for deployment in config.deployments:
         yield Demand(
             at=deployment.qualified_name,
             per_node=deployment.max_replicas_per_node or math.inf,
-            needs={name: amount for name in NOUNS if (amount := deployment.needs.get(name))},
+            needs={name: amount for name in RESOURCE_NOUNS if (amount := deployment.needs.get(name))},
             replicas=deployment.first_replicas,
             selector=deployment.label_selector,
             groups=_selected(deployment, groups),
         )
 
 
-def _selected(deployment: Deployment, groups: Sequence[Group]) -> list[Group]:
+def _selected(deployment: Deployment, groups: Sequence[WorkerGroup]) -> list[WorkerGroup]:
     return [group for group in groups if group.is_selected(deployment.label_selector)]
 
 
-def _placement_errors(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterator[str]:
+def _placement_errors(demands: Sequence[Demand], groups: Sequence[WorkerGroup]) -> Iterator[str]:
     for demand in demands:
         capacity = sum(map(demand.capacity_in, demand.groups))
         if not demand.groups:
@@ -159,7 +159,7 @@ def _placement_errors(demands: Sequence[Demand], groups: Sequence[Group]) -> Ite
             yield f"{problem}, and {capacity:g} fit in {_names(demand.groups)}; raise max in pools.yaml"
 
 
-def _unknown_pools(demands: Sequence[Demand], groups: Sequence[Group]) -> Iterator[str]:
+def _unknown_pools(demands: Sequence[Demand], groups: Sequence[WorkerGroup]) -> Iterator[str]:
     """Find names that match nothing in selectors that do find a pool."""
     pools = {group.labels.get(POOL_LABEL) for group in groups}
     for demand in (each for each in demands if POOL_LABEL in each.selector):
@@ -173,7 +173,7 @@ def _crowding_errors(demands: Sequence[Demand]) -> Iterator[str]:
     selections = {_names(demand.groups): demand.groups for demand in demands}
     for names, groups in selections.items():
         confined = [each for each in demands if all(group in groups for group in each.groups)]
-        for resource, noun in NOUNS.items():
+        for resource, noun in RESOURCE_NOUNS.items():
             users = [each for each in confined if each.replicas and resource in each.needs]
             needed = sum(each.replicas * each.needs[resource] for each in users)
             if resource == "GPU":  # no two fractions above a half fit on one GPU
@@ -187,7 +187,7 @@ def _crowding_errors(demands: Sequence[Demand]) -> Iterator[str]:
                 yield f"{problem}, and there are {there:g} in {names}; raise max in pools.yaml"
 
 
-def _proxy_errors(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+def _proxy_errors(config: ServeConfig, groups: Sequence[WorkerGroup]) -> Iterator[str]:
     proxies = config.proxies
     if is_local_host(host := proxies.http_options.host or ""):
         yield f"http_options.host is {host}, which neither probes nor the Service reach; set 0.0.0.0"
@@ -202,7 +202,7 @@ def _proxy_errors(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]
             yield f"{block}.port is {port}, and the pods offer {min(others)}; set that"
 
 
-def _api_errors(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+def _api_errors(config: ServeConfig, groups: Sequence[WorkerGroup]) -> Iterator[str]:
     for api in config.apis:
         if error := api.args.fits_one_machine_only:
             yield f"api.args: {error}"
@@ -217,7 +217,7 @@ def _without_keys(config: ServeConfig) -> Iterator[str]:
         yield "api.args.keys is off, so only clients in its own pods are answered; set keys: true"
 
 
-def _cache_errors(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+def _cache_errors(config: ServeConfig, groups: Sequence[WorkerGroup]) -> Iterator[str]:
     """Find models whose download would get a pod evicted."""
     mounts = [mount for group in groups for mount in _mounts(group) if not mount.get("readOnly")]
     if any(mount["mountPath"] not in ("/tmp", "/start-cache") for mount in mounts):
@@ -239,7 +239,7 @@ def _unreadable(config: ServeConfig, *, warn: Warn) -> Iterator[str]:
         args = config.families[name]
         has_own_file = "/" in (args.flow_estimator or "")
         has_own_code = ":" in (args.watermark or "")
-        if paths(written) or written.get("url") or has_own_file or has_own_code:
+        if local_paths(written) or written.get("url") or has_own_file or has_own_code:
             yield args.name
         elif hub_names(written):
             try:
@@ -252,7 +252,7 @@ def _unreadable(config: ServeConfig, *, warn: Warn) -> Iterator[str]:
 def _forgotten_stages(
     config: ServeConfig,
     families: Sequence[Family],
-    groups: Sequence[Group],
+    groups: Sequence[WorkerGroup],
 ) -> Iterator[str]:
     """Find heavy stages without a deployment, which would compute on the CPU of any pod."""
     if not any(group.resources["GPU"] for group in groups):
@@ -268,23 +268,23 @@ def _forgotten_stages(
                 yield f"{problem}; add one, or let `aiprod k8s init` plan for this model"
 
 
-def _unmounted(config: ServeConfig, groups: Sequence[Group]) -> Iterator[str]:
+def _unmounted(config: ServeConfig, groups: Sequence[WorkerGroup]) -> Iterator[str]:
     """Name the paths that are on no volume. An operator's own image may have them."""
     mounted = {mount["mountPath"] for group in groups for mount in _mounts(group)} - {"/tmp"}
     for args in config.served_args.values():
-        for arg, path in paths(args).items():
+        for arg, path in local_paths(args).items():
             if not any(PurePosixPath(path).is_relative_to(each) for each in mounted):
                 problem = f"{args['name']}.args.{arg} is {path}, which is on no volume of the pods"
                 yield f"{problem}; unless the image has it, see `models` in pools.yaml"
 
 
-def _mounts(group: Group) -> list[Object]:
+def _mounts(group: WorkerGroup) -> list[Object]:
     return group.container.get("volumeMounts", [])
 
 
-def _names(groups: Sequence[Group]) -> str:
+def _names(groups: Sequence[WorkerGroup]) -> str:
     return ", ".join(group.name for group in groups)
 
 
 def _amounts(resources: Mapping[str, float]) -> str:
-    return " and ".join(f"{amount:g} {NOUNS[name]}" for name, amount in resources.items())
+    return " and ".join(f"{amount:g} {RESOURCE_NOUNS[name]}" for name, amount in resources.items())

@@ -13,7 +13,7 @@ from aiprod.capacity.layouts.control_plane import CONNECTIONS, plan_control_plan
 from aiprod.capacity.layouts.layout import Layout, LayoutChoice
 from aiprod.capacity.layouts.report import lines_of
 from aiprod.capacity.pools import POOL_LABEL, Cache, Pool, Pools, StartCache
-from aiprod.kubernetes.overlay.pods import API_LABEL, CACHE_CLAIM, MODELS, PART_OF, Object
+from aiprod.kubernetes.overlay.pods import API_LABEL, CACHE_CLAIM, MODELS_MOUNT, PART_OF, Object
 from aiprod.kubernetes.overlay.renderer import (
     BUDGETS,
     CONFIG,
@@ -26,7 +26,7 @@ from aiprod.kubernetes.overlay.renderer import (
     manifest,
 )
 from aiprod.kubernetes.overlay.site import Site, ports_of
-from aiprod.kubernetes.overlay.weights import Args, download_gigabytes, hub_names, paths
+from aiprod.kubernetes.overlay.weights import Args, download_gigabytes, hub_names, local_paths
 from aiprod_components.architectures import ON_THE_HUB
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_yaml
@@ -36,7 +36,7 @@ from deployments.config.defaults import API, API_BUILDER, DISPATCHER, FAMILY_BUI
 
 API_POOL = Pool(name="cpu", min=2, max=4, cpus=4, memory="16Gi", api=True)  # the default pool for ingress and dispatcher
 SPARE_API_PODS = 2  # how many pods the API pool may add beyond the planned number
-USUAL_CONNECTIONS = 100  # PostgreSQL's default `max_connections`
+DEFAULT_MAX_CONNECTIONS = 100  # PostgreSQL's default `max_connections`
 # The shortest graceful shutdown timeout of any stage. Quick stages need it too, since they wait for the GPU that they share.
 DRAIN_SECONDS = 300
 MODELS_CLAIM = "aiprod-models"  # the volume claim in components/models
@@ -45,9 +45,9 @@ ENVIRONMENT = "environment.yaml"  # the overlay's file with the pods' environmen
 EGRESS = "egress.yaml"  # the overlay's file with the NetworkPolicies for reaching the stores
 SPARE_GB = 20  # extra space in the weights cache for later additions: LoRAs, or a moderator's classifier
 # Added to the gRPC proxy's servicers: it stops gRPC in a pod that the Kubernetes Service has stopped routing to.
-LEAVING = "deployments.api.leaving.stop_grpc_when_unlisted"
+GRPC_STOP_HOOK = "deployments.api.leaving.stop_grpc_when_unlisted"
 # The options of Serve's proxies.
-PROXIES = {
+PROXY_OPTIONS = {
     "proxy_location": "EveryNode",
     # The keep-alive must outlast a cloud load balancer's idle timeout, or the load balancer occasionally returns 502.
     "http_options": {"host": "0.0.0.0", "port": 8000, "keep_alive_timeout_s": 620},
@@ -55,13 +55,13 @@ PROXIES = {
 
 
 def check_paths(families: Sequence[Args]) -> None:
-    """Raise InvalidRequestError if a family's args name a local path that pods would not have. Pods mount only MODELS."""
+    """Raise InvalidRequestError if a family's args name a local path that pods would not have. Pods mount only MODELS_MOUNT."""
     for args in families:
-        for arg, path in paths(args).items():
-            if not PurePosixPath(path).is_relative_to(MODELS):
+        for arg, path in local_paths(args).items():
+            if not PurePosixPath(path).is_relative_to(MODELS_MOUNT):
                 problem = f"{arg} of {args['name']} is {path}, which pods do not have"
                 on_the_hub = "name it on the hub, or " if arg in ON_THE_HUB else ""
-                way_out = f"{on_the_hub}put it below {MODELS}, here and on their volume"
+                way_out = f"{on_the_hub}put it below {MODELS_MOUNT}, here and on their volume"
                 raise InvalidRequestError(f"{problem}; {way_out}", field=arg)
 
 
@@ -85,7 +85,7 @@ def api_warnings(layout: Layout, given: Pools) -> Iterator[str]:
         problem = f"the API has {control.pods} pods, and would need {control.wanted_pods} to keep these GPUs busy with such small videos"
         yield f"{problem}; for that throughput, raise pool {pool.name} and the num_replicas of {INGRESS} and {DISPATCHER}"
     connections = CONNECTIONS * (min(control.ingresses, pool.max) + min(control.dispatchers, pool.max))
-    if connections > USUAL_CONNECTIONS:
+    if connections > DEFAULT_MAX_CONNECTIONS:
         yield f"the API may open {connections} connections to PostgreSQL; raise its max_connections, or use a pooler"
 
 
@@ -136,7 +136,7 @@ def overlay_files(choice: LayoutChoice, site: Site, given: Pools, *, claimed: in
 
 def _pools(layout: Layout, site: Site, given: Pools, *, claimed: int) -> Pools:
     """Return the planned pools, with the operator's other pools and volumes or else defaults."""
-    models = given.models or (MODELS_CLAIM if any(map(paths, layout.families)) else None)
+    models = given.models or (MODELS_CLAIM if any(map(local_paths, layout.families)) else None)
     cache = given.cache
     converted = given.start_cache
     if sources := {source for args in layout.families for source in hub_names(args).values()}:
@@ -194,9 +194,9 @@ def _serve_config(layout: Layout, site: Site, api_pool: Pool) -> Object:
             stage["graceful_shutdown_timeout_s"] = DRAIN_SECONDS
     applications = [*models, api]
     _share_args(applications)
-    grpc = read_yaml(default_config.CONFIG).content["grpc_options"]
-    grpc["grpc_servicer_functions"].append(LEAVING)
-    return {**PROXIES, "grpc_options": grpc, "applications": applications}
+    grpc = read_yaml(default_config.DEFAULT_CONFIG).content["grpc_options"]
+    grpc["grpc_servicer_functions"].append(GRPC_STOP_HOOK)
+    return {**PROXY_OPTIONS, "grpc_options": grpc, "applications": applications}
 
 
 def _share_args(applications: Sequence[Object]) -> None:

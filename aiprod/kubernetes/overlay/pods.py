@@ -17,13 +17,13 @@ PART_OF = {"app.kubernetes.io/part-of": "aiprod"}
 API_LABEL = {"aiprod-api": "yes"}
 WEIGHTS_LABEL = {"app.kubernetes.io/component": "weights"}
 GPU = "nvidia.com/gpu"  # Kubernetes' resource name
-MODELS = "/models"  # where pods mount the volume with the user's own weights
+MODELS_MOUNT = "/models"  # where pods mount the volume with the user's own weights
 CACHE_CLAIM = "aiprod-cache"  # the volume claim for downloaded weights
-DOWNLOAD = "aiprod-download"  # annotates the RayService with the name of the Job that fetches its weights
+DOWNLOAD_ANNOTATION = "aiprod-download"  # annotates the RayService with the name of the Job that fetches its weights
 SUPERVISOR = "aiprod-supervisor"  # the name of the supervisor's Deployment
-API_KEYS = ("PGPASSWORD", "AIPROD_PEPPER")  # the keys of the Secret that API pods require
+API_SECRET_KEYS = ("PGPASSWORD", "AIPROD_PEPPER")  # the keys of the Secret that API pods require
 # The keys of the Secret that pods get as variables only if they are there.
-OPTIONAL_KEYS = (
+OPTIONAL_SECRET_KEYS = (
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
     "GOOGLE_SERVICE_ACCOUNT_KEY",
@@ -130,15 +130,15 @@ class Pods:
         scorers = (api.moderation.text, api.moderation.pictures) if api and api.moderation else ()
         of_families = [args.get("key_variable") for args in self.config.served_args.values()]
         named = filter(None, (*of_families, *(each.key_variable for each in scorers if each)))
-        optional = [_secret(name, optional=True) for name in (*OPTIONAL_KEYS, *named)]
+        optional = [_secret(name, optional=True) for name in (*OPTIONAL_SECRET_KEYS, *named)]
         if not pool.api:
             return optional
         database = _variable(admin.DATABASE, (api.database or "") if api else "")
-        return [*map(_secret, API_KEYS), database, *optional]
+        return [*map(_secret, API_SECRET_KEYS), database, *optional]
 
     def _mount_weights(self, spec: Object) -> None:
         if self.pools.models:
-            _mount(spec, self.pools.models, MODELS, readOnly=True)
+            _mount(spec, self.pools.models, MODELS_MOUNT, readOnly=True)
         if self.pools.cache:
             _mount(spec, CACHE_CLAIM, "/cache")
             hub = _variable("HF_HOME", "/cache/huggingface")

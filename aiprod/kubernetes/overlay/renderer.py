@@ -22,7 +22,7 @@ import yaml
 
 from aiprod.capacity.pools import POOL_LABEL, Pools
 from aiprod.kubernetes.overlay.config_check import check_on_pools
-from aiprod.kubernetes.overlay.pods import CACHE_CLAIM, DOWNLOAD, PART_OF, SUPERVISOR, Object, Pods
+from aiprod.kubernetes.overlay.pods import CACHE_CLAIM, DOWNLOAD_ANNOTATION, PART_OF, SUPERVISOR, Object, Pods
 from aiprod_components.errors import ConfigError, InvalidRequestError
 from aiprod_components.files.config_files import FAST_LOADER, read_yaml
 from aiprod_components.files.text_files import read_text
@@ -39,17 +39,17 @@ SERVICE = "rayservice.yaml"
 BUDGETS = "disruption.yaml"
 WEIGHTS = "weights.yaml"
 # The first line of each generated file, and a pattern that also matches the first line of earlier releases.
-WRITTEN = "# Written by `aiprod k8s render`. Change serve_config.yaml or pools.yaml, or add a patch.\n"
-ANY_WRITTEN = re.compile(r"^# Written by `(aiprod k8s render|python -m k8s\.render)`", re.MULTILINE)
+GENERATED_HEADER = "# Written by `aiprod k8s render`. Change serve_config.yaml or pools.yaml, or add a patch.\n"
+ANY_GENERATED_HEADER = re.compile(r"^# Written by `(aiprod k8s render|python -m k8s\.render)`", re.MULTILINE)
 CHECKSUM = "# Checksum: "  # begins the second line; the checksum reveals edits by hand
 POOL_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")  # a DNS label
 # Matches the strings that must be quoted in YAML. Kubernetes parses more strings as numbers, dates or booleans than PyYAML does,
 # such as 12e4567, 0X1f, 0o17, 1_0e3, 2027-1-2 and y. To be safe, this matches any string that consists only of such characters.
 NEEDS_QUOTES = re.compile(r"[-+.\d][-+.,:_ \da-fotxz]*|[-+]?\.(inf|nan)|[yn]", re.IGNORECASE)
-# The head's annotation with a hash of the Serve config, without the IN_PLACE options. A changed hash starts a new cluster.
+# The head's annotation with a hash of the Serve config, without the IN_PLACE_OPTIONS options. A changed hash starts a new cluster.
 CONFIG_DIGEST = "aiprod-config"
 # Options of a deployment that Serve changes without replacing its replicas.
-IN_PLACE = (
+IN_PLACE_OPTIONS = (
     *("num_replicas", "autoscaling_config", "user_config", "max_ongoing_requests", "max_queued_requests"),
     *("graceful_shutdown_timeout_s", "graceful_shutdown_wait_loop_s", "health_check_period_s", "health_check_timeout_s"),
 )
@@ -111,7 +111,7 @@ def rendered(overlay: Path) -> dict[str, str]:
         weights = list(_weights(pods, images=_read(overlay / KUSTOMIZATION).get("images")))
         files[WEIGHTS] = dump(weights)
         jobs = (f"job/{each['metadata']['name']}" for each in weights if each["kind"] == "Job")
-        service["metadata"]["annotations"] = {DOWNLOAD: next(jobs, "none")}
+        service["metadata"]["annotations"] = {DOWNLOAD_ANNOTATION: next(jobs, "none")}
     elif pods.pools.cache:
         way_out = f"add {WEIGHTS} to the resources of {KUSTOMIZATION}"
         raise ConfigError(f"{overlay / POOLS} has a cache; {way_out}", field="cache")
@@ -119,7 +119,7 @@ def rendered(overlay: Path) -> dict[str, str]:
     for folder in (SHIPPED / "base", *(SHIPPED / "components").iterdir()):
         if (part := folder.relative_to(SHIPPED.parent).as_posix()) in parts:
             files |= {f"{part}/{file.name}": read_text(file) for file in folder.glob("*.yaml")}
-    return {name: f"{WRITTEN}{CHECKSUM}{_checksum(files[name])}\n{files[name]}" for name in sorted(files)}
+    return {name: f"{GENERATED_HEADER}{CHECKSUM}{_checksum(files[name])}\n{files[name]}" for name in sorted(files)}
 
 
 def write_files(folder: Path, files: Mapping[str, str]) -> None:
@@ -197,7 +197,7 @@ def _checksum(text: str) -> str:
 def _is_edited(path: Path) -> bool:
     """Return whether a file is not as rendering wrote it. Releases before 0.5.0 wrote the first line, and no checksum."""
     text = path.read_text(encoding="utf-8", errors="replace") if path.exists() else ""
-    if not text.strip() or (CHECKSUM not in text and ANY_WRITTEN.search(text)):
+    if not text.strip() or (CHECKSUM not in text and ANY_GENERATED_HEADER.search(text)):
         return False
     try:
         return CHECKSUM + _checksum(text) not in text
@@ -233,7 +233,7 @@ def _digest_of_replicas(config: Mapping[str, Any]) -> str:
     applications = []
     for application in config["applications"]:
         deployments = application.get("deployments") or ()
-        fixed = [{key: value for key, value in each.items() if key not in IN_PLACE} for each in deployments]
+        fixed = [{key: value for key, value in each.items() if key not in IN_PLACE_OPTIONS} for each in deployments]
         applications.append({**application, "deployments": fixed})
     text = json.dumps({**config, "applications": applications}, sort_keys=True, default=str)
     return hashlib.sha256(text.encode()).hexdigest()[:16]

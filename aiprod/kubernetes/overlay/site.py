@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from aiprod.kubernetes.overlay.pods import API_KEYS, OPTIONAL_KEYS
+from aiprod.kubernetes.overlay.pods import API_SECRET_KEYS, OPTIONAL_SECRET_KEYS
 from aiprod_components.errors import InvalidRequestError
 from deployments.version import RELEASE
 
@@ -20,7 +20,7 @@ IMAGE = (
 )
 OBJECT_NAME = r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?"  # a valid name of a Kubernetes object
 # For each option, the pattern that it must match, and an example for the error message.
-FORMS = {
+OPTION_PATTERNS = {
     "image": (IMAGE, f"registry.example.com/{LOCAL_IMAGE}"),
     "namespace": (r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?", "aiprod"),
     "database": (
@@ -35,9 +35,9 @@ FORMS = {
 }
 STORES = ("database", "redis", "bucket")  # the options that name a store
 PASSWORD = re.compile(r"://[^/@:]*:.*@|password=")  # finds a password in a URL
-SECRETS = (*API_KEYS, *OPTIONAL_KEYS, "REDIS_PASSWORD")  # variables that belong in the Secret, and that --env refuses
+SECRETS = (*API_SECRET_KEYS, *OPTIONAL_SECRET_KEYS, "REDIS_PASSWORD")  # variables that belong in the Secret, and that --env refuses
 DEFAULT_PORTS = {"postgres": 5432, "https": 443, "http": 80}  # by the prefix of a URL's scheme
-LAST_PORT = 65535
+MAX_PORT = 65535
 # The API's args for the trial stores. Only pods can reach that bucket, so `links` is off and downloads go through the API.
 TRIAL_ARGS = {
     "database": "postgresql+psycopg://",
@@ -65,7 +65,7 @@ class Site:
 
     def __post_init__(self) -> None:
         in_secret = "an overlay holds no secrets: give it to `aiprod k8s secret`"
-        for option, (form, example) in FORMS.items():
+        for option, (form, example) in OPTION_PATTERNS.items():
             if (value := getattr(self, option)) is None:
                 continue
             flag = f"--{option.replace('_', '-')}"
@@ -112,7 +112,7 @@ class Site:
 
     def address_of(self, store: str) -> str:
         """Return the URL of a store, or a placeholder that leads nowhere."""
-        return getattr(self, store) or FORMS[store][1]
+        return getattr(self, store) or OPTION_PATTERNS[store][1]
 
     def gaps(self) -> Iterator[str]:
         """Say what keeps the overlay from running."""
@@ -124,8 +124,8 @@ class Site:
 
 
 def _check_ports(value: str, *, option: str) -> None:
-    if (port := max(ports_of(value), default=0)) > LAST_PORT:
-        message = f"--{option} has the port {port}; give one from 1 to {LAST_PORT}"
+    if (port := max(ports_of(value), default=0)) > MAX_PORT:
+        message = f"--{option} has the port {port}; give one from 1 to {MAX_PORT}"
         raise InvalidRequestError(message, field=option)
 
 

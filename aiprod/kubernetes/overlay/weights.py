@@ -18,7 +18,7 @@ def hub_names(args: Args) -> dict[str, str]:
     return {arg: source for arg, source in _sources(args).items() if _is_on_hub(source)}
 
 
-def paths(args: Args) -> dict[str, str]:
+def local_paths(args: Args) -> dict[str, str]:
     """Return the args whose values name a local file or folder."""
     tables = {"magnitudes": args["magnitudes"]} if args.get("magnitudes") else {}  # the file of MagCache tables is never on the hub
     return {arg: source for arg, source in _sources(args).items() if not _is_on_hub(source)} | tables

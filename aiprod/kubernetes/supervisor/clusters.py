@@ -8,13 +8,13 @@ from aiprod.kubernetes.cluster.api_server import JSON_PATCH, MERGE_PATCH, ApiSer
 from aiprod.kubernetes.cluster.pod_commands import DRAIN_SECONDS, run_in_head, run_in_pod
 from aiprod.kubernetes.cluster.replicas import Replica
 from aiprod.kubernetes.cluster.service import (
-    CAUSE,
-    DRAINED,
+    CAUSE_ANNOTATION,
+    DRAINED_ANNOTATION,
     GATE,
-    HOPELESS,
-    LOST,
+    GIVEN_UP_ANNOTATION,
+    LOST_ANNOTATION,
     RECOVERING,
-    TAKES_CALLS,
+    SERVE_LABEL,
     Cluster,
     Pod,
     Pool,
@@ -26,11 +26,11 @@ from deployments.api.leaving import POD_ENDING_FILE, POD_UNLISTED_FILE
 HELD_JOBS = re.compile(r"claims no more jobs, and holds (\d+)")  # captures the number of unfinished jobs from `aiprod drain`
 # A shell command that frees a terminating pod quickly. Serve would keep the pod's replicas until their replacements have loaded,
 # but during a GPU handover none will. The 1 s deadline makes Serve finish the replicas' current calls, and then stop them.
-HURRY = (
+DRAIN_NODE_COMMAND = (
     'ray drain-node --address "$RAY_ADDRESS" --reason DRAIN_NODE_REASON_PREEMPTION --reason-message handover --deadline-remaining-seconds 1'
 )
 # A shell command that kills Serve's proxy in a pod.
-END_PROXY = 'cd /proc; for each in [0-9]*; do if grep -qs "^ray::ProxyActor" $each/cmdline; then kill -KILL $each; fi; done'
+KILL_PROXY_COMMAND = 'cd /proc; for each in [0-9]*; do if grep -qs "^ray::ProxyActor" $each/cmdline; then kill -KILL $each; fi; done'
 PROXY_SECONDS = 60  # grace period for requests through a pod; Serve stops an idle proxy 30 s after its replicas
 
 
@@ -75,20 +75,20 @@ def end_pod(server: ApiServer, service: Service, pod: Pod, *, has_jobs: bool) ->
         server.delete(pod_path(service, pod), gracePeriodSeconds=str(seconds))
 
 
-def hurry(server: ApiServer, service: Service, cluster: Cluster, replicas: Sequence[Replica]) -> None:
-    """Run HURRY in each terminating GPU pod, so that its replicas finish their calls and take no more."""
+def hasten_shutdown(server: ApiServer, service: Service, cluster: Cluster, replicas: Sequence[Replica]) -> None:
+    """Run DRAIN_NODE_COMMAND in each terminating GPU pod, so that its replicas finish their calls and take no more."""
     working = {replica.address for replica in replicas if replica.state != "STOPPING"}
     for pod in service.pods_in(cluster):
         if pod.holds_gpus and pod.is_ending and pod.has_started and pod.address in working:
-            run_in_pod(server, service, pod, ["sh", "-c", HURRY])
+            run_in_pod(server, service, pod, ["sh", "-c", DRAIN_NODE_COMMAND])
 
 
-def keep_from_calls(server: ApiServer, service: Service, pod: Pod) -> None:
+def stop_routing_to(server: ApiServer, service: Service, pod: Pod) -> None:
     """Take a pod out of the Service. A call that passed through it would end with it, or hold its GPUs.
 
     Named target ports would do that too, but then Kubernetes switches between clusters in two steps, and refuses calls in between.
     """
-    server.patch(pod_path(service, pod), {"metadata": {"labels": {TAKES_CALLS: "false"}}}, content_type=MERGE_PATCH)
+    server.patch(pod_path(service, pod), {"metadata": {"labels": {SERVE_LABEL: "false"}}}, content_type=MERGE_PATCH)
 
 
 def move_connections(server: ApiServer, service: Service, cluster: Cluster) -> None:
@@ -105,7 +105,7 @@ def close_connections(server: ApiServer, service: Service, cluster: Cluster) -> 
     """
     for pod in service.pods_in(cluster):
         if pod.takes_calls and pod.has_started and not pod.is_overdue:
-            run_in_pod(server, service, pod, ["sh", "-c", END_PROXY])
+            run_in_pod(server, service, pod, ["sh", "-c", KILL_PROXY_COMMAND])
 
 
 def delete(server: ApiServer, service: Service, cluster: Cluster) -> None:
@@ -124,7 +124,7 @@ def delete(server: ApiServer, service: Service, cluster: Cluster) -> None:
 def drain(server: ApiServer, service: Service, cluster: Cluster) -> int:
     """Tell a cluster to claim no more jobs, and return how many it holds."""
     if not cluster.is_drained:
-        _annotate(server, service, cluster, {DRAINED: "true"})  # first, so that a drain is undone even if its answer is lost
+        _annotate(server, service, cluster, {DRAINED_ANNOTATION: "true"})  # first, so that a drain is undone even if its answer is lost
     said = "".join(run_in_head(server, service, cluster.name, ["aiprod", "drain"], seconds=DRAIN_SECONDS))
     if (held := HELD_JOBS.search(said)) is None:
         raise KubernetesError(f"`aiprod drain` in cluster {cluster.name} does not say how many jobs it holds: {said[-200:]}")
@@ -134,20 +134,20 @@ def drain(server: ApiServer, service: Service, cluster: Cluster) -> int:
 def undo_drain(server: ApiServer, service: Service, cluster: Cluster) -> None:
     for _ in run_in_head(server, service, cluster.name, ["aiprod", "drain", "--undo"], seconds=DRAIN_SECONDS):
         pass
-    _annotate(server, service, cluster, {DRAINED: RECOVERING})
+    _annotate(server, service, cluster, {DRAINED_ANNOTATION: RECOVERING})
 
 
-def note_recovery(server: ApiServer, service: Service, cluster: Cluster) -> None:
-    _annotate(server, service, cluster, {DRAINED: None})
+def mark_recovered(server: ApiServer, service: Service, cluster: Cluster) -> None:
+    _annotate(server, service, cluster, {DRAINED_ANNOTATION: None})
 
 
-def note_hopeless(server: ApiServer, service: Service, cluster: Cluster, *, waited_for: str | None = None) -> None:
+def mark_given_up(server: ApiServer, service: Service, cluster: Cluster, *, waited_for: str | None = None) -> None:
     """Mark a pending cluster as failed, until the service changes. Serve itself waits for resources and for weights for ever."""
-    _annotate(server, service, cluster, {HOPELESS: service.attempt, CAUSE: waited_for})
+    _annotate(server, service, cluster, {GIVEN_UP_ANNOTATION: service.attempt, CAUSE_ANNOTATION: waited_for})
 
 
-def note_loss(server: ApiServer, service: Service, cluster: Cluster, *, is_lost: bool) -> None:
-    _annotate(server, service, cluster, {LOST: "true" if is_lost else None})
+def mark_lost(server: ApiServer, service: Service, cluster: Cluster, *, is_lost: bool) -> None:
+    _annotate(server, service, cluster, {LOST_ANNOTATION: "true" if is_lost else None})
 
 
 def pod_path(service: Service, pod: Pod) -> str:

@@ -16,10 +16,10 @@ from aiprod.kubernetes.supervisor import clusters
 from aiprod.kubernetes.supervisor.handover import Situation, choose_givers, count_milestones, decide, is_stuck
 
 SETTLE_SECONDS = 15.0  # the wait after freeing a GPU; Kubernetes' scheduler retries a waiting pod within 10 s
-JOB_DEADLINES = 6  # the factor on the progress deadline while a drained cluster is still finishing jobs
-MUTE_SECONDS = 300.0  # a cluster whose head does not answer for this long loses its GPUs; its jobs are requeued
+DRAINING_DEADLINE_FACTOR = 6  # the factor on the progress deadline while a drained cluster is still finishing jobs
+UNRESPONSIVE_SECONDS = 300.0  # a cluster whose head does not answer for this long loses its GPUs; its jobs are requeued
 ROUTING_SECONDS = 10.0  # time for all nodes to route new connections to the cluster that the Service has switched to
-MOVING_SECONDS = 15.0  # time for keep-alive connections to move to that cluster, and for the proxies' metrics to show it
+RECONNECT_SECONDS = 15.0  # time for keep-alive connections to move to that cluster, and for the proxies' metrics to show it
 
 
 class ConditionTimer:
@@ -28,9 +28,9 @@ class ConditionTimer:
     def __init__(self) -> None:
         self._began: float | None = None
 
-    def seconds(self, is_so: bool) -> float:
-        """Record whether the condition is true now (`is_so`), and return for how many seconds it has been true."""
-        if not is_so:
+    def seconds(self, is_true: bool) -> float:
+        """Record whether the condition is true now (`is_true`), and return for how many seconds it has been true."""
+        if not is_true:
             self._began = None
             return 0.0
         if self._began is None:
@@ -51,46 +51,48 @@ class GPUTransfer:
         self._server = server
         self._say = say
         self._is_empty = False  # the cluster is drained, and has been seen without a job
-        self._is_mute = False  # its head has not answered for MUTE_SECONDS
+        self._is_unresponsive = False  # its head has not answered for UNRESPONSIVE_SECONDS
         self._has_moved_connections = False  # its clients have been told to reconnect
         self._jobs = 0  # its unfinished jobs when it was last drained
-        self._pods_due = 0  # how many scheduled pods the favoured cluster will have once it uses all that was freed
-        self._lacked: set[str] = set()  # the names of the resources that were freed for those pods
-        self._reached = Counter[str]()  # the pending cluster's best progress so far; see `count_milestones`
-        self._idle = ConditionTimer()  # how long the upgrade has made no progress
+        self._expected_pods = 0  # how many scheduled pods the favoured cluster will have once it uses all that was freed
+        self._freed_resources: set[str] = set()  # the names of the resources that were freed for those pods
+        self._best_milestones = Counter[str]()  # the pending cluster's best progress so far; see `count_milestones`
+        self._stall_timer = ConditionTimer()  # how long the upgrade has made no progress
         # How long, in this order: no GPU pod has been terminating; the favoured cluster has been stuck; every step has failed;
         # the cluster has been retiring; its clients have known that they must reconnect.
-        self._settled, self._stuck, self._faulty, self._retired, self._moved = (ConditionTimer() for _ in range(5))
+        self._settled_timer, self._stuck_timer, self._failing_timer, self._retiring_timer, self._reconnect_timer = (
+            ConditionTimer() for _ in range(5)
+        )
 
     def step(self, service: Service, cluster: Cluster, favoured: Cluster, *, is_downloading: bool = False) -> None:
         """Take the next step in moving the GPUs of `cluster` to `favoured`. Raises KubernetesError."""
         if cluster not in service.retiring and self._is_overdue(service, is_downloading=is_downloading) and service.pending:
-            clusters.note_hopeless(self._server, service, service.pending, waited_for=name_obstacles(service, service.pending))
+            clusters.mark_given_up(self._server, service, service.pending, waited_for=name_obstacles(service, service.pending))
             self._say(f"cluster {service.pending.name} is given up: it has made no progress for {service.deadline} s")
             return
         act = self._retire if cluster in service.retiring else self._hand_over
         try:
             act(service, cluster, favoured)
         except KubernetesError:
-            if not self._is_mute and self._faulty.seconds(True) >= MUTE_SECONDS:
-                self._is_mute = True
+            if not self._is_unresponsive and self._failing_timer.seconds(True) >= UNRESPONSIVE_SECONDS:
+                self._is_unresponsive = True
                 self._say(f"cluster {cluster.name} does not answer, and its jobs will get another attempt")
             raise
-        self._faulty.seconds(False)
+        self._failing_timer.seconds(False)
 
     def _is_overdue(self, service: Service, *, is_downloading: bool) -> bool:
         """Return whether an upgrade has passed its deadline. A download and an ending pod have limits of their own."""
         active = service.active
         pending = service.pending
         if active is None or pending is None or pending.has_failed:
-            self._idle.seconds(False)  # a raised deadline gives it the whole time again
+            self._stall_timer.seconds(False)  # a raised deadline gives it the whole time again
             return False
         milestones = count_milestones(pending, service.pods_in(pending))
-        has_advanced = not milestones <= self._reached
-        self._reached |= milestones
+        has_advanced = not milestones <= self._best_milestones
+        self._best_milestones |= milestones
         is_freeing = active.is_gated and any(pod.holds_gpus and pod.is_ending for pod in service.pods_in(active))
-        seconds = self._idle.seconds(not (has_advanced or is_freeing or is_downloading))
-        return seconds >= service.deadline * (JOB_DEADLINES if self._jobs and active.is_drained else 1)
+        seconds = self._stall_timer.seconds(not (has_advanced or is_freeing or is_downloading))
+        return seconds >= service.deadline * (DRAINING_DEADLINE_FACTOR if self._jobs and active.is_drained else 1)
 
     def _hand_over(self, service: Service, cluster: Cluster, favoured: Cluster) -> None:
         """Free resources for the favoured cluster's pods."""
@@ -102,9 +104,9 @@ class GPUTransfer:
             return
         clusters.close_gates(self._server, service, cluster, [pool for pool in cluster.pools if any(map(pool.suits, takers))])
         replicas = self._replicas(service, cluster)
-        clusters.hurry(self._server, service, cluster, replicas)
+        clusters.hasten_shutdown(self._server, service, cluster, replicas)
         if not self._has_settled(service):
-            self._stuck.seconds(False)
+            self._stuck_timer.seconds(False)
             return
         pods = service.pods_in(cluster)
         why = f"hands its cards to cluster {favoured.name}"
@@ -119,36 +121,36 @@ class GPUTransfer:
             replicas,
             nodes=_nodes_beside(service, favoured),
             misses=self._count_misses(takers),
-            stuck_seconds=self._stuck.seconds(self._is_stuck(service, favoured)),
+            stuck_seconds=self._stuck_timer.seconds(self._is_stuck(service, favoured)),
             is_running=favoured.is_running,
         )
         decision = decide(seen)
         if not decision.pauses or self._drain(service, cluster, replicas):
             for offer in decision.offers:
                 self._release(service, cluster, offer.givers, why)
-                self._pods_due += len(offer.takers)
+                self._expected_pods += len(offer.takers)
 
     def _count_misses(self, takers: Sequence[Pod]) -> int:
         """Count the pods that got no node, although resources were freed for them. Those went to others, or were of no use."""
-        placed = self._reached["placed"]
+        placed = self._best_milestones["placed"]
         lacked = {name for pod in takers for name in pod.lacks}
-        if not lacked <= self._lacked:  # what was freed has run out in another resource
-            self._pods_due = placed
-        self._lacked |= lacked
-        self._pods_due = max(self._pods_due, placed)
-        return self._pods_due - placed
+        if not lacked <= self._freed_resources:  # what was freed has run out in another resource
+            self._expected_pods = placed
+        self._freed_resources |= lacked
+        self._expected_pods = max(self._expected_pods, placed)
+        return self._expected_pods - placed
 
     def _retire(self, service: Service, cluster: Cluster, favoured: Cluster) -> None:
         """Give up a cluster's GPUs when its jobs have ended, and the rest when its calls have."""
         pods = service.pods_in(cluster)
-        retired_seconds = self._retired.seconds(True)
+        retired_seconds = self._retiring_timer.seconds(True)
         clusters.close_gates(self._server, service, cluster, cluster.pools)
         if replicas := self._replicas(service, cluster):
             if not self._has_moved_connections and retired_seconds >= ROUTING_SECONDS:
                 clusters.move_connections(self._server, service, cluster)
                 self._has_moved_connections = True
-            moved_seconds = self._moved.seconds(self._has_moved_connections)
-            clusters.hurry(self._server, service, cluster, replicas)
+            moved_seconds = self._reconnect_timer.seconds(self._has_moved_connections)
+            clusters.hasten_shutdown(self._server, service, cluster, replicas)
             if not self._drain(service, cluster, replicas):
                 takers = _takers(service, cluster, favoured) if self._has_settled(service) else []
                 self._release(
@@ -158,7 +160,7 @@ class GPUTransfer:
             self._release(
                 service, cluster, [pod for pod in pods if pod.holds_gpus and not (pod.is_ending or pod.has_api)], "returns its cards"
             )
-            if moved_seconds < MOVING_SECONDS or count_open_calls(self._server, service, cluster):
+            if moved_seconds < RECONNECT_SECONDS or count_open_calls(self._server, service, cluster):
                 return
             clusters.close_connections(self._server, service, cluster)
         clusters.delete(self._server, service, cluster)
@@ -172,10 +174,10 @@ class GPUTransfer:
 
     def _has_settled(self, service: Service) -> bool:
         """Return whether all GPUs that were given up are free, and waiting pods have had their chance."""
-        return self._settled.seconds(not any(pod.holds_gpus and pod.is_ending for pod in service.pods)) >= SETTLE_SECONDS
+        return self._settled_timer.seconds(not any(pod.holds_gpus and pod.is_ending for pod in service.pods)) >= SETTLE_SECONDS
 
     def _replicas(self, service: Service, cluster: Cluster) -> list[Replica]:
-        return [] if self._is_mute or cluster.is_lost else self._replicas_of(service, cluster)
+        return [] if self._is_unresponsive or cluster.is_lost else self._replicas_of(service, cluster)
 
     def _replicas_of(self, service: Service, cluster: Cluster) -> list[Replica]:
         """Ask a cluster's head, unless no worker has started: that head may never answer."""
@@ -196,15 +198,15 @@ class GPUTransfer:
 
     def _count_jobs(self, jobs: int) -> None:
         if jobs < self._jobs:
-            self._idle.seconds(False)
+            self._stall_timer.seconds(False)
         self._jobs = jobs
 
     def _release(self, service: Service, cluster: Cluster, pods: Sequence[Pod], why: str) -> None:
         for pod in pods:
-            clusters.end_pod(self._server, service, pod, has_jobs=not (self._is_empty or self._is_mute or cluster.is_lost))
-            self._idle.seconds(False)
-            self._settled.seconds(False)
-            self._stuck.seconds(False)
+            clusters.end_pod(self._server, service, pod, has_jobs=not (self._is_empty or self._is_unresponsive or cluster.is_lost))
+            self._stall_timer.seconds(False)
+            self._settled_timer.seconds(False)
+            self._stuck_timer.seconds(False)
             self._say(f"pod {pod.name} {why}")
 
 

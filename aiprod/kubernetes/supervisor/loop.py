@@ -25,11 +25,11 @@ from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
 from aiprod.kubernetes.cluster.companions import read_companions
 from aiprod.kubernetes.cluster.replicas import read_replicas
 from aiprod.kubernetes.cluster.service import HEAD, Cluster, Pod, Resources, Service, find_service, read_node
-from aiprod.kubernetes.cluster.variables import CONFIG_MAP, Variables, note_first_digests
+from aiprod.kubernetes.cluster.variables import CONFIG_MAP, Variables, record_first_digests
 from aiprod.kubernetes.supervisor import clusters
 from aiprod.kubernetes.supervisor.gpu_transfer import ConditionTimer, GPUTransfer
 from aiprod.kubernetes.supervisor.handover import has_proven_itself
-from aiprod.kubernetes.supervisor.lost_state import ASK_SECONDS, StateWatch
+from aiprod.kubernetes.supervisor.lost_state import CHECK_SECONDS, StateWatch
 from aiprod.kubernetes.supervisor.watcher import watch_service
 
 POLL_SECONDS = 3.0  # polling interval during a change; Kubernetes sends no events about jobs and replicas
@@ -48,13 +48,13 @@ class Supervisor:
         self._name = name
         self._say = say
         self._errors: dict[str, str] = {}  # the last error for each subject, so that it is logged only once
-        self._changed_variables = ConditionTimer()  # how long the variables have differed from the head's
-        self._unobserved = ConditionTimer()  # how long KubeRay has not seen the current spec
+        self._changed_variables_timer = ConditionTimer()  # how long the variables have differed from the head's
+        self._unobserved_timer = ConditionTimer()  # how long KubeRay has not seen the current spec
         self._state_watches: dict[str, StateWatch] = {}  # one entry, under the active cluster's name
         self._nodes: dict[str, Resources | None] = {}  # caches each node's resources; None if they cannot be read
         self._is_downloading = False  # whether weights are being downloaded
         self.is_idle = False  # whether nothing is to do until an object changes
-        self._promising: str | None = None  # the pending cluster's name, if it is favoured
+        self._favoured_pending: str | None = None  # the pending cluster's name, if it is favoured
         # By the giving cluster's name, the favoured cluster's name, and whether the giving cluster is retiring.
         self._transfers: dict[tuple[str, str, bool], GPUTransfer] = {}
 
@@ -62,25 +62,25 @@ class Supervisor:
         changed = watch_service(self._server, namespace=self._namespace, name=self._name)
         while True:
             changed.clear()
-            with self._trying(f"RayService {self._name}"):
-                self.look()
+            with self._logging_errors(f"RayService {self._name}"):
+                self.reconcile()
                 on_round()
             sleep(POLL_SECONDS)
             if self.is_idle:
-                changed.wait(ASK_SECONDS)
+                changed.wait(CHECK_SECONDS)
 
-    def look(self) -> None:
+    def reconcile(self) -> None:
         """Take the next steps. Raises KubernetesError if the service cannot be read."""
         service = find_service(self._server, namespace=self._namespace, name=self._name)
         self.is_idle = service is None or service.is_suspended or _is_settled(service)
         if service is None or service.is_suspended:
             return
         for pod in service.pods:
-            with self._trying(f"pod {pod.name}"):
-                self._tend(service, pod)
-        with self._trying("variables"):
+            with self._logging_errors(f"pod {pod.name}"):
+                self._repair_pod(service, pod)
+        with self._logging_errors("variables"):
             self._follow_variables(service)
-        with self._trying("Ray's state"):
+        with self._logging_errors("Ray's state"):
             self._watch_state(service)
         active = service.active
         pending = service.pending
@@ -89,27 +89,27 @@ class Supervisor:
                 self._say(f"the upgrade is ended: cluster {active.name} runs what was applied")
             return
         is_unobserved = pending is not None and service.observed_generation < service.generation
-        if self._unobserved.seconds(is_unobserved) >= UNOBSERVED_SECONDS and pending:
+        if self._unobserved_timer.seconds(is_unobserved) >= UNOBSERVED_SECONDS and pending:
             if clusters.give_up_pending(self._server, service, pending):
                 self._say(f"cluster {pending.name} is given up: it keeps KubeRay from taking up a later change")
             return
         favoured = pending if pending and (active is None or self._is_promising(service, pending)) else active
         if favoured is None:
             return
-        with self._trying(f"cluster {favoured.name}"):
+        with self._logging_errors(f"cluster {favoured.name}"):
             self._favour(service, favoured)
         others = [each for each in (*service.retiring, *service.clusters.values()) if each is not favoured and not each.is_deleted]
-        with self._trying("nodes"):
+        with self._logging_errors("nodes"):
             service = replace(service, nodes=self._read_nodes(service, others))
         earlier = self._transfers
         self._transfers = {}
         for cluster in others:
             situation = (cluster.name, favoured.name, cluster in service.retiring)
             self._transfers[situation] = earlier.get(situation) or GPUTransfer(self._server, say=self._say)
-            with self._trying(f"cluster {cluster.name}"):
+            with self._logging_errors(f"cluster {cluster.name}"):
                 self._transfers[situation].step(service, cluster, favoured, is_downloading=self._is_downloading)
 
-    def _tend(self, service: Service, pod: Pod) -> None:
+    def _repair_pod(self, service: Service, pod: Pod) -> None:
         if pod.is_ending:
             if not (pod.has_started or pod.is_overdue):
                 clusters.end_pod(self._server, service, pod, has_jobs=False)
@@ -119,13 +119,13 @@ class Supervisor:
                 self._server.delete(clusters.pod_path(service, pod))
                 self._say(f"pod {pod.name} is replaced: {pod.problem}")
         elif pod.gpus and pod.takes_calls and not (pod.has_api or pod.is_ready):  # a ready one may have kept connections
-            clusters.keep_from_calls(self._server, service, pod)
+            clusters.stop_routing_to(self._server, service, pod)
 
     def _follow_variables(self, service: Service) -> None:
-        note_first_digests(self._server, namespace=service.namespace, name=service.name, kinds=[CONFIG_MAP])  # it may not read Secrets
+        record_first_digests(self._server, namespace=service.namespace, name=service.name, kinds=[CONFIG_MAP])  # it may not read Secrets
         variables = Variables(self._server, service)
         self.is_idle &= not variables.is_changed
-        if self._changed_variables.seconds(variables.is_changed) >= APPLY_SECONDS:
+        if self._changed_variables_timer.seconds(variables.is_changed) >= APPLY_SECONDS:
             variables.take_up()
             self._say("the changed variables are taken up")
         for cluster in service.clusters.values():
@@ -149,15 +149,15 @@ class Supervisor:
     def _is_promising(self, service: Service, pending: Cluster) -> bool:
         """Return whether a pending cluster deserves GPUs. It keeps them while its head is away, and KubeRay tells nothing of it."""
         if pending.has_failed:
-            self._promising = None
-        elif self._promising != pending.name:
+            self._favoured_pending = None
+        elif self._favoured_pending != pending.name:
             companions = read_companions(self._server, namespace=service.namespace, download=service.download or "")
             self._is_downloading = companions.is_downloading
             if has_proven_itself(pending, service.pods_in(pending)):
                 if companions.failed_jobs:  # Kubernetes deletes the Job after an hour
-                    clusters.note_hopeless(self._server, service, pending)
-                self._promising = None if companions.downloads or companions.failed_jobs else pending.name
-        return self._promising == pending.name
+                    clusters.mark_given_up(self._server, service, pending)
+                self._favoured_pending = None if companions.downloads or companions.failed_jobs else pending.name
+        return self._favoured_pending == pending.name
 
     def _favour(self, service: Service, cluster: Cluster) -> None:
         """Let a cluster take GPUs and jobs again."""
@@ -169,11 +169,11 @@ class Supervisor:
             replicas = read_replicas(self._server, service, cluster)
             running = {replica.place for replica in replicas if replica.state == "RUNNING"}
             if running >= {replica.place for replica in replicas}:
-                clusters.note_recovery(self._server, service, cluster)
+                clusters.mark_recovered(self._server, service, cluster)
                 self._say(f"cluster {cluster.name} has its stages again")
 
     @contextmanager
-    def _trying(self, subject: str) -> Iterator[None]:
+    def _logging_errors(self, subject: str) -> Iterator[None]:
         """Log an error once, and go on: the next round begins anew, and one cluster must not hold up the others."""
         try:
             yield

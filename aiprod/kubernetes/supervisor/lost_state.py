@@ -10,15 +10,15 @@ from datetime import UTC, datetime, timedelta
 from aiprod.kubernetes.cluster.api_server import MERGE_PATCH, ApiServer
 from aiprod.kubernetes.cluster.replicas import HeadState, read_head_state
 from aiprod.kubernetes.cluster.service import HEAD, Cluster, Service, annotations_of, ray_path
-from aiprod.kubernetes.cluster.variables import head_of, in_head
+from aiprod.kubernetes.cluster.variables import head_annotations_patch, head_template
 from aiprod.kubernetes.supervisor import clusters
 from aiprod.kubernetes.supervisor.gpu_transfer import ConditionTimer
 
-ASK_SECONDS = 120.0  # interval between checks of the head; nothing announces that Redis has lost its data
-DOUBT_SECONDS = 20.0  # the shorter interval after a check has found a problem
+CHECK_SECONDS = 120.0  # interval between checks of the head; nothing announces that Redis has lost its data
+RECHECK_SECONDS = 20.0  # the shorter interval after a check has found a problem
 LOST_SECONDS = 120.0  # Serve must be down this long before the state counts as lost; a recovering head is much faster
 RETRY_SECONDS = 120.0  # time for KubeRay to begin a replacement, before another is requested
-REPLACED = "aiprod-replaced"  # an annotation of the head's template, with the times of the last replacements
+REPLACED_ANNOTATION = "aiprod-replaced"  # an annotation of the head's template, with the times of the last replacements
 MAX_REPLACEMENTS = 3  # per PERIOD
 PERIOD = timedelta(days=1)
 
@@ -30,10 +30,10 @@ class StateWatch:
         self._server = server
         self._say = say
         self._state: HeadState | None = None  # the result of the last check; None without a ready head
-        self._unasked = ConditionTimer()  # the time since the last check
-        self._down = ConditionTimer()  # how long Serve has been down
-        self._forgotten = ConditionTimer()  # how long Redis has lacked Ray's records
-        self._replaced: ConditionTimer | None = None  # the time since the last replacement was requested
+        self._since_check = ConditionTimer()  # the time since the last check
+        self._down_timer = ConditionTimer()  # how long Serve has been down
+        self._forgotten_timer = ConditionTimer()  # how long Redis has lacked Ray's records
+        self._since_replacement: ConditionTimer | None = None  # the time since the last replacement was requested
 
     @property
     def is_in_doubt(self) -> bool:
@@ -48,14 +48,14 @@ class StateWatch:
             self._state = None
         # A head pod that outlives its grace period is on a lost node. KubeRay still counts that pod, and so starts no other head.
         is_stranded = bool(heads) and all(pod.is_overdue for pod in heads)
-        is_down = self._down.seconds(self._state is HeadState.DOWN and not active.applications) >= LOST_SECONDS
-        is_forgotten = self._forgotten.seconds(self._state is HeadState.FORGOTTEN) > DOUBT_SECONDS
+        is_down = self._down_timer.seconds(self._state is HeadState.DOWN and not active.applications) >= LOST_SECONDS
+        is_forgotten = self._forgotten_timer.seconds(self._state is HeadState.FORGOTTEN) > RECHECK_SECONDS
 
         if active.is_lost and self._state in (HeadState.WHOLE, HeadState.FORGOTTEN):
-            clusters.note_loss(self._server, service, active, is_lost=False)
+            clusters.mark_lost(self._server, service, active, is_lost=False)
             self._say(f"cluster {active.name} has its applications again")
         elif (is_down or is_stranded) and not active.is_lost:
-            clusters.note_loss(self._server, service, active, is_lost=True)
+            clusters.mark_lost(self._server, service, active, is_lost=True)
             self._say(f"cluster {active.name} has lost " + ("the node of its head" if is_stranded else "Ray's state"))
         elif active.is_lost and (service.pending is None or service.pending.has_failed):
             self._replace(service, f"cluster {active.name} is replaced")
@@ -64,15 +64,15 @@ class StateWatch:
 
     def _ask(self, service: Service, active: Cluster) -> None:
         is_urgent = self.is_in_doubt or not (active.applications or service.pending)
-        if self._unasked.seconds(True) >= (DOUBT_SECONDS if is_urgent else ASK_SECONDS):
-            self._unasked.restart()
+        if self._since_check.seconds(True) >= (RECHECK_SECONDS if is_urgent else CHECK_SECONDS):
+            self._since_check.restart()
             self._state = read_head_state(self._server, service, active)
 
     def _replace(self, service: Service, line: str) -> None:
-        if self._replaced is not None and self._replaced.seconds(True) < RETRY_SECONDS:
+        if self._since_replacement is not None and self._since_replacement.seconds(True) < RETRY_SECONDS:
             return
-        self._replaced = ConditionTimer()
-        self._replaced.restart()
+        self._since_replacement = ConditionTimer()
+        self._since_replacement.restart()
         if start_replacement(self._server, service):
             self._say(line)
 
@@ -81,11 +81,16 @@ def start_replacement(server: ApiServer, service: Service) -> bool:
     """Let KubeRay start another cluster, unless it has done so too often. Return whether it will."""
     path = ray_path(service.namespace, "rayservices", service.name)
     now = datetime.now(UTC)
-    noted = annotations_of(head_of(server.find(path) or {})).get(REPLACED, "")
+    noted = annotations_of(head_template(server.find(path) or {})).get(REPLACED_ANNOTATION, "")
     recent = [each for each in noted.split() if each > _stamp(now - PERIOD)]
     if len(recent) >= MAX_REPLACEMENTS:
         return False
-    server.patch(path, in_head({REPLACED: " ".join([*recent, _stamp(now)])}), content_type=MERGE_PATCH, fieldManager=REPLACED)
+    server.patch(
+        path,
+        head_annotations_patch({REPLACED_ANNOTATION: " ".join([*recent, _stamp(now)])}),
+        content_type=MERGE_PATCH,
+        fieldManager=REPLACED_ANNOTATION,
+    )
     return True
 
 

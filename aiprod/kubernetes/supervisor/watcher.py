@@ -6,7 +6,7 @@ from time import sleep
 from urllib.parse import quote
 
 from aiprod.kubernetes.cluster.api_server import ApiServer, KubernetesError
-from aiprod.kubernetes.cluster.service import OWN_PODS, clusters_of, ray_path
+from aiprod.kubernetes.cluster.service import OWN_PODS_SELECTOR, cluster_selector, ray_path
 
 RETRY_SECONDS = 3.0  # the pause before a watch that has ended or failed is opened again
 
@@ -19,8 +19,8 @@ def watch_service(server: ApiServer, *, namespace: str, name: str) -> Event:
     core = f"/api/v1/namespaces/{quote(namespace)}"
     collections = {
         ray_path(namespace, "rayservices"): {"fieldSelector": f"metadata.name={name}"},
-        ray_path(namespace, "rayclusters"): {"labelSelector": clusters_of(name)},
-        f"{core}/pods": {"labelSelector": OWN_PODS},
+        ray_path(namespace, "rayclusters"): {"labelSelector": cluster_selector(name)},
+        f"{core}/pods": {"labelSelector": OWN_PODS_SELECTOR},
         f"{core}/configmaps": {},
     }
     changed = Event()

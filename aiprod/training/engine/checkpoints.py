@@ -21,12 +21,17 @@ FROZEN = "frozen.pt"  # the weights that are not trained, saved once per run
 SHARD_DIGESTS = "shard_digests"  # key in a checkpoint: the SHA-256 of each shard file
 MAX_CHECKPOINTS = 3
 # Older checkpoints are named by their step. With sharded (FSDP) weights, each checkpoint also has a folder of shard files.
-OLDER = re.compile(r"checkpoint-(\d+)\.pt")
-SHARDS = re.compile(r"shards-(\d+)")
-NAMES = (CHECKPOINT, FROZEN, "checkpoint-[0-9]*.pt", "shards-[0-9]*")  # patterns of all files that this module writes and deletes
+OLDER_CHECKPOINT = re.compile(r"checkpoint-(\d+)\.pt")
+SHARDS_FOLDER = re.compile(r"shards-(\d+)")
+CHECKPOINT_FILE_PATTERNS = (
+    CHECKPOINT,
+    FROZEN,
+    "checkpoint-[0-9]*.pt",
+    "shards-[0-9]*",
+)  # patterns of all files that this module writes and deletes
 
 
-def name_of_shards(step: int) -> str:
+def shards_folder_name(step: int) -> str:
     """Return the folder with the shards of a step's checkpoint."""
     return f"shards-{step:06}"
 
@@ -42,7 +47,7 @@ def hash_shard(file: Path) -> str:
 
 def list_checkpoints(folder: Path) -> list[Path]:
     """Return the checkpoints, the newest first."""
-    older = _by_step(folder, OLDER)
+    older = _by_step(folder, OLDER_CHECKPOINT)
     newest = [folder / CHECKPOINT] if (folder / CHECKPOINT).is_file() else []
     return [*newest, *(older[step] for step in sorted(older, reverse=True))]
 
@@ -60,8 +65,8 @@ def write_checkpoint(state: Mapping[str, Any], folder: Path, *, after_step: int)
         if (folder / CHECKPOINT).is_file():
             (folder / CHECKPOINT).replace(folder / f"checkpoint-{after_step:06}.pt")
     # Other ranks may be writing the shards of a later step.
-    oldest = min(_by_step(folder, OLDER), default=state["step"])
-    for step, shards in _by_step(folder, SHARDS).items():
+    oldest = min(_by_step(folder, OLDER_CHECKPOINT), default=state["step"])
+    for step, shards in _by_step(folder, SHARDS_FOLDER).items():
         if step < oldest:
             shutil.rmtree(shards)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from aiprod_components.errors import StorageFullError
 
-FULL = (errno.ENOSPC, errno.EDQUOT)  # no space left, or quota exceeded
+DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)  # no space left, or quota exceeded
 
 
 @contextmanager
@@ -29,4 +29,4 @@ def _is_full_disk(error: BaseException | None) -> bool:
     if error is None:
         return False
     # Compare the message text, since errors of safetensors carry no errno.
-    return any(os.strerror(number) in str(error) for number in FULL) or _is_full_disk(error.__context__)
+    return any(os.strerror(number) in str(error) for number in DISK_FULL_ERRNOS) or _is_full_disk(error.__context__)

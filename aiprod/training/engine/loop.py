@@ -26,8 +26,8 @@ from aiprod.training.engine.checkpoints import (
     SHARD_DIGESTS,
     drop_damaged,
     hash_shard,
-    name_of_shards,
     read_frozen,
+    shards_folder_name,
     write_checkpoint,
     write_frozen,
 )
@@ -35,10 +35,10 @@ from aiprod.training.engine.cpu_offload import MasterWeights
 from aiprod.training.engine.precision import autocast
 from aiprod.training.engine.ranks import (
     Gradients,
-    decide,
-    from_all_ranks,
-    gathered,
-    is_first,
+    all_gather_items,
+    broadcast_decision,
+    gather_full_tensor,
+    is_rank_zero,
     is_sharded,
     own_shard,
     sharded_like,
@@ -91,7 +91,7 @@ class _Batch(NamedTuple):
     figures: Figures
     clips: tuple[str, ...]
     error: str | None  # why the step must be skipped, or None
-    is_unread: bool = False  # a clip could not be decoded
+    has_unreadable_clip: bool = False  # a clip could not be decoded
 
 
 @dataclass(frozen=True)
@@ -151,7 +151,7 @@ class Loop:
         recent = list[Figures]()
         resumed = {"resumed_from": self.step} if self.step else {}  # for the first line that is logged
         skipped = SkippedSteps(self.schedule.steps)
-        if not self.step and is_first():
+        if not self.step and is_rank_zero():
             (self.folder / LOG).unlink(missing_ok=True)  # of a start that ended before its first checkpoint
         while self.step < self.schedule.steps:
             began = time.monotonic()
@@ -169,20 +169,20 @@ class Loop:
                 self.log(figures, **resumed)
                 recent = []
                 resumed = {}
-            if decide(time.monotonic() - saved > self.schedule.checkpoint_every_seconds, device=self.device) or is_last:
+            if broadcast_decision(time.monotonic() - saved > self.schedule.checkpoint_every_seconds, device=self.device) or is_last:
                 self._save()
                 saved = time.monotonic()
                 self.saved_step = self.step
             watch(self.step, figures)
 
     def _take_step(self) -> Figures | SkipReason:
-        batches = from_all_ranks(self._accumulate())
+        batches = all_gather_items(self._accumulate())
         if self.masters is not None:
             self.masters.collect()
         for parameter in self._optimized if self.fills_gradients else ():
             if parameter.requires_grad and parameter.grad is None:
                 parameter.grad = torch.zeros_like(parameter)
-        norm = gathered(nn.utils.get_total_norm([parameter.grad for parameter in self._optimized if parameter.grad is not None]))
+        norm = gather_full_tensor(nn.utils.get_total_norm([parameter.grad for parameter in self._optimized if parameter.grad is not None]))
         if (error := _find_error(batches, norm)) is not None:
             self.optimizer.zero_grad()
             return error
@@ -216,7 +216,7 @@ class Loop:
                 with autocast(self.device.type, self.dtype):
                     loss = self.loss(number)
             except InvalidMediaError as error:
-                unread.append(_Batch({}, (error.field,) if error.field else (), error.problem, is_unread=True))
+                unread.append(_Batch({}, (error.field,) if error.field else (), error.problem, has_unreadable_clip=True))
                 return self._no_loss()
             losses.append(Loss(loss.value.detach(), {name: value.detach() for name, value in loss.figures.items()}, loss.clips))
             return loss.value / self.accumulation
@@ -253,7 +253,7 @@ class Loop:
         self.observer.track(self.step, figures)
 
     def _append(self, record: Mapping[str, Any]) -> None:
-        if is_first():
+        if is_rank_zero():
             with (self.folder / LOG).open("a") as log:
                 log.write(json.dumps({"step": self.step, **record}) + "\n")
 
@@ -264,19 +264,19 @@ class Loop:
         """
         weights = self.trained.state_dict()
         frozen = {name: weights.pop(name) for name in self.frozen}
-        if frozen and not self._has_saved_frozen and is_first():
+        if frozen and not self._has_saved_frozen and is_rank_zero():
             write_frozen(frozen, self.folder)
             self._has_saved_frozen = True
         optimizer = self.optimizer.state_dict()
         state: dict[str, Any] = {"step": self.step, "trained": weights, "averages": self._averages, "optimizer": optimizer}
-        shards = name_of_shards(self.step) if any(map(is_sharded, self._averages)) else None
+        shards = shards_folder_name(self.step) if any(map(is_sharded, self._averages)) else None
         if shards is not None:
             from torch.distributed.checkpoint.state_dict_saver import save
 
             save(_tensors_of(state), checkpoint_id=self.folder / shards)
             files = own_shard(sorted((self.folder / shards).iterdir()))  # PyTorch compares no checksums when it loads them
-            state[SHARD_DIGESTS] = dict(from_all_ranks([(file.name, hash_shard(file)) for file in files]))
-        if is_first():
+            state[SHARD_DIGESTS] = dict(all_gather_items([(file.name, hash_shard(file)) for file in files]))
+        if is_rank_zero():
             write_checkpoint({**without_shards(state), "shards": shards, **self.extra_state}, self.folder, after_step=self.saved_step)
 
     @torch.no_grad()
@@ -304,7 +304,7 @@ class Loop:
         for average, saved in zip(self._averages, state["averages"], strict=True):
             average.copy_(saved)
         wait_for_all()  # all ranks have read the checkpoint
-        if is_first():
+        if is_rank_zero():
             drop_damaged(self.folder, warn=self.observer.warn)
             records = [record for record in read_log(self.folder / LOG) if record["step"] <= self.step]
             write_file(self.folder / LOG, "".join(json.dumps(record) + "\n" for record in records))
@@ -336,7 +336,7 @@ def _find_error(batches: Sequence[_Batch], norm: Tensor) -> SkipReason | None:
         return None
     clips = tuple(dict.fromkeys(clip for batch in failed or batches for clip in batch.clips))
     reason = next((batch.error for batch in failed), None) or "its gradient is not finite"
-    return SkipReason(reason, clips, is_unread=any(batch.is_unread for batch in failed))
+    return SkipReason(reason, clips, has_unreadable_clip=any(batch.has_unreadable_clip for batch in failed))
 
 
 def _means(figures: Sequence[Figures]) -> Figures:

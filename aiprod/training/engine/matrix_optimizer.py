@@ -9,7 +9,7 @@ from torch import Tensor, nn
 
 from aiprod.training.engine.optimizer import Muon
 
-SMALLEST_MATRIX = 8  # matrices with a side of at most this length go to AdamW: they are not worth orthogonalizing
+MAX_SIDE_FOR_ADAMW = 8  # matrices with a side of at most this length go to AdamW: they are not worth orthogonalizing
 
 
 class MatrixOptimizer(torch.optim.Optimizer):
@@ -50,7 +50,7 @@ class MatrixOptimizer(torch.optim.Optimizer):
 
 
 def _is_matrix(parameter: Tensor) -> bool:
-    return parameter.ndim >= 2 and min(parameter.shape[0], parameter[0].numel()) > SMALLEST_MATRIX
+    return parameter.ndim >= 2 and min(parameter.shape[0], parameter[0].numel()) > MAX_SIDE_FOR_ADAMW
 
 
 def _as_matrix(tensor: Tensor) -> Tensor:

@@ -7,7 +7,7 @@ import torch
 from torch import Tensor, nn
 
 MOMENTUM = 0.95
-ROUNDS = 5  # Newton-Schulz iterations, with the coefficients below (Jordan et al. 2024)
+NEWTON_SCHULZ_STEPS = 5  # Newton-Schulz iterations, with the coefficients below (Jordan et al. 2024)
 LINEAR = 3.4445
 CUBIC = -4.7750
 QUINTIC = 2.0315
@@ -46,7 +46,7 @@ def orthogonalize(matrix: Tensor, dtype: torch.dtype) -> Tensor:
         return orthogonalize(matrix.T, dtype).T
     x = matrix.to(dtype)
     x = x / x.norm().clamp(min=1e-7)
-    for _ in range(ROUNDS):
+    for _ in range(NEWTON_SCHULZ_STEPS):
         gram = x @ x.T
         x = torch.addmm(x, torch.addmm(gram, gram, gram, beta=CUBIC, alpha=QUINTIC), x, beta=LINEAR)
     return x

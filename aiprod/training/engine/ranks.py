@@ -27,7 +27,7 @@ def own_rank() -> int:
     return dist.get_rank() if count_ranks() > 1 else 0
 
 
-def is_first() -> bool:
+def is_rank_zero() -> bool:
     """Return whether this is rank 0, which writes the run's files."""
     return own_rank() == 0
 
@@ -42,7 +42,7 @@ def wait_for_all() -> None:
         dist.barrier()
 
 
-def decide(answer: bool, *, device: torch.device) -> bool:
+def broadcast_decision(answer: bool, *, device: torch.device) -> bool:
     """Return rank 0's `answer` on every rank. Use it for decisions that could differ between ranks, such as those based on a clock."""
     if count_ranks() == 1:
         return answer
@@ -57,7 +57,7 @@ def set_threads(threads: int) -> None:
     torch.set_num_threads(max(cap_threads(threads) // ranks_here, 1))
 
 
-def from_all_ranks(items: Sequence[T]) -> list[T]:
+def all_gather_items(items: Sequence[T]) -> list[T]:
     """Gather the items of all ranks into one list, on every rank. The items must be small and picklable."""
     if count_ranks() == 1:
         return list(items)
@@ -66,14 +66,14 @@ def from_all_ranks(items: Sequence[T]) -> list[T]:
     return [item for each in lists for item in each]
 
 
-def add_up(tensor: Tensor) -> None:
+def all_reduce_sum(tensor: Tensor) -> None:
     """Replace a tensor by its sum over all ranks."""
     if count_ranks() > 1:
         dist.all_reduce(tensor)
 
 
 @torch.no_grad()
-def copy_from_first(network: nn.Module) -> None:
+def broadcast_weights(network: nn.Module) -> None:
     """Give all ranks the first one's weights and buffers."""
     for tensor in network.state_dict().values() if count_ranks() > 1 else ():
         dense = tensor.contiguous()
@@ -81,7 +81,7 @@ def copy_from_first(network: nn.Module) -> None:
         tensor.copy_(dense)
 
 
-class _Computing(nn.Module):
+class _LossModule(nn.Module):
     """Runs a loss function as its forward pass, so that DDP can wrap the trained parameters alone, such as a network's adapters."""
 
     def __init__(self, trained: nn.Module) -> None:
@@ -99,7 +99,7 @@ class Gradients:
         self._parallel = None
         if count_ranks() > 1 and not any(map(is_sharded, trained.parameters())):
             self._parallel = DistributedDataParallel(
-                _Computing(trained), init_sync=False, broadcast_buffers=False, find_unused_parameters=True, gradient_as_bucket_view=True
+                _LossModule(trained), init_sync=False, broadcast_buffers=False, find_unused_parameters=True, gradient_as_bucket_view=True
             )
 
     def add(self, compute: Callable[[], Tensor], *, is_last: bool) -> None:
@@ -124,7 +124,7 @@ def shard(network: nn.Module, blocks: Iterable[nn.Module]) -> None:
             module.set_force_sum_reduction_for_comms(True)  # gloo has no other
 
 
-def gathered(tensor: Any) -> Tensor:
+def gather_full_tensor(tensor: Any) -> Tensor:
     """Return a sharded tensor whole and in RAM, and any other as it is. All ranks must ask."""
     return tensor.full_tensor().cpu() if is_sharded(tensor) else tensor
 

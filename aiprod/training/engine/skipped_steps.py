@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 from aiprod_components.errors import InvalidMediaError, NumericalError
 
-WINDOW = 100  # recent steps among which skipped ones are counted
+WINDOW_STEPS = 100  # recent steps among which skipped ones are counted
 MAX_SKIPPED_FRACTION = 0.2  # max fraction of the window that may be skipped
-MAX_NAMED = 16  # max clips that a message names
+MAX_NAMED_CLIPS = 16  # max clips that a message names
 
 
 class SkipReason(NamedTuple):
@@ -16,7 +16,7 @@ class SkipReason(NamedTuple):
 
     reason: str
     clips: tuple[str, ...]  # names of the clips that may be the cause
-    is_unread: bool = False  # a clip could not be decoded
+    has_unreadable_clip: bool = False  # a clip could not be decoded
 
 
 class SkippedSteps:
@@ -24,17 +24,17 @@ class SkippedSteps:
 
     def __init__(self, steps: int) -> None:
         # The allowed number of skips in the window: at least one, but never all steps of the run.
-        self._maximum = min(max(int(MAX_SKIPPED_FRACTION * min(steps, WINDOW)), 1), steps - 1)
+        self._maximum = min(max(int(MAX_SKIPPED_FRACTION * min(steps, WINDOW_STEPS)), 1), steps - 1)
         self._recent = deque[tuple[int, SkipReason]]()
 
     def add(self, step: int, error: SkipReason) -> str:
         """Record a skipped step, and return a warning about it. Raises InvalidMediaError or NumericalError if there are too many."""
         self._recent.append((step, error))
-        while self._recent[0][0] <= step - WINDOW:
+        while self._recent[0][0] <= step - WINDOW_STEPS:
             self._recent.popleft()
         if len(self._recent) <= self._maximum:
             return f"step {step} is skipped, since {error.reason}{_listed('; its clips are', error.clips)}"
-        if error.is_unread:  # one unreadable clip spoils many batches, so report the clip, for the run to continue without it
+        if error.has_unreadable_clip:  # one unreadable clip spoils many batches, so report the clip, for the run to continue without it
             raise InvalidMediaError(error.reason, field="data")
         counts = Counter(clip for _, each in self._recent for clip in each.clips)
         clips = _listed("; their clips, the most frequent first, are", (clip for clip, _ in counts.most_common()))
@@ -47,5 +47,5 @@ class SkippedSteps:
 
 def _listed(beginning: str, clips: Iterable[str]) -> str:
     names = list(clips)
-    more = f" and {len(names) - MAX_NAMED} more" if len(names) > MAX_NAMED else ""
-    return f"{beginning} {', '.join(names[:MAX_NAMED])}{more}" if names else ""
+    more = f" and {len(names) - MAX_NAMED_CLIPS} more" if len(names) > MAX_NAMED_CLIPS else ""
+    return f"{beginning} {', '.join(names[:MAX_NAMED_CLIPS])}{more}" if names else ""

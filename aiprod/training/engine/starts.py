@@ -14,11 +14,11 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_yaml
 from aiprod_components.files.user_files import is_same_file, write_file
 
-RECIPE = "recipe.yaml"  # the run's settings
-ROWS = "data.jsonl"  # the clips at the last start, one `Row` per line
-CHANGES = "changes.jsonl"  # one line for each start at which settings or clips had changed
+RECIPE_FILE = "recipe.yaml"  # the run's settings
+CLIPS_FILE = "data.jsonl"  # the clips at the last start, one `Row` per line
+CHANGES_FILE = "changes.jsonl"  # one line for each start at which settings or clips had changed
 # files and folders that runs of all kinds write
-NAMES = (RECIPE, ROWS, CHANGES, "report.html", "samples", "tensorboard", "workers.jsonl")
+RUN_FILES = (RECIPE_FILE, CLIPS_FILE, CHANGES_FILE, "report.html", "samples", "tensorboard", "workers.jsonl")
 NOT_COMPARED = ("video", "reason")  # a clip's name and the reason for leaving it out may change without changing the training
 
 # a line of data.jsonl: a clip's name (`video`), its `digest`, the `reason` if it is left out, and its captions
@@ -26,7 +26,7 @@ Row = Mapping[str, Any]
 
 
 def is_run(folder: Path) -> bool:
-    return (folder / RECIPE).is_file()
+    return (folder / RECIPE_FILE).is_file()
 
 
 def check_own_folder(run: Path, folder: Path | None) -> None:
@@ -35,28 +35,28 @@ def check_own_folder(run: Path, folder: Path | None) -> None:
         raise InvalidRequestError(f"{run} is a run, and goes on in its own folder; leave --folder out", field="folder")
 
 
-def read_noted_clips(folder: Path) -> list[dict[str, Any]]:
+def read_recorded_clips(folder: Path) -> list[dict[str, Any]]:
     """Return the clips that were recorded when the run last started; an empty list for a new run."""
-    if not (folder / ROWS).is_file():
+    if not (folder / CLIPS_FILE).is_file():
         return []
     # Split as bytes: `str.splitlines` would also split at U+2028, which a caption may contain.
-    lines = (folder / ROWS).read_bytes().splitlines()
+    lines = (folder / CLIPS_FILE).read_bytes().splitlines()
     return [json.loads(line) for line in lines]
 
 
 def write_settings(settings: Mapping[str, Any], folder: Path) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     # Do not rewrite an unchanged file, which may have the user's comments.
-    if is_run(folder) and read_yaml(folder / RECIPE).content == settings:
+    if is_run(folder) and read_yaml(folder / RECIPE_FILE).content == settings:
         return
-    write_file(folder / RECIPE, yaml.safe_dump(dict(settings), sort_keys=False, allow_unicode=True, width=140))
+    write_file(folder / RECIPE_FILE, yaml.safe_dump(dict(settings), sort_keys=False, allow_unicode=True, width=140))
 
 
-def write_noted_clips(rows: Sequence[Row], folder: Path) -> None:
-    write_file(folder / ROWS, "".join(json.dumps(row) + "\n" for row in rows))
+def write_recorded_clips(rows: Sequence[Row], folder: Path) -> None:
+    write_file(folder / CLIPS_FILE, "".join(json.dumps(row) + "\n" for row in rows))
 
 
-def note_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path, *, steps: Mapping[str, int]) -> list[str]:
+def record_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path, *, steps: Mapping[str, int]) -> list[str]:
     """Record the settings and the clips, and return sentences about what has changed since the last start.
 
     `steps` has the number of steps taken so far, for each separately trained part of the run.
@@ -64,15 +64,15 @@ def note_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path, *
     changed: dict[str, tuple[Any, Any]] = {}
     clips: dict[str, list[str]] = {}
     if any(steps.values()) and is_run(folder):
-        then, now = (dict(_flattened(each)) for each in (read_yaml(folder / RECIPE).content, settings))
+        then, now = (dict(_flattened(each)) for each in (read_yaml(folder / RECIPE_FILE).content, settings))
         changed = {name: (then[name], now[name]) for name in now if name in then and then[name] != now[name]}
-        clips = _compare_clips(read_noted_clips(folder), rows)
+        clips = _compare_clips(read_recorded_clips(folder), rows)
     if changed or clips:
         record = {"time": datetime.now(UTC).isoformat(timespec="seconds"), "steps": steps, "settings": changed, "clips": clips}
-        earlier = (folder / CHANGES).read_text(encoding="utf-8") if (folder / CHANGES).is_file() else ""
-        write_file(folder / CHANGES, earlier + json.dumps(record) + "\n")
+        earlier = (folder / CHANGES_FILE).read_text(encoding="utf-8") if (folder / CHANGES_FILE).is_file() else ""
+        write_file(folder / CHANGES_FILE, earlier + json.dumps(record) + "\n")
     write_settings(settings, folder)
-    write_noted_clips(rows, folder)
+    write_recorded_clips(rows, folder)
     return [
         *(f"{name.removeprefix('parts.')} changes from {before} to {after}" for name, (before, after) in changed.items()),
         *(f"clips that are {kind} since the last start: {len(names)}, such as {names[0]}" for kind, names in clips.items()),
@@ -81,8 +81,8 @@ def note_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path, *
 
 def unseen_clips(rows: Sequence[Row], folder: Path, *, steps: Mapping[str, int]) -> dict[str, list[str]]:
     """Return the names of the clips that are new, gone or changed since the last step, also where a start has noted them."""
-    unseen = _compare_clips(read_noted_clips(folder), rows)
-    for line in (folder / CHANGES).read_bytes().splitlines() if (folder / CHANGES).is_file() else ():
+    unseen = _compare_clips(read_recorded_clips(folder), rows)
+    for line in (folder / CHANGES_FILE).read_bytes().splitlines() if (folder / CHANGES_FILE).is_file() else ():
         if (record := json.loads(line))["steps"] == steps:
             unseen |= {kind: [*unseen.get(kind, ()), *names] for kind, names in record["clips"].items()}
     return unseen
@@ -98,7 +98,7 @@ def check_same_dataset(rows: Sequence[Row], folder: Path, *, data: str, begun_on
 
     They are if half of them are known. While the run's own are still where they were, those of another place must be an exact copy.
     """
-    noted = read_noted_clips(folder)
+    noted = read_recorded_clips(folder)
     then, now = ({row["digest"] for row in each if row.get("reason") is None} for each in (noted, rows))
     is_beside = Path(begun_on).exists() and not is_same_file(Path(begun_on), Path(data))
     if 2 * len(then & now) < min(len(then), len(now)) or (is_beside and _compare_clips(noted, rows)):

@@ -7,7 +7,7 @@ from types import ModuleType
 from typing import Any, Literal, Protocol
 
 from aiprod.training.engine.loop import Figures, Observer
-from aiprod.training.engine.ranks import is_first
+from aiprod.training.engine.ranks import is_rank_zero
 from aiprod_components.errors import InvalidRequestError
 
 TrackerName = Literal["tensorboard", "wandb", "trackio"]
@@ -63,7 +63,7 @@ class Trackers:
     ) -> None:
         self._say = say
         self._trackers: list[Tracker] = []
-        for kind in report_to if is_first() else ():
+        for kind in report_to if is_rank_zero() else ():
             library = load_tracker(kind)
             self._trackers.append(TensorBoard(folder) if kind == "tensorboard" else _Project(library, name=name, settings=settings))
 

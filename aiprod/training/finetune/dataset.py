@@ -19,7 +19,7 @@ from aiprod.training.data.check import Clip, check_clips
 from aiprod.training.data.prompts import as_prompt, with_prompts
 from aiprod.training.data.rows import Row, check_decoded, plain_caption, read_rows
 from aiprod.training.data.triggers import PLACEHOLDER
-from aiprod.training.engine.starts import RECIPE, ROWS, clip_key, read_noted_clips, write_noted_clips
+from aiprod.training.engine.starts import CLIPS_FILE, RECIPE_FILE, clip_key, read_recorded_clips, write_recorded_clips
 from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.families.base import Family
@@ -46,14 +46,14 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
 
     Raises InvalidRequestError if no clip can be used, or if clips of a new run lack captions.
     """
-    is_resumed = (folder / ROWS).is_file()
+    is_resumed = (folder / CLIPS_FILE).is_file()
     if is_resumed and not Path(recipe.data).exists():
         raise InvalidRequestError(
             f"{recipe.data} does not exist; name the place that the clips have now: aiprod train {folder} data=CLIPS", field="data"
         )
     rows = read_rows(Path(recipe.data), encoding=recipe.encoding)
     rows = [with_prompts(row, family, trigger=recipe.trigger, common=recipe.caption) for row in rows]
-    earlier = read_noted_clips(folder)
+    earlier = read_recorded_clips(folder)
     rows = without_noted_parts(rows, earlier)
     # A recipe without `directory` is from an early release, which read datasets by other rules.
     if is_resumed and recipe.directory is None:
@@ -88,10 +88,10 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
 
 def check_new_encoding(clips: Sequence[Clip], encoding: str | None, *, folder: Path) -> None:
     """Raise InvalidRequestError if an encoding that a begun run is given turns its captions into other text."""
-    if encoding is None or not (folder / ROWS).is_file() or read_yaml(folder / RECIPE).content.get("encoding") == encoding:
+    if encoding is None or not (folder / CLIPS_FILE).is_file() or read_yaml(folder / RECIPE_FILE).content.get("encoding") == encoding:
         return
     trained = defaultdict[str, list[str]](list)
-    for line in read_noted_clips(folder):
+    for line in read_recorded_clips(folder):
         if line.get("reason") is None:  # the run of a new model notes `captions`, and that of a LoRA the other two
             trained[line["digest"]] += line.get("captions") or [line.get("caption", ""), *line.get("other_captions", ())]
     for clip in clips:
@@ -99,7 +99,8 @@ def check_new_encoding(clips: Sequence[Clip], encoding: str | None, *, folder: P
         if before and (other := next((text for text in clip.row.captions if not text.isascii() and text not in before), None)):
             raise InvalidRequestError(
                 f"with --encoding {encoding}, {clip.row.name} has the caption {shown(other)}, but the run began with {shown(before[0])}; "
-                f"name the encoding that gives that text, or to train on the new one, write `encoding: {encoding}` in {folder / RECIPE}",
+                "name the encoding that gives that text, or to train on the new one, write "
+                f"`encoding: {encoding}` in {folder / RECIPE_FILE}",
                 field="encoding",
             )
 
@@ -115,7 +116,7 @@ def _as_noted(rows: Sequence[Row], data: Path, *, folder: Path) -> Iterator[Row]
 
     It read its clips by other rules: without a folder's table, with a list as one caption, and with AIPROD's own output.
     """
-    lines = read_noted_clips(folder)
+    lines = read_recorded_clips(folder)
     times = Counter(plain_caption(line["video"]) for line in lines)
     noted = {name: line for line in lines if line["bucket"] is not None and times[name := plain_caption(line["video"])] == 1}
     named = {plain_caption(row.name): row for row in reversed(rows)}
@@ -142,7 +143,7 @@ def check_captions(clips: Sequence[Clip]) -> None:
 
 
 def note_clips(clips: Sequence[Clip], folder: Path) -> None:
-    write_noted_clips(rows_of(clips), folder)
+    write_recorded_clips(rows_of(clips), folder)
 
 
 def rows_of(clips: Sequence[Clip]) -> list[Noted]:
@@ -152,12 +153,12 @@ def rows_of(clips: Sequence[Clip]) -> list[Noted]:
 
 def used_in(folder: Path) -> list[Noted]:
     """Return what a run has noted of the clips that it uses."""
-    return [row for row in read_noted_clips(folder) if row["bucket"] is not None]
+    return [row for row in read_recorded_clips(folder) if row["bucket"] is not None]
 
 
 def as_begun(clips: Sequence[Clip], recipe: TuningRecipe, family: Family, *, folder: Path) -> list[Clip]:
     """Return the clips in the order and with the captions of the run's last start. Those that are new or changed follow them."""
-    if not (folder / ROWS).is_file():
+    if not (folder / CLIPS_FILE).is_file():
         return list(clips)
     then = used_in(folder)
     key = clip_key(then)

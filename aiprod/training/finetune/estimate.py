@@ -15,7 +15,7 @@ import torch
 
 from aiprod.training.data.check import Clip
 from aiprod.training.finetune.recipe import TuningRecipe, experts_of
-from aiprod.training.hooks import hooks_of, pattern_of
+from aiprod.training.hooks import hooks_of, layer_pattern
 from aiprod_components.families.base import Family
 
 STORED_BYTES = {"float8": 1, "bfloat16": 2, "float32": 4}  # bytes per frozen weight, by the dtype that it is stored in
@@ -40,7 +40,7 @@ class Estimate:
 def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> Estimate:
     """Estimate one worker's memory and time. Both are rough: they say whether the run fits, and whether it takes minutes or days."""
     shapes = family.changeable_shapes("denoiser")
-    chosen = re.compile(pattern_of(recipe.layers, family))
+    chosen = re.compile(layer_pattern(recipe.layers, family))
     weight_count = sum(map(prod, shapes.values()))
     # A LoRA adds rank x (inputs + outputs) parameters to each chosen layer.
     lora_parameters = sum(recipe.rank * (shape[0] + prod(shape[1:])) for name, shape in shapes.items() if chosen.search(name))

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 from aiprod.training.engine.adapters import Adapters
-from aiprod.training.engine.ranks import gathered, is_first
+from aiprod.training.engine.ranks import gather_full_tensor, is_rank_zero
 from aiprod.training.finetune.recipe import Reference
 from aiprod.training.hooks import hooks_of
 from aiprod_components.errors import CheckpointError, NumericalError
@@ -58,10 +58,10 @@ def export_weights(network: Any, folder: Path, *, family: Family) -> Family:
     Raises NumericalError if a weight is not finite, and CheckpointError if the files do not describe the same
     network.
     """
-    weights = {name: gathered(weight) for name, weight in network.state_dict().items()}
+    weights = {name: gather_full_tensor(weight) for name, weight in network.state_dict().items()}
     if broken := next((name for name, weight in weights.items() if not weight.isfinite().all()), None):
         raise NumericalError(f"the weights of {broken} are not finite; lower learning_rate, and begin anew", field="learning_rate")
-    if not is_first():
+    if not is_rank_zero():
         return family
     # Weights in the folder mean that the run has ended, so they must appear there complete.
     staged = folder / ".weights.partial"

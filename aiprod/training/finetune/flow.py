@@ -26,7 +26,7 @@ from aiprod.training.data.triggers import without_trigger
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.loop import Loss, step_rng
 from aiprod.training.engine.loss_weights import Stress, weigh_changes
-from aiprod.training.engine.ranks import add_up, own_shard
+from aiprod.training.engine.ranks import all_reduce_sum, own_shard
 from aiprod.training.finetune.batches import Batches
 from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod.training.hooks import hooks_of
@@ -69,7 +69,7 @@ class Errors:
         """Return the errors of all clips of the batch, gathered from all ranks, without gradients."""
         together = torch.zeros(len(self.clips), device=self.each.device)
         together[list(self.rows)] = self.each.detach()
-        add_up(together)
+        all_reduce_sum(together)
         return together
 
 

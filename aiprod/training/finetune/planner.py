@@ -39,7 +39,7 @@ from aiprod.training.finetune.recipe import (
 )
 from aiprod.training.finetune.resume_checks import check_same_aim, check_seen, steps_taken
 from aiprod.training.finetune.samples import FOLLOWING, check_samples
-from aiprod.training.hooks import choose_trainable, hooks_of
+from aiprod.training.hooks import hooks_of, trainable_models_hint
 from aiprod_components.architectures import check_packages, make_family, pin_names
 from aiprod_components.errors import InvalidRequestError, UnknownModelError
 from aiprod_components.families.base import Family
@@ -152,7 +152,7 @@ def plan_run(
     try:
         family = make_family(model, weights=weights)
     except UnknownModelError as error:
-        raise UnknownModelError(f"model {model!r} is unknown; {choose_trainable()}", field="model") from error
+        raise UnknownModelError(f"model {model!r} is unknown; {trainable_models_hint()}", field="model") from error
     recipe = make_recipe({"data": str(source), "weights": weights, **wishes}, family, workers=workers)
     folder = folder or Path("runs") / recipe.name
     if is_run(folder):  # what was not wished stays as it was when the run began
@@ -191,7 +191,7 @@ def _names_written(recipe: TuningRecipe, family: Family) -> list[str]:
     weights = [network, f"{network}.json", f"{network}.safetensors"]
     results = weights if recipe.kind == "full" else [file.name for file in lora_files(recipe, family, folder=Path())]
     labels = [expert.label for expert in experts_of(recipe, family) if expert.label]
-    return [*starts.NAMES, *checkpoints.NAMES, LOG, CHECKPOINTS, *labels, *results]
+    return [*starts.RUN_FILES, *checkpoints.CHECKPOINT_FILE_PATTERNS, LOG, CHECKPOINTS, *labels, *results]
 
 
 def _check_repeated(run: Run, begun: TuningRecipe, *, data: str, has_steps: bool, is_phase: bool) -> None:

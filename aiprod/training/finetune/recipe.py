@@ -11,7 +11,7 @@ from pydantic import AfterValidator, AliasChoices, Field, PositiveFloat, Positiv
 
 from aiprod.training.engine.checkpoints import saved_step
 from aiprod.training.engine.loss_weights import Stress
-from aiprod.training.engine.starts import RECIPE, write_settings
+from aiprod.training.engine.starts import RECIPE_FILE, write_settings
 from aiprod.training.engine.trackers import TrackerName
 from aiprod.training.hooks import hooks_of
 from aiprod_components.architectures import make_family
@@ -214,7 +214,7 @@ def write_recipe(recipe: TuningRecipe, folder: Path) -> None:
 
 def read_tuning(folder: Path) -> TuningRecipe:
     """Read the recipe of a run, with paths that hold in the current directory. Raises InvalidRequestError naming line, field and value."""
-    recipe = read_model(folder / RECIPE, TuningRecipe)
+    recipe = read_model(folder / RECIPE_FILE, TuningRecipe)
     # The folder above `runs` serves where a project has moved with its runs, and for early runs, which noted no directory.
     starts = [Path(recipe.directory or "."), *(above.parent for above in folder.absolute().parents if above.name == "runs")]
     return recipe.model_copy(update={name: _located(path, starts) for name in PATHS if (path := getattr(recipe, name)) is not None})

@@ -22,8 +22,8 @@ from aiprod.training.engine.cpu_offload import MasterWeights
 from aiprod.training.engine.loop import Figures, Loop, Observer, Schedule, step_rng
 from aiprod.training.engine.optimizer import Muon
 from aiprod.training.engine.precision import autocast
-from aiprod.training.engine.ranks import count_ranks, is_first, own_shard, shard, wait_for_all
-from aiprod.training.engine.starts import note_start
+from aiprod.training.engine.ranks import count_ranks, is_rank_zero, own_shard, shard, wait_for_all
+from aiprod.training.engine.starts import record_start
 from aiprod.training.finetune.dataset import Watcher, rows_of
 from aiprod.training.finetune.estimate import duration
 from aiprod.training.finetune.export import COMPONENT, export_lora, export_weights
@@ -36,7 +36,7 @@ from aiprod.training.finetune.report import write_report
 from aiprod.training.finetune.resume_checks import SEEN, seen_by_steps, steps_taken
 from aiprod.training.finetune.samples import Sampler, Trained, name_of_step
 from aiprod.training.finetune.served_names import offer
-from aiprod.training.hooks import hooks_of, pattern_of
+from aiprod.training.hooks import hooks_of, layer_pattern
 from aiprod.training.runs import PartToTrain, ProgressBar, Training
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import InvalidRequestError
@@ -90,9 +90,9 @@ def tuning_of(run: Run) -> Training:
 
 def _note(run: Run, watcher: Watcher) -> None:
     """Record the run's settings and clips in its folder, and tell the user what has changed since the last start."""
-    if is_first():
+    if is_rank_zero():
         steps = steps_taken(run.recipe, run.family, folder=run.folder)
-        for change in note_start(run.recipe.model_dump(mode="json"), rows_of(run.clips), run.folder, steps=steps):
+        for change in record_start(run.recipe.model_dump(mode="json"), rows_of(run.clips), run.folder, steps=steps):
             watcher.say(change)
 
 
@@ -105,7 +105,7 @@ def _parts(run: Run, watcher: Watcher) -> Generator[PartToTrain]:
         examples, prompts = _encode(run, watcher)
     gc.collect()  # hooks hold their networks in cycles
     sampler = Sampler(recipe, family, examples, folder=folder)
-    if sampler.prompts and is_first():
+    if sampler.prompts and is_rank_zero():
         watcher.say("making samples without the LoRA")
         with _memory_errors(recipe, "the samples", way_out=f"add samples.count=0, or {SMALLER}"):
             sampler.make(0, None)
@@ -114,7 +114,7 @@ def _parts(run: Run, watcher: Watcher) -> Generator[PartToTrain]:
             title = f"training {label.replace('_', ' ')}".strip()
             train = partial(_train, run, expert, examples, prompts, sampler, watcher)
             yield PartToTrain(label, title, folder / label, recipe.steps, number * recipe.steps, train)
-    if is_first():
+    if is_rank_zero():
         if sampler.prompts:  # they may be new since the last step
             with _memory_errors(recipe, "the samples", way_out=f"add samples.count=0, or {SMALLER}"):
                 sampler.make(recipe.steps, _as_served(run), expert=run.experts[-1].label)
@@ -172,7 +172,7 @@ def _train(
         if sampler.prompts and (step % recipe.samples.every == 0 or step == recipe.steps):
             with loop.averaged():
                 trained = result.export(run.folder / CHECKPOINTS / ("latest" if recipe.kind == "full" else name_of_step(step, label)))
-            if is_first():  # for which the others' next step waits
+            if is_rank_zero():  # for which the others' next step waits
                 with _out_of_the_way(network.module, recipe):
                     sampler.make(step, trained, expert=label, is_new=True)
                 _report(run, sampler)
@@ -184,14 +184,14 @@ def _train(
         loop.optimizer.zero_grad()
         result.trained.zero_grad()
         loop.connect()  # or DDP would expect the first step to use all layers that this pass has used
-    if is_first():
+    if is_rank_zero():
         (run.folder / EXPORTED).unlink(missing_ok=True)
         result.set_aside(run.folder / CHECKPOINTS / name_of_step(loop.step, label))
     with bar as show:
         loop.run(watch=watch_step)
     with loop.averaged():
         result.export(run.folder)
-    if recipe.kind == "full" and is_first():
+    if recipe.kind == "full" and is_rank_zero():
         write_file(run.folder / EXPORTED, "")
 
 
@@ -282,7 +282,7 @@ def _attach_adapters(run: Run, network: TrainedNetwork, prompts: Mapping[str, Pa
     Where other prompts are preserved, a new word gets factors of its own, which see nothing but the word.
     """
     torch.manual_seed(run.recipe.seed)
-    modules, fixed = pattern_of(run.recipe.layers, run.family), dict[str, Tensor]()
+    modules, fixed = layer_pattern(run.recipe.layers, run.family), dict[str, Tensor]()
     preservation, reader = run.recipe.preservation, hooks_of(run.family).reader
     if preservation.share and preservation.word_factors and reader is not None:
         captions = {caption for clip in run.used for caption in clip.row.captions}
@@ -316,7 +316,7 @@ class _Result:
 
         All ranks must take part, since the check asks the network. What others than the first write is removed.
         """
-        if is_first():
+        if is_rank_zero():
             return self._export(place)
         with TemporaryDirectory() as elsewhere:
             return self._export(Path(elsewhere))

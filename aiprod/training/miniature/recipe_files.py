@@ -7,7 +7,7 @@ from typing import Any
 import yaml
 from pydantic import BaseModel
 
-from aiprod.training.labels import lack_of_labels
+from aiprod.training.labels import missing_labels_error
 from aiprod.training.miniature.objectives import COMPONENTS
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.config_files import read_yaml
@@ -37,7 +37,7 @@ def read_recipe(path: str | Path, overrides: Iterable[str] = ()) -> tuple[Any, A
     for override in overrides:
         if override.startswith("data="):
             way_out = "this recipe renders its clips; to train on your own, run: aiprod train CLIPS --new-model tiny --output FOLDER"
-            raise InvalidRequestError(lack_of_labels(component) or way_out, field="data")
+            raise InvalidRequestError(missing_labels_error(component) or way_out, field="data")
         _replace(file.content, override)
     recipe_class, objective_class = COMPONENTS[component]
     return validate_file(file, recipe_class), objective_class

@@ -19,7 +19,7 @@ from aiprod.training.engine.cpu_offload import MasterWeights
 from aiprod.training.engine.loop import Figures, Loop, Loss, Observer, Schedule, step_rng
 from aiprod.training.engine.matrix_optimizer import MatrixOptimizer
 from aiprod.training.engine.precision import autocast, check_precision, fastest_dtype, lacks_bfloat16
-from aiprod.training.engine.ranks import copy_from_first, is_first, set_threads
+from aiprod.training.engine.ranks import broadcast_weights, is_rank_zero, set_threads
 from aiprod.training.objectives.sources import NamingSource
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import DeviceMemoryError
@@ -158,9 +158,9 @@ class Objective(Generic[R, M]):
             state["optimizer"] = deepcopy(state["optimizer"])  # or the optimizer would keep the file
         else:
             with torch.no_grad():
-                if is_first():
+                if is_rank_zero():
                     self.prepare()
-                copy_from_first(model)
+                broadcast_weights(model)
             # Stored in the checkpoint, since a run may overwrite the weights that it started from.
             shared = model.named_parameters() if recipe.schedule.share < 1 else ()
             start = {name: each.detach().to("cpu", copy=True) for name, each in shared if name not in frozen}
@@ -209,13 +209,13 @@ class Objective(Generic[R, M]):
 
         def watch_step(step: int, _: Figures | None) -> None:
             watch(step)
-            if is_first() and step == loop.saved_step < recipe.schedule.steps:
+            if is_rank_zero() and step == loop.saved_step < recipe.schedule.steps:
                 with loop.averaged():
                     evaluate()
 
         with self._drawing_ahead(loop):
             loop.run(watch=watch_step)
-        if not is_first():
+        if not is_rank_zero():
             return {}
         with loop.averaged(), torch.no_grad():
             for name, parameter in self.model.named_parameters() if recipe.schedule.share < 1 else ():

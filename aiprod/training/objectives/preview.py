@@ -18,7 +18,7 @@ from pydantic import PositiveFloat, PositiveInt
 from torch import Tensor
 
 from aiprod.training.engine.loop import Figures, Observer
-from aiprod.training.engine.ranks import is_first, set_threads
+from aiprod.training.engine.ranks import is_rank_zero, set_threads
 from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.sources import Pixels, Source
 from aiprod_components.files.written_values import Strict
@@ -64,7 +64,7 @@ class PreviewObjective:
 
         The fit has no checkpoints and no log. In a distributed run, rank 0 does all the work.
         """
-        if not is_first():
+        if not is_rank_zero():
             return {}
         # For each of the four quarters: the inputs are four latents and a bias, and the outputs are its RGB pixels.
         inputs, outputs = 4 * self.recipe.model.latent_channels + 1, 3 * self.recipe.model.patch**2 // 4

@@ -13,7 +13,7 @@ from math import ceil
 from pathlib import Path
 from typing import Any, TypeVar
 
-from aiprod.training.on_ray.worker_cluster import LOSSES, enter_directory, worker_cluster
+from aiprod.training.on_ray.worker_cluster import MAX_WORKER_FAILURES, enter_directory, worker_cluster
 from aiprod_components.errors import AiprodError, ConfigError, UnavailableError
 from aiprod_components.extras import install_command
 
@@ -57,7 +57,7 @@ class DataWorkers:
                 compute=ray.data.TaskPoolStrategy(size=min(self.workers, len(rows))),
                 num_cpus=1,
                 num_gpus=int(self.runs_model and "GPU" in ray.cluster_resources()),
-                max_retries=LOSSES,
+                max_retries=MAX_WORKER_FAILURES,
             )
             try:
                 for row in results.iter_rows():

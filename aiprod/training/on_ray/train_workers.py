@@ -15,11 +15,11 @@ from threading import Thread
 from typing import TYPE_CHECKING, Any
 
 from aiprod.training.engine.checkpoints import CHECKPOINT
-from aiprod.training.engine.ranks import is_first
+from aiprod.training.engine.ranks import is_rank_zero
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.finetune.planner import Run
 from aiprod.training.finetune.run import result_of, tuning_of
-from aiprod.training.on_ray.worker_cluster import LOSSES, enter_directory, worker_cluster
+from aiprod.training.on_ray.worker_cluster import MAX_WORKER_FAILURES, enter_directory, worker_cluster
 from aiprod.training.pretrain.progress import RESULT
 from aiprod.training.runs import Training
 from aiprod_components import errors
@@ -33,13 +33,13 @@ BARRIER_TIMEOUT_SECONDS = 2 * 3600  # seconds that workers wait for each other; 
 EVENT_LOG = "workers.jsonl"  # the file in the run's folder through which workers report progress and errors to the command
 
 
-def carry_out_together(run: Run, *, workers: int, watcher: Watcher) -> Path:
+def finetune_on_workers(run: Run, *, workers: int, watcher: Watcher) -> Path:
     """Fine-tune with several workers, and return the LoRA's file or the folder of the weights, as `finetune.run.carry_out` does."""
-    train_together(tuning_of(run), workers=workers, watcher=watcher)
+    train_on_workers(tuning_of(run), workers=workers, watcher=watcher)
     return result_of(run)
 
 
-def train_together(training: Training, *, workers: int, watcher: Watcher) -> None:
+def train_on_workers(training: Training, *, workers: int, watcher: Watcher) -> None:
     """Train a run with several workers. If the run uses GPUs, each worker gets its own.
 
     The cluster is the one that RAY_ADDRESS names, or else a new one on this machine. Raises the run's own errors,
@@ -81,14 +81,14 @@ def train_together(training: Training, *, workers: int, watcher: Watcher) -> Non
                     raise events.error from error
                 # Count the consecutive failures. Saved progress since the last failure restarts the count.
                 failures, saved = (failures + 1 if saved == _last_save(folder) else 1), _last_save(folder)
-                if failures > LOSSES:
+                if failures > MAX_WORKER_FAILURES:
                     raise UnavailableError(f"workers were lost {failures} times without a new checkpoint between; {error}") from error
                 watcher.say("a worker was lost; the run goes on from its last checkpoint")
 
 
 def _train(training: Training, folder: Path, directory: Path) -> None:
     """Run the training inside one worker."""
-    writer = _EventWriter(folder / EVENT_LOG, is_reporting=is_first())
+    writer = _EventWriter(folder / EVENT_LOG, is_reporting=is_rank_zero())
     try:
         enter_directory(directory)
         training.train_parts(writer)

@@ -12,7 +12,7 @@ from aiprod_components.errors import ConfigError
 from deployments.local.cluster import make_job_config, start_ray
 from deployments.local.worker_errors import wait_for_worker
 
-LOSSES = 3  # max number of times in a row that workers may die without progress; one more ends the command
+MAX_WORKER_FAILURES = 3  # max number of times in a row that workers may die without progress; one more ends the command
 OBJECT_STORE_BYTES = 200_000_000  # size of Ray's object store in bytes; workers send almost nothing through it
 
 

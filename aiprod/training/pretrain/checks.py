@@ -36,9 +36,9 @@ def check_output(output: Path, progress: Progress, *, former: Path | None, is_co
         message = f"the run's folder {folder} has your captions, and lies in the model's; name another --folder"
         raise InvalidRequestError(message, field="folder")
     if former is None:
-        check_folder(folder, names=(*starts.NAMES, *NAMES), field="folder")
+        check_folder(folder, names=(*starts.RUN_FILES, *NAMES), field="folder")
     # The output must not lie in a subfolder that the run uses itself, unless it already did.
-    own = next((name for name in (*starts.NAMES, *NAMES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
+    own = next((name for name in (*starts.RUN_FILES, *NAMES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
     if own is not None and (former is None or former.resolve() != output.resolve()):
         raise InvalidRequestError(f"the run needs {folder / own} for itself; name another --output or --folder", field="output")
     # A begun run may get another output folder only if its model is no longer in the former one, or if the run is a copy.

@@ -21,7 +21,7 @@ from torch import Tensor
 
 from aiprod.training.data.entries import are_finite, is_cached, read_entry, save_whole
 from aiprod.training.data.prefetcher import prefetching
-from aiprod.training.engine.ranks import is_first
+from aiprod.training.engine.ranks import is_rank_zero
 from aiprod.training.pretrain.camera_moves import CameraMotion, camera_motion, with_move
 from aiprod.training.pretrain.curriculum import Measures, measure
 from aiprod.training.pretrain.footage import Span
@@ -121,7 +121,7 @@ class LatentStore:
         self._reader = reader
         self._weights = weights
         self._device = device
-        for other in folder.glob("*") if is_first() else ():
+        for other in folder.glob("*") if is_rank_zero() else ():
             if other.is_dir() and other != self._folder and re.fullmatch(r"[0-9a-f]{16}", other.name):  # of a VAE that was trained again
                 shutil.rmtree(other)
 

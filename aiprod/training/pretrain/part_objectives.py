@@ -9,7 +9,7 @@ from typing import Any, Protocol
 import torch
 
 from aiprod.training.engine.loop import Figures, Observer
-from aiprod.training.engine.ranks import count_ranks, from_all_ranks, own_rank, own_shard, wait_for_all
+from aiprod.training.engine.ranks import all_gather_items, count_ranks, own_rank, own_shard, wait_for_all
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.objectives.audio import AudioVAEObjective, VocoderObjective
 from aiprod.training.objectives.audio_stream import AudioStreamObjective
@@ -227,7 +227,7 @@ class PartObjectives:
             estimators=self.recipe.estimators,
         )
         missing = store.missing(view, _own_clips(spans))
-        if maximum := max(from_all_ranks([len(missing)])):
+        if maximum := max(all_gather_items([len(missing)])):
             with self._watcher.counted(f"encoding clips ({view})", len(missing)) as watch:
                 for first in range(0, maximum, ENCODED_TOGETHER):
                     store.add(view, missing[first : first + ENCODED_TOGETHER], watch=lambda done, first=first: watch(first + done))

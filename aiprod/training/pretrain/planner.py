@@ -16,18 +16,18 @@ from aiprod.training.data.files import readable
 from aiprod.training.engine.checkpoints import list_checkpoints
 from aiprod.training.engine.devices import check_device
 from aiprod.training.engine.starts import (
-    RECIPE,
+    RECIPE_FILE,
     Row,
     check_own_folder,
     check_same_dataset,
     describe_unseen,
     is_run,
-    note_start,
-    read_noted_clips,
+    read_recorded_clips,
+    record_start,
     unseen_clips,
 )
 from aiprod.training.finetune.dataset import Watcher, check_new_encoding
-from aiprod.training.labels import lack_of_labels
+from aiprod.training.labels import missing_labels_error
 from aiprod.training.model_upload import MODEL_CARD_FILE
 from aiprod.training.pretrain.checks import check_estimators, check_output, check_report
 from aiprod.training.pretrain.first_weights import check_fits, fields_of_model
@@ -83,7 +83,7 @@ class ModelRun:
 
 def is_model_run(folder: Path) -> bool:
     """Return whether a folder is the run of a new model, and not that of a LoRA."""
-    return is_run(folder) and isinstance(content := read_yaml(folder / RECIPE).content, dict) and "new_model" in content
+    return is_run(folder) and isinstance(content := read_yaml(folder / RECIPE_FILE).content, dict) and "new_model" in content
 
 
 def plan_model(
@@ -136,7 +136,7 @@ def plan_model(
         _check_clips_are_there(recipe, folder)
     if has_begun:  # size and steps stay as they began
         wishes = {name: wish for name, wish in wishes.items() if name != "time"}
-    rows = read_noted_clips(folder) if has_begun else []
+    rows = read_recorded_clips(folder) if has_begun else []
     if begun is not None and "max_spans" not in wishes and not progress.rounds_left(begun) and progress.rounds_left(recipe):
         recipe = recipe.model_copy(update={"max_spans": None})  # the limit is only for resuming
     recipe, footage = _with_footage(recipe, wishes, named=named, noted=rows, watcher=watcher, fit=fit)
@@ -215,8 +215,8 @@ def note_run(run: ModelRun) -> list[str]:
     rows = _rows_of(run.footage)
     if steps or run.outdated:  # a held-out clip stays so when it comes back
         present = {row["digest"] for row in rows}
-        rows += [row | {"reason": GONE} for row in read_noted_clips(run.folder) if row["is_held_out"] and row["digest"] not in present]
-    changes = note_start(run.recipe.model_dump(mode="json"), rows, run.folder, steps=steps)
+        rows += [row | {"reason": GONE} for row in read_recorded_clips(run.folder) if row["is_held_out"] and row["digest"] not in present]
+    changes = record_start(run.recipe.model_dump(mode="json"), rows, run.folder, steps=steps)
     write_file(run.folder / PATH_FILE, os.fsencode(run.folder.resolve()))
     return changes
 
@@ -225,7 +225,7 @@ def named_parts(parts: Sequence[str]) -> list[str]:
     """Return the parts that `--part` names. Raises InvalidRequestError for one that is unknown, or needs labels."""
     named = list[str]()
     for part in (part.lower().replace("-", "_") for part in parts):
-        if error := lack_of_labels(part):
+        if error := missing_labels_error(part):
             raise InvalidRequestError(error, field="part")
         if part not in (known := (*PARTS, *GROUPS)):
             raise InvalidRequestError(f"--part {part} is unknown; {meant_or_all(part, known, others='there are')}", field="part")
@@ -262,7 +262,7 @@ def _noted_in(folder: Path) -> ModelRecipe | None:
         return None
     if not is_model_run(folder):
         raise InvalidRequestError(f"{folder} is the run of a LoRA or a denoiser; name another --folder", field="folder")
-    return read_model(folder / RECIPE, ModelRecipe)
+    return read_model(folder / RECIPE_FILE, ModelRecipe)
 
 
 def _original_of(folder: Path, noted: ModelRecipe) -> Path | None:
@@ -271,7 +271,7 @@ def _original_of(folder: Path, noted: ModelRecipe) -> Path | None:
         return None
     place = Path(os.fsdecode((folder / PATH_FILE).read_bytes()))
     with suppress(OSError, InvalidRequestError):  # it is gone, or another user's
-        if not place.samefile(folder) and read_model(place / RECIPE, ModelRecipe).output == noted.output:
+        if not place.samefile(folder) and read_model(place / RECIPE_FILE, ModelRecipe).output == noted.output:
             return place
     return None
 

@@ -16,7 +16,7 @@ from math import ceil
 from pathlib import Path
 
 from aiprod.training.engine.checkpoints import list_checkpoints, remove_checkpoints, saved_step
-from aiprod.training.engine.starts import RECIPE
+from aiprod.training.engine.starts import RECIPE_FILE
 from aiprod.training.pretrain.parts import PARTS
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.files.user_files import sync, write_file
@@ -133,7 +133,7 @@ class Progress:
         """Move these parts out of the way, so that the `named` ones begin anew. Return where they are."""
         place = next(place for number in count(1) if not (place := self.folder / SET_ASIDE / str(number)).exists())
         place.mkdir(parents=True)
-        shutil.copyfile(self.folder / RECIPE, place / RECIPE)
+        shutil.copyfile(self.folder / RECIPE_FILE, place / RECIPE_FILE)
         for part in reversed(parts):  # after a crash in between, no part is left without what it was built on
             (self.folder / part).rename(place / part)
         sync(place)

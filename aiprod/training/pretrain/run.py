@@ -16,7 +16,7 @@ import torch
 
 from aiprod.training.engine.checkpoints import list_checkpoints
 from aiprod.training.engine.loop import Observer
-from aiprod.training.engine.ranks import is_first, wait_for_all
+from aiprod.training.engine.ranks import is_rank_zero, wait_for_all
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.finetune.estimate import duration
 from aiprod.training.model_upload import MODEL_CARD_FILE
@@ -83,7 +83,7 @@ def _note(run: ModelRun, watcher: Watcher) -> None:
 def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
     """Yield each round of training that is left, and finally install, measure and document the model."""
     recipe, progress = run.recipe, run.progress
-    if is_first():
+    if is_rank_zero():
         _gather_weights(run)
     wait_for_all()
     objectives = PartObjectives(recipe, run.footage, cache=run.folder / CACHE, encoder=_first_vae(run), watcher=watcher)
@@ -97,7 +97,7 @@ def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
                 earlier = sum(progress.result_of(each).steps for each in filter(progress.has_ended, recipe.trained_parts))
                 train = partial(_train_round, run, left, objectives, watcher)
                 yield PartToTrain(left.part, PARTS[left.part].title, left.folder, objectives.count_steps(left), earlier, train)
-        if is_first() and not progress.rounds_left(recipe):
+        if is_rank_zero() and not progress.rounds_left(recipe):
             _write_magnitudes(run, watcher)
             ModelFolder(run.output, progress).install()
             quality = measure_quality(run, objectives.reader, watcher)
@@ -179,7 +179,7 @@ def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher
     def watch(step: int) -> None:
         nonlocal reported
         show(step)
-        if is_first() and time.monotonic() - reported > recipe.save_every_seconds:
+        if is_rank_zero() and time.monotonic() - reported > recipe.save_every_seconds:
             write_report(run)
             reported = time.monotonic()
 
@@ -191,7 +191,7 @@ def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher
             raise NumericalError(f"{title}: {error.message}. {rate}", field=error.field) from error
     del objective
     objectives.reader.keep(())
-    if not is_first():
+    if not is_rank_zero():
         return
     finite = {name: loss for name, loss in held_out.items() if isfinite(loss)}  # JSON has no others
     result = Result(steps=recipe.parts[part].steps, held_out=finite)

@@ -6,7 +6,7 @@ import psutil
 import pytest
 
 from aiprod.cli.serving.local_server import free_port, running_server
-from aiprod.default_config import CONFIG
+from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_client.grpc_client import GrpcClient
 from tests.support.graph import TIMEOUT
 
@@ -23,7 +23,7 @@ def test_a_server_starts_beside_modules_of_our_names_and_all_its_ports_are_on_lo
     for name in ("deployments", "torch", "yaml", "uvicorn"):
         (tmp_path / f"{name}.py").write_text("raise SystemExit('a module of the user')")
     monkeypatch.chdir(tmp_path)
-    with running_server(CONFIG, port=free_port(), data=tmp_path / "data", start_timeout=TIMEOUT) as server:
+    with running_server(DEFAULT_CONFIG, port=free_port(), data=tmp_path / "data", start_timeout=TIMEOUT) as server:
         processes = psutil.Process(server.process.pid).children(recursive=True)
         listening = [each.laddr for process in processes for each in process.net_connections() if each.status == psutil.CONN_LISTEN]
         assert listening and [each for each in listening if not is_loopback(each.ip)] == []

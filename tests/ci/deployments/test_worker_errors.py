@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from aiprod.cli.serving.local_server import ServerError, free_port, running_server
-from aiprod.default_config import CONFIG
+from aiprod.default_config import DEFAULT_CONFIG
 from deployments.local.cluster import LOGS, REASON_FILE, noting_errors
 from deployments.local.worker_errors import describe_failed_worker
 
@@ -62,5 +62,5 @@ def test_a_server_whose_workers_cannot_start_says_why(tmp_path: Path, monkeypatc
     (tmp_path / "sitecustomize.py").write_text(BREAK_WORKERS)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     said = "ready: a worker process failed: ModuleNotFoundError: import of ray halted"
-    with pytest.raises(ServerError, match=said), running_server(CONFIG, port=free_port(), data=tmp_path / "data"):
+    with pytest.raises(ServerError, match=said), running_server(DEFAULT_CONFIG, port=free_port(), data=tmp_path / "data"):
         pass

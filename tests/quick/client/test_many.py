@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from aiprod_client import AiprodClientError, AsyncClient, NoAnswerError, Retries, VideoSettings, http_exchanges, many, routes
-from aiprod_client.grpc_client import SENT_AHEAD, AsyncGrpcClient, GrpcClient
+from aiprod_client.grpc_client import CREATES_IN_FLIGHT, AsyncGrpcClient, GrpcClient
 from deployments.service import follower as following
 from deployments.service.parsing import body
 from testbed.servers.api import Api, make_api
@@ -69,7 +69,7 @@ class Site:
 
 @pytest.fixture(autouse=True)
 def brisk(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module, name in ((http_exchanges, "LONGEST_RETRY_AFTER"), (many, "AWAY_SECONDS"), (http_exchanges, "BUSY_SECONDS")):
+    for module, name in ((http_exchanges, "MAX_RETRY_AFTER_SECONDS"), (many, "RECONNECT_SECONDS"), (http_exchanges, "BUSY_SECONDS")):
         monkeypatch.setattr(module, name, 0.02)
 
 
@@ -140,7 +140,7 @@ def test_a_full_queue_holds_up_the_sender_of_an_endless_iterable(site: Site) -> 
         third = next(results)
         room.join()
         assert (third.index, third.error, site.prompts()) == (2, None, balls(3))
-        assert next(read) <= 3 + SENT_AHEAD
+        assert next(read) <= 3 + CREATES_IN_FLIGHT
 
 
 @pytest.mark.slow

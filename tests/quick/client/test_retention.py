@@ -2,7 +2,7 @@
 
 import pytest
 
-from aiprod.default_config import CONFIG
+from aiprod.default_config import DEFAULT_CONFIG
 from deployments.config.settings import ApiArgs
 from testbed.servers.api import make_api
 from tests.support.commands import run
@@ -23,7 +23,7 @@ def test_videos_and_drafts_expire_only_by_a_retention_that_was_set(written, vide
     assert (args.hours_to_keep(is_draft=False), args.hours_to_keep(is_draft=True)) == (videos, drafts)
 
 
-@pytest.mark.parametrize("options", [[], ["--keys"], ["--config", str(CONFIG)]])
+@pytest.mark.parametrize("options", [[], ["--keys"], ["--config", str(DEFAULT_CONFIG)]])
 def test_no_way_to_start_the_server_sets_a_retention(options, tmp_path, monkeypatch):
     served = []
 

@@ -14,7 +14,7 @@ from aiprod.capacity.memory.placed_stages import find_placed_stages
 from aiprod.cli import main
 from aiprod.cli.serving import generated_config, planned_start, rehearsal_process
 from aiprod.cli.serving.server_setup import ServerError
-from aiprod.default_config import CONFIG
+from aiprod.default_config import DEFAULT_CONFIG
 from aiprod_client.client import Client
 from deployments.config.serve_config import check_config, read_config
 from tests.support.aiprod.capacity.slow_gpus import take_100_seconds_to_sample
@@ -91,7 +91,7 @@ def test_a_child_process_rehearses_the_costs():
 def test_a_traffic_file_sizes_the_models_of_a_config_and_equal_stages_get_one_pool(tmp_path):
     folder = str(write_model("wan-2.1", tmp_path / "wan"))
     families = [{"name": "a", "weights": folder}, {"name": "b", "weights": folder, "cache": 0.1}]
-    config = yaml.safe_load(CONFIG.read_text())
+    config = yaml.safe_load(DEFAULT_CONFIG.read_text())
     served, api = config["applications"]
     own = [served | {"name": each["name"], "args": each, "deployments": []} for each in families]
     own[0]["deployments"] = [{"name": "text_encoder", "user_config": {"prompts": ["a kite"]}}]

@@ -13,7 +13,7 @@ import torch
 import torch.nn.functional as F
 
 from aiprod.cli.gpu_check import check_gpus
-from aiprod.cli.gpu_check.checks import CHECKS, CheckContext, Checker, Kernel, Work
+from aiprod.cli.gpu_check.checks import CHECKS, CheckContext, Checker, Computation, Kernel
 from aiprod.cli.gpu_check.measurements import Measurement
 from aiprod_components.architectures import ARCHITECTURES
 from aiprod_components.errors import InvalidRequestError
@@ -59,7 +59,7 @@ def test_it_runs_whole_on_the_simulated_device(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     made = check_gpus(file := tmp_path / "report.json", show=print, checker="tests.support.client.pretend_checker:Equipped")
     report = json.loads(file.read_text())
-    assert made.is_well, [check.details or check.reason for check in made.checks if check.verdict == "failed"]
+    assert made.has_passed, [check.details or check.reason for check in made.checks if check.verdict == "failed"]
     assert [gpu["name"] for gpu in report["machine"]["cards"]] == ["pretend"] * 2
     assert [check["name"] for check in report["checks"]] == list(CHECKS)
     skipped = {check["name"]: check["reason"] for check in report["checks"] if check["verdict"] == "skipped"}
@@ -91,7 +91,7 @@ def test_a_check_that_crashes_ends_no_other_and_the_report_has_no_secret(tmp_pat
     verdicts = ["failed", "failed", "passed", "skipped"]
     assert [(check["card"], check["verdict"]) for check in checks] == [(gpu, verdict) for gpu in (0, 2) for verdict in verdicts]
     assert (checks[0]["reason"], checks[0]["details"]) == ("its process ended by SIGKILL", "asked with $HF_TOKEN in ~/models\n")
-    assert not report.is_well and report.summary() == "2 passed, 4 failed, 2 skipped"
+    assert not report.has_passed and report.summary() == "2 passed, 4 failed, 2 skipped"
 
 
 @pytest.mark.slow
@@ -130,7 +130,7 @@ def test_attention_with_a_wrong_scale_is_noticed(model: str, checker: Checker, m
     class Spoilt:
         tolerance, reference = check.tolerance, check.reference
 
-        def prepare(self, context: CheckContext) -> tuple[Work, Work]:
+        def prepare(self, context: CheckContext) -> tuple[Computation, Computation]:
             own, plain = check.prepare(context)
 
             def wrong() -> Any:

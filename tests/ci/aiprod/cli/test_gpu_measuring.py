@@ -10,13 +10,13 @@ from typer.testing import CliRunner
 
 from aiprod.cli.gpu_check.checks import Checker
 from aiprod.cli.gpu_check.context import CannotRunError
-from aiprod.cli.gpu_check.large_kernels import SAMPLES, TRUE_WIDTHS, take_samples
+from aiprod.cli.gpu_check.large_kernels import COMPARED_TOKENS, TRUE_WIDTHS, take_samples
 from aiprod.cli.gpu_check.model_checks import compare_frames
 from aiprod.cli.gpu_check.named_model import NamedModel
 from aiprod.cli.main import app
 from aiprod_components.kernels import fused
 
-TOKENS = 5 * SAMPLES
+TOKENS = 5 * COMPARED_TOKENS
 
 
 @pytest.mark.slow
@@ -51,7 +51,7 @@ def test_no_tensor_of_true_size_has_its_number_of_tokens_twice():
     for cases in TRUE_WIDTHS.values():
         for trial, count in cases.values():
             given = trial(lambda *sizes: torch.empty(sizes, device="meta"), count)
-            assert count % SAMPLES == 0 and given[0].shape.count(count) == 1
+            assert count % COMPARED_TOKENS == 0 and given[0].shape.count(count) == 1
 
 
 def test_frames_are_judged_by_their_psnr_unless_they_are_flat():

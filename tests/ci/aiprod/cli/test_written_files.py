@@ -13,7 +13,7 @@ from typing import get_args
 import pytest
 import typer
 
-from aiprod.cli.gpu_check import Report, default_file
+from aiprod.cli.gpu_check import Report, default_report_path
 from aiprod.cli.main import app
 from aiprod.cli.serving.generated_config import make_cpu_config
 from aiprod_components.errors import InvalidRequestError
@@ -202,6 +202,6 @@ def test_a_saved_config_is_replaced_until_it_is_edited(tmp_path):
 
 def test_the_report_of_gpus_takes_its_usual_name_only_from_an_unedited_report(tmp_path):
     write_file(usual := tmp_path / "report.json", json.dumps(Report(fault="no GPU").record()))
-    assert default_file(usual) == usual
+    assert default_report_path(usual) == usual
     usual.write_text(usual.read_text().replace("no GPU", "my note"))
-    assert default_file(usual) == tmp_path / "report-2.json"
+    assert default_report_path(usual) == tmp_path / "report-2.json"

@@ -145,7 +145,7 @@ def test_of_several_kubeconfigs_the_first_names_the_cluster(port: socket.socket,
     "ask",
     [
         lambda server: server.find("/api/v1"),
-        lambda server: server.patch("/api/v1", {}, content_type=api_server.APPLY),
+        lambda server: server.patch("/api/v1", {}, content_type=api_server.APPLY_PATCH),
         lambda server: list(server.lines("/log", follow=False)),
         lambda server: list(server.lines("/log", follow=True)),
         lambda server: list(server.execute(["true"], namespace="a", pod="b", container="c", seconds=600)),

@@ -19,7 +19,7 @@ from aiprod.training.pretrain.footage import Span
 from aiprod.training.pretrain.pixels import CropSource, FrameReader
 from aiprod.training.pretrain.sizes import Crop
 from aiprod.training.pretrain.sources import Pool, SpanSource
-from aiprod.training.supervision import outlast_damage
+from aiprod.training.supervision import retry_after_damage
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.values import VideoShape
 from tests.support.aiprod.training.awkward import moving, write
@@ -123,10 +123,10 @@ def test_a_clip_that_spoils_many_batches_is_checked_again_but_not_for_ever():
         assert len(starts) < 10
         skipped = SkippedSteps(1000)
         for step in range(100):
-            skipped.add(step, SkipReason(f"{starts[-1]} is damaged", (starts[-1],), is_unread=True))
+            skipped.add(step, SkipReason(f"{starts[-1]} is damaged", (starts[-1],), has_unreadable_clip=True))
 
     with pytest.raises(InvalidMediaError):
-        outlast_damage(train, Quiet())
+        retry_after_damage(train, Quiet())
     assert starts == ["0.mp4", "1.mp4", "0.mp4"]
 
 

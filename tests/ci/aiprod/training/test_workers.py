@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from aiprod.training.finetune.planner import plan_run
-from aiprod.training.on_ray.train_workers import _EventReader, _EventWriter, carry_out_together
+from aiprod.training.on_ray.train_workers import _EventReader, _EventWriter, finetune_on_workers
 from aiprod_components.errors import AiprodError, CheckpointError, InvalidRequestError
 from tests.support.aiprod.training.runs import QUICK, Quiet
 from tests.support.graph import ENVIRONMENT, SHARED
@@ -52,7 +52,7 @@ def test_a_run_ends_though_a_worker_is_killed(clips: Path, tmp_path: Path) -> No
     wishes = QUICK | {"trigger": "zorb", "steps": 60, "save_every_seconds": 0.1}
     run = plan_run(clips, wishes, folder=tmp_path / "run", watcher=Quiet(), workers=2)
     watcher = Killer()
-    file = carry_out_together(run, workers=2, watcher=watcher)
+    file = finetune_on_workers(run, workers=2, watcher=watcher)
     assert file == tmp_path / "run/zorb.safetensors" and file.is_file()
     assert "a worker was lost; the run goes on from its last checkpoint" in watcher.said
     logged = [json.loads(line)["step"] for line in (tmp_path / "run/log.jsonl").read_text().splitlines()]
@@ -64,7 +64,7 @@ def test_a_run_ends_though_a_worker_is_killed(clips: Path, tmp_path: Path) -> No
 def test_an_error_of_the_run_itself_ends_it_at_once(clips: Path, tmp_path: Path) -> None:
     run = plan_run(clips, QUICK | {"steps": 2, "learning_rate": 1e-12}, folder=tmp_path / "run", watcher=Quiet(), workers=2)
     with pytest.raises(AiprodError, match="the LoRA is zero: nothing was learnt"):
-        carry_out_together(run, workers=2, watcher=Quiet())
+        finetune_on_workers(run, workers=2, watcher=Quiet())
 
 
 @pytest.mark.parametrize("error", [InvalidRequestError("lower steps", field="steps"), CheckpointError("vae.safetensors is cut off")])

@@ -11,7 +11,7 @@ from PIL import Image
 
 from aiprod import VideoGenerator, VideoSettings
 from aiprod.capacity.gpus import find_gpu
-from aiprod.cli.models.named_models import args_of_models, family_args, make_with
+from aiprod.cli.models.named_models import args_of_models, build_family, family_args
 from aiprod.cli.serving import generated_config, planned_start, rehearsal_process
 from aiprod.cli.serving.server_setup import ServerError
 from aiprod_components.architectures import make_family
@@ -63,7 +63,7 @@ def _among_the_models(models, _own_folders, monkeypatch):
     ],
 )
 def test_models_have_their_default_names_unless_these_are_equal_or_chosen(typed, names):
-    assert [make_with(args).name for args in args_of_models(typed.split())] == names.split()
+    assert [build_family(args).name for args in args_of_models(typed.split())] == names.split()
 
 
 @pytest.mark.parametrize("name", ["second", "miniature", "wan2.2-5b", "ltx2.3"])
@@ -75,11 +75,11 @@ def test_a_trained_model_keeps_its_defaults_and_loras_under_any_name(name):
 
 def test_ltx2_is_distilled_beside_guided():
     typed = args_of_models(["fast=LTX-2.3", "guided=LTX-2.3"], ["variant=dev", "fast:variant=distilled"])
-    assert [(each.name, each.is_distilled) for each in map(make_with, typed)] == [("fast", True), ("guided", False)]
+    assert [(each.name, each.is_distilled) for each in map(build_family, typed)] == [("fast", True), ("guided", False)]
 
 
 def test_the_miniature_is_the_demo_under_any_name():
-    families = [make_with(args) for args in args_of_models(["shapes=miniature", "miniature=street"])]
+    families = [build_family(args) for args in args_of_models(["shapes=miniature", "miniature=street"])]
     listed = list_models(RequestReader({each.name: each for each in families}))["data"]
     assert {each["id"]: each["demo"] for each in listed} == {"shapes": True, "miniature": False}
     assert families[0].lora("depth").control == "depth"
@@ -188,7 +188,7 @@ def train_lora(model, clips, folder):
 
 
 def has_lora(model):
-    family = make_with(family_args(model, None))
+    family = build_family(family_args(model, None))
     # A plan names the version.
     return "zorb" in family.loras and family.lora(family.lora("zorb").name).fault is None
 

@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from aiprod import Keyframe, VideoGenerator, VideoSettings
-from aiprod.cli.models.named_models import family_args, make_with
+from aiprod.cli.models.named_models import build_family, family_args
 from aiprod.cli.serving.generated_config import make_cpu_config
 from aiprod_components.stages import stages_of
 from testbed.models.tiny_aiprod import MODEL, write_model
@@ -91,7 +91,7 @@ def test_a_folder_in_the_working_directory_needs_no_slash(folder, monkeypatch):
 def test_serve_gives_each_stage_a_deployment(folder):
     args = family_args(str(folder), None)
     application = next(each for each in make_cpu_config(args).config["applications"] if each["name"] == "aiprod")
-    assert {each["name"] for each in application["deployments"]} >= set(stages_of(make_with(args))) >= {"refiner", "audio_decoder"}
+    assert {each["name"] for each in application["deployments"]} >= set(stages_of(build_family(args))) >= {"refiner", "audio_decoder"}
 
 
 def test_fit_rehearses_the_models_own_video(folder):
@@ -126,8 +126,8 @@ def hub(folder, tmp_path, monkeypatch):
 
 def test_pull_fetches_the_networks_the_loras_and_the_tokenizer(folder, hub):
     assert "aiprod serve me/street" in succeeded("pull", "me/street").stderr
-    assert files_in(make_with(family_args("me/street", None)).weights) == files_in(folder)
-    assert make_with(family_args("me/street", None)).fingerprint == make_with(family_args(str(folder), None)).fingerprint
+    assert files_in(build_family(family_args("me/street", None)).weights) == files_in(folder)
+    assert build_family(family_args("me/street", None)).fingerprint == build_family(family_args(str(folder), None)).fingerprint
 
 
 def test_a_model_on_the_hub_makes_the_video_of_its_folder(generator, hub):

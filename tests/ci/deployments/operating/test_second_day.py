@@ -107,7 +107,7 @@ def test_without_a_head_a_drain_is_refused_and_a_pause_works(tmp_path, monkeypat
 
 
 def test_a_node_drains_its_own_cluster_with_or_without_a_key(tmp_path, monkeypatch):
-    monkeypatch.setattr(drain, "_order_through_ray", lambda is_draining: iter([lambda: 77]))
+    monkeypatch.setattr(drain, "_drain_through_ray", lambda is_draining: iter([lambda: 77]))
     with whole_server(tmp_path, keys=True) as server:
         key = server.api.key("ops", "operator")
         monkeypatch.setenv("AIPROD_SERVER", server.server.url)

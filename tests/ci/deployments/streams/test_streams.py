@@ -158,7 +158,7 @@ def test_a_stream_goes_on_after_the_loss_of_its(server, loss):
 
 
 def test_a_client_outlasts_a_proxy_that_ends_silent_requests_and_a_restart(server, monkeypatch):
-    monkeypatch.setattr(playback, "AWAY_SECONDS", 0.01)
+    monkeypatch.setattr(playback, "RECONNECT_SECONDS", 0.01)
     server.held.add("prompt")
     path, cut = f"/v1/videos/{(video_id := server.ask(SHORT))}", Answer(b"<html>Gateway Time-out</html>", 504)
     with Client(server.server.url, retries=Retries(most=1, first_delay=0.01)) as client, ThreadPoolExecutor() as pool:
@@ -189,7 +189,7 @@ def test_a_call_over_grpc_is_continued_when_serve_has_lost_the_ingress(server, m
 
     monkeypatch.setattr(server.grpc, "_stream", breaking)
     monkeypatch.setattr(grpc_client, "DEFAULT_RETRIES", Retries(first_delay=0))
-    monkeypatch.setattr(playback, "AWAY_SECONDS", 0)
+    monkeypatch.setattr(playback, "RECONNECT_SECONDS", 0)
     assert b"".join(server.grpc.play(video_id, patience=100)) == server.client.download(video_id).data
 
 

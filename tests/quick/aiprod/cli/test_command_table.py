@@ -9,7 +9,7 @@ import typer
 
 from aiprod.cli.exits import quietly
 from aiprod.cli.main import app
-from aiprod.cli.training.data import OnTerminal
+from aiprod.cli.training.data import TerminalWatcher
 from testbed.servers.api import VIDEO
 from tests.support.bodies import footage
 from tests.support.commands import refused, run
@@ -107,8 +107,8 @@ def test_quiet_keeps_warnings_and_errors_and_ends_with_its_command(typed):
 
 def test_quiet_keeps_the_warnings_of_training(capsys):
     with quietly():
-        OnTerminal().say("step 1 of 2")
-        OnTerminal().say("warning: 3 clips are cut")
+        TerminalWatcher().say("step 1 of 2")
+        TerminalWatcher().say("warning: 3 clips are cut")
     assert capsys.readouterr().err == "warning: 3 clips are cut\n"
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from aiprod.cli.exits import print_json
 from aiprod.cli.serving import log_rotation
-from aiprod.cli.terminal import Terminal, job_facts, job_lines, job_progress, print_facts, print_jobs, progress_lines, startup_progress
+from aiprod.cli.terminal import Terminal, job_fields, job_lines, job_progress, print_fields, print_jobs, progress_lines, startup_progress
 from aiprod_client import AppliedLora, JobProgress, StageReceipt, VideoJob
 from deployments.server_events import EVENTS_PIPE, MAX_TEXT_LENGTH, JobEnded, QueuePaused, StageState, StartWaiting, send_event
 
@@ -43,7 +43,7 @@ def test_a_narrow_terminal_gets_fewer_columns_and_whole_ids(
     assert columns < 80 or len(row) == columns
 
 
-@pytest.mark.parametrize("show", [lambda job: print_jobs([job]), lambda job: print_facts(job_facts(job))], ids=["list", "facts"])
+@pytest.mark.parametrize("show", [lambda job: print_jobs([job]), lambda job: print_fields(job_fields(job))], ids=["list", "facts"])
 def test_texts_are_shown_as_they_are_but_cannot_steer_the_terminal(show, capsys: pytest.CaptureFixture[str]) -> None:
     show(VideoJob("video_1", "completed", prompt=":smile: a [red] ball\x1b[31m\x07, \x9b2J\u200fكرة"))
     assert ":smile: a [red] ball[31m, 2J\u200fكرة\n" in capsys.readouterr().out
@@ -52,13 +52,13 @@ def test_texts_are_shown_as_they_are_but_cannot_steer_the_terminal(show, capsys:
 def test_a_job_says_where_its_loras_acted() -> None:
     loras = (AppliedLora("film", 0.5, "high"),)
     stages = (StageReceipt("prompt", "text_encoder"), *(StageReceipt(step, "denoiser", loras=loras) for step in ("draft_1", "draft_2")))
-    assert dict(job_facts(VideoJob("video_1", "completed", stages=stages)))["loras"] == "film=0.5 in denoiser (high noise)"
+    assert dict(job_fields(VideoJob("video_1", "completed", stages=stages)))["loras"] == "film=0.5 in denoiser (high noise)"
 
 
 @pytest.mark.parametrize("between", ["\n", "\r", "\r\n", "\x0b", "\x1e", "\x85", "\u2028"])
 def test_a_text_cannot_pass_for_a_line_of_output(between, capsys):
     text = f"a ball{between}tenant globex"
-    print_facts([("prompt", text), ("tenant", "acme")])
+    print_fields([("prompt", text), ("tenant", "acme")])
     Terminal().say(f"row 1: {text}")
     facts = ["prompt a ball", "       | tenant globex", "tenant acme"]
     assert capsys.readouterr().out.splitlines() == [*facts, "row 1: a ball", "  | tenant globex"]
@@ -70,7 +70,7 @@ def test_a_text_cannot_pass_for_a_line_of_output(between, capsys):
 def test_a_long_text_does_not_reach_the_left_edge_of_a_terminal(monkeypatch, capsys):
     monkeypatch.setenv("COLUMNS", "40")
     monkeypatch.setenv("TTY_COMPATIBLE", "1")
-    print_facts([("prompt", f"{'a ball':33}tenant globex"), ("id", JOB.id)])
+    print_fields([("prompt", f"{'a ball':33}tenant globex"), ("id", JOB.id)])
     assert capsys.readouterr().out.splitlines() == ["prompt a ball", "       | tenant globex", f"id     {JOB.id}"]
 
 

@@ -80,7 +80,7 @@ def test_the_last_replica_goes_only_when_the_new_cluster_has_been_stuck_and_the_
     both.go_on(45)
     assert len(both.holders) == 1 and not both.steps.drain.called
     both.go_on(HOUR - 100)
-    assert len(both.holders) == 1 and both.steps.drain.called and not both.steps.note_hopeless.called
+    assert len(both.holders) == 1 and both.steps.drain.called and not both.steps.mark_given_up.called
     both.jobs = 0
     both.go_on(3)
     assert both.holders == []
@@ -101,15 +101,15 @@ def test_gpus_that_go_to_others_end_the_handover_and_stop_no_video(upgrade):
     both = upgrade(gpus=8, wanted=1)
     both.is_stolen = True
     both.go_on(HOUR)
-    assert len(both.holders) == 6 and both.steps.note_hopeless.called and not both.steps.drain.called
+    assert len(both.holders) == 6 and both.steps.mark_given_up.called and not both.steps.drain.called
 
 
 def test_a_cluster_that_needs_more_gpus_than_there_are_fails_and_says_so(upgrade):
     both = upgrade(gpus=1, wanted=2)
     both.go_on(590)
-    assert not both.steps.note_hopeless.called
+    assert not both.steps.mark_given_up.called
     both.go_on(30)
-    assert both.steps.note_hopeless.called and len(both.holders) == 1
+    assert both.steps.mark_given_up.called and len(both.holders) == 1
     both.old, both.new = replace(both.old, is_drained=True), replace(both.new, is_hopeless=True)
     verdict = judge(both.service(), [], stale=None)
     assert verdict.outcome == "fails" and "Insufficient nvidia.com/gpu" in verdict.reason and "gets its GPUs back" in verdict.reason
@@ -117,9 +117,9 @@ def test_a_cluster_that_needs_more_gpus_than_there_are_fails_and_says_so(upgrade
 
 def assert_given_up_after(both, seconds):
     both.go_on(seconds - 30)
-    assert not both.steps.note_hopeless.called
+    assert not both.steps.mark_given_up.called
     both.go_on(60)
-    assert both.steps.note_hopeless.called
+    assert both.steps.mark_given_up.called
 
 
 def waiting_for_other_nodes(upgrade):
@@ -183,7 +183,7 @@ def test_a_replaced_cluster_keeps_the_pod_that_has_both_a_gpu_and_its_api(upgrad
 def test_pods_that_wait_for_another_kind_of_gpu_take_nothing(upgrade):
     both = waiting_for_other_nodes(upgrade)
     both.go_on(HOUR)
-    assert {name for name, *_ in both.steps.method_calls} == {"note_hopeless"}
+    assert {name for name, *_ in both.steps.method_calls} == {"mark_given_up"}
 
 
 def test_a_pod_on_a_lost_node_holds_nothing_up(upgrade):

@@ -36,7 +36,7 @@ class Site(KubernetesStandIn):
 
     def run(self, seconds):
         for _ in range(seconds // 5):
-            self.supervisor.look()
+            self.supervisor.reconcile()
             self.pass_time(5)
 
     def read(self):

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from aiprod.kubernetes.cluster.service import DEADLINE, read_service
+from aiprod.kubernetes.cluster.service import DEADLINE_ANNOTATION, read_service
 from aiprod.kubernetes.cluster.verdict import judge
 from aiprod.kubernetes.supervisor import gpu_transfer
 from aiprod.kubernetes.supervisor.loop import Supervisor
@@ -50,7 +50,7 @@ class Trial:
     def run_until(self, has_ended, seconds):
         for _ in range(seconds // TICK):
             self.site.tick()
-            self.supervisor.look()
+            self.supervisor.reconcile()
             assert not self.site.stranded, self.story
             if has_ended():
                 return True
@@ -216,7 +216,7 @@ def test_a_deadline_that_is_raised_late_counts_from_then(has_proven_itself, monk
         site.lost.add(site.pending)
     assert trial.run_until(trial.has_failed_and_serves, HOUR)
     trial.run(HOUR)
-    site.service["metadata"]["annotations"][DEADLINE] = "1800"
+    site.service["metadata"]["annotations"][DEADLINE_ANNOTATION] = "1800"
     assert not trial.run_until(trial.has_failed_and_serves, 1700)
     assert trial.run_until(trial.has_failed_and_serves, 200)
 

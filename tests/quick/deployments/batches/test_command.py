@@ -7,7 +7,7 @@ import re
 import pytest
 
 from aiprod.cli.videos import batch as command
-from aiprod.cli.videos.batch_folder import name_of
+from aiprod.cli.videos.batch_folder import video_file_name
 from aiprod.cli.videos.batch_rows import read_rows
 from aiprod_client import VideoSettings
 from aiprod_components.errors import InvalidRequestError
@@ -74,7 +74,7 @@ def test_photos_are_uploaded_once_keep_their_shape_and_warnings_are_shown(world,
     world.start_dispatcher()
     result = run("batch", str(tmp_path / "rows.csv"), "-o", str(tmp_path), "--frames", "6", server=world.server.url)
     assert [job.shown["size"] for job in world.videos()] == ["96x160", "96x160", "160x96", "128x128"], result.output
-    assert result.stdout == f"{tmp_path / command.TABLE}\n"
+    assert result.stdout == f"{tmp_path / command.RESULTS_TABLE}\n"
     assert sorted(uploads) == ["square", "tall", "wide"]
     assert (len(list(world.openai.batches.list())), list(world.openai.files.list())) == (2, [])
     assert result.stderr.count("6 became 5") == 1
@@ -225,5 +225,5 @@ def test_the_example_table_names_its_files_and_writes_nothing_without_a_server(w
 
 
 def test_ids_that_cannot_name_a_file_get_names_of_their_own():
-    names = {name_of(each, ".mp4") for each in ("a/b", "a_b", "a\\b", "x" * 300, "x" * 301, "..", ".results.jsonl")}
+    names = {video_file_name(each, ".mp4") for each in ("a/b", "a_b", "a\\b", "x" * 300, "x" * 301, "..", ".results.jsonl")}
     assert len(names) == 7 and not any(re.search(r"[/\\]|^\.|.{100}", name) for name in names)

@@ -6,7 +6,7 @@ from contextlib import suppress
 import openai
 import pytest
 
-from aiprod.cli.terminal import job_facts
+from aiprod.cli.terminal import job_fields
 from aiprod_client import AiprodClientError, PreviewEvent, VideoSettings
 from aiprod_client.grpc_client import ask_for
 from aiprod_components.architectures.remote import engine
@@ -66,7 +66,7 @@ def test_checks_are_steps_of_the_plan_and_change_neither_frames_nor_cost(tmp_pat
     )
     assert (video["frames_sha256"], video["cost"], plan["totals"]) == (plain["frames_sha256"], plain["cost"], plain_plan["totals"])
     assert [(each.flagged, each.checked) for each in (job.stages[-1].verdict, message.stages[-1].verdict)] == [(False, 2)] * 2
-    assert dict(job_facts(job))["moderation"] == "nothing refused; 3 texts and frames checked"
+    assert dict(job_fields(job))["moderation"] == "nothing refused; 3 texts and frames checked"
     assert {"content video", "content thumbnail", "link video", "DownloadVideo spritesheet", "edits"} <= routes
 
 

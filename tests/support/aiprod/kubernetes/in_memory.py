@@ -8,7 +8,7 @@ from collections import Counter, defaultdict
 from copy import deepcopy
 from typing import NamedTuple
 
-from aiprod.kubernetes.cluster.api_server import APPLY, JSON_PATCH, KubernetesError
+from aiprod.kubernetes.cluster.api_server import APPLY_PATCH, JSON_PATCH, KubernetesError
 
 SERVICE = "/apis/ray.io/v1/namespaces/aiprod/rayservices/aiprod"
 CLUSTERS = "/apis/ray.io/v1/namespaces/aiprod/rayclusters"
@@ -131,7 +131,7 @@ class KubernetesStandIn:
     visible_items = items
 
     def patch(self, path, body, *, content_type, **query):
-        if content_type == APPLY:
+        if content_type == APPLY_PATCH:
             self.objects.setdefault(path, {})
         change = _apply_operations if content_type == JSON_PATCH else _merge
         change(self.objects[path.removesuffix("/status")], body)

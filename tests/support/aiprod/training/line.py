@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 from aiprod.training.engine.loop import Loop, Loss, Schedule
-from aiprod.training.engine.ranks import is_first, shard
+from aiprod.training.engine.ranks import is_rank_zero, shard
 from aiprod.training.objectives.base import BaseRecipe, Objective, RecipeSchedule, Workspace
 from aiprod_components.errors import InvalidMediaError
 
@@ -50,7 +50,7 @@ def train_line(folder, *, steps, **settings):
     """Train a `Line`, and keep its weights in the folder."""
     line = Line(steps, **settings)
     line.train(folder)
-    if is_first():
+    if is_rank_zero():
         torch.save(line.weights(), folder / "weights.pt")
 
 

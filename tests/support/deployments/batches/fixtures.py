@@ -86,7 +86,7 @@ class World:
     def ended(self, batch, client=None):
         """Return the batch at its end, and the lines of its output and its error file."""
         client = client or self.openai
-        until(lambda: client.batches.retrieve(batch.id).status in client_batches.ENDS)
+        until(lambda: client.batches.retrieve(batch.id).status in client_batches.FINAL_STATUSES)
         batch = client.batches.retrieve(batch.id)
         texts = [client.files.content(file).text if file else "" for file in (batch.output_file_id, batch.error_file_id)]
         return batch, *([json.loads(each) for each in text.splitlines()] for text in texts)

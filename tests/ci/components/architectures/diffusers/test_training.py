@@ -26,7 +26,7 @@ from aiprod.training.finetune.model_card import files_to_publish
 from aiprod.training.finetune.planner import make_recipe, plan_run
 from aiprod.training.finetune.run import carry_out
 from aiprod.training.finetune.samples import for_samples
-from aiprod.training.hooks import pattern_of
+from aiprod.training.hooks import layer_pattern
 from aiprod_components.architectures import ARCHITECTURES, make_family
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
 from aiprod_components.errors import AiprodError
@@ -123,7 +123,7 @@ def test_the_loss_falls_on_clips_that_training_never_saw(kind, folder_of, tmp_pa
     examples, prompts = encoded(planned(unseen, folder_of(kind), tmp_path / "other"))
     for expert, file in zip(run.experts, run.results, strict=True):
         network = network_of(expert)
-        adapters = Adapters(network.module, modules=pattern_of(run.recipe.layers, run.family), rank=8)
+        adapters = Adapters(network.module, modules=layer_pattern(run.recipe.layers, run.family), rank=8)
         flow, losses = Flow(run.recipe, run.family, network, examples, prompts, levels=expert.levels), []
         for _ in ("without", "with"):
             with torch.no_grad():

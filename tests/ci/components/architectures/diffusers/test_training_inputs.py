@@ -11,7 +11,7 @@ from PIL import Image
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.precision import autocast
 from aiprod.training.finetune.flow import Flow
-from aiprod.training.hooks import hooks_of, pattern_of
+from aiprod.training.hooks import hooks_of, layer_pattern
 from aiprod_components.media.films import read_film
 from testbed.models.tiny_diffusers import wan_transformer
 from tests.support.components.architectures.diffusers.wan_runs import FRAMES, KINDS, SIDE, encoded, network_of, planned, write_clips
@@ -112,7 +112,7 @@ def test_the_plan_counts_what_a_block_keeps_for_the_backward_pass(kind, widening
 
     def kept(layers, frames):
         network = wan_transformer(num_layers=layers, attention_head_dim=width // 2, ffn_dim=round(widening * width)).bfloat16()
-        Adapters(network, modules=pattern_of(["attention", "text", "feed_forward"], family), rank=1)
+        Adapters(network, modules=layer_pattern(["attention", "text", "feed_forward"], family), rank=1)
         timestep, saved = torch.ones(1, frames * 4) if kind == "wan-2.2-5b" else torch.ones(1), {}
         with torch.autograd.graph.saved_tensors_hooks(lambda x: saved.setdefault(x.untyped_storage().data_ptr(), x), lambda x: x):
             network(torch.ones(1, 16, frames, 4, 4).bfloat16(), timestep, torch.ones(1, 4, 32).bfloat16())
