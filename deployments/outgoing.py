@@ -28,14 +28,16 @@ Resolver = Callable[[str, int], Sequence[str]]  # resolves a host name and a por
 
 PORTS = {"http": 80, "https": 443}
 # Ports below 1024 are refused, except 80 and 443: a service such as SMTP could mistake an HTTP request for its own protocol.
-FIRST_UNPRIVILEGED_PORT, LAST_PORT = 1024, 65535
+FIRST_UNPRIVILEGED_PORT = 1024
+LAST_PORT = 65535
 HOST_NAME = re.compile(r"[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9_])?")
 RESOLVER_THREADS = 8  # only for DNS: a slow name server must not use up the threads that everything else runs in
 MAX_ADDRESSES = 4  # addresses of one host that are tried
 CONNECT_SECONDS = 5.0  # timeout for each address
 
 # IPv6 ranges: addresses that embed an IPv4 address (NAT64), and the range of all public addresses.
-NAT64, GLOBAL_UNICAST = IPv6Network("64:ff9b::/96"), IPv6Network("2000::/3")
+NAT64 = IPv6Network("64:ff9b::/96")
+GLOBAL_UNICAST = IPv6Network("2000::/3")
 # Networks that are refused although Python's `ipaddress` calls them global: Azure's host agent, and the 6to4 and Teredo
 # relays and tunnels, which can reach any IPv4 address.
 REFUSED_NETWORKS: tuple[Network, ...] = tuple(
@@ -108,7 +110,8 @@ class Outgoing:
     """Fetches from and posts to clients' URLs, within the policy."""
 
     def __init__(self, policy: OutgoingPolicy, *, resolver: Resolver = resolve) -> None:
-        self._policy, self._resolver = policy, resolver
+        self._policy = policy
+        self._resolver = resolver
         self._allowed = [ip_network(network) for network in policy.allow_networks]
         self._denied = [*REFUSED_NETWORKS, *(ip_network(network) for network in policy.deny_networks)]
         self._threads = ThreadPoolExecutor(RESOLVER_THREADS, thread_name_prefix="resolve")
@@ -160,7 +163,8 @@ class Outgoing:
 
     async def _target(self, url: str, *, field: str) -> _Target:
         parsed = self._parsed(url, field=field)
-        host, port = _host(parsed), _port(parsed)
+        host = _host(parsed)
+        port = _port(parsed)
         try:
             found = await asyncio.get_running_loop().run_in_executor(self._threads, self._resolver, host, port)
         except (OSError, UnicodeError) as error:

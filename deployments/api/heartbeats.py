@@ -18,8 +18,10 @@ async def with_heartbeats(source: AsyncGenerator[T, None]) -> AsyncGenerator[T |
     next_item = asyncio.ensure_future(anext(source, None))
     try:
         while True:
-            while not (await asyncio.wait([next_item], timeout=HEARTBEAT_SECONDS))[0]:
+            done, _ = await asyncio.wait([next_item], timeout=HEARTBEAT_SECONDS)
+            if not done:
                 yield None
+                continue
             if (item := next_item.result()) is None:
                 return
             yield item

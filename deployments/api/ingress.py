@@ -40,7 +40,8 @@ log = logger(__name__)
 
 CANCEL_SECONDS = 35.0  # how long a cancellation waits for the job's replica to finish its current step
 # Ray runs at most RAY_MAX_CONCURRENCY concurrent calls in a replica. Streams may occupy all but NON_STREAM_CALLS of them.
-RAY_MAX_CONCURRENCY, NON_STREAM_CALLS = 1000, 100
+RAY_MAX_CONCURRENCY = 1000
+NON_STREAM_CALLS = 100
 
 
 @serve.ingress()
@@ -49,7 +50,7 @@ class Ingress(UnhealthyAfterShutdown):
     """Validates requests and stores jobs. Computes nothing: this process does not load torch."""
 
     def __init__(self, args: ApiArgs, dispatcher: DeploymentHandle, cluster: Cluster = RAY) -> None:
-        start_telemetry()  # this process's telemetry
+        start_telemetry()
         check_shared_storage(args, machines=cluster.count_machines())
         self._loaded = call_with_retries(load_families, args)
         self._reader = RequestReader(
@@ -60,7 +61,7 @@ class Ingress(UnhealthyAfterShutdown):
         ).prepare()
         self._dispatcher = cluster.connected(dispatcher)
         # Tells a dispatcher, in the background, that there are new jobs to claim.
-        self._waking = JobNotifier(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
+        self._wake_notices = JobNotifier(lambda ids: self._dispatcher.wake.remote(), about="new jobs")
         storage = call_with_retries(open_storage, args)
         self._args = args
         self._report = ClusterReport(
@@ -119,7 +120,7 @@ class Ingress(UnhealthyAfterShutdown):
 
     async def _wake(self) -> None:
         """Tell a dispatcher about a new job, without waiting: it also polls the database."""
-        self._waking.send()
+        self._wake_notices.send()
 
     async def _cancel(self, job_id: str) -> None:
         try:

@@ -50,7 +50,9 @@ def render_metrics(
         metric_table.DISPATCHERS: {(): len(counters)},
         metric_table.BUILD_INFO: {(VERSION,): 1},
     }
-    return generate_latest(_Page([*(_family(metric, values) for metric, values in gauges.items()), *merge_metrics([*counters, *requests])]))
+    gauge_families = [_family(metric, values) for metric, values in gauges.items()]
+    process_families = merge_metrics([*counters, *requests])
+    return generate_latest(_Page([*gauge_families, *process_families]))
 
 
 def _database_gauges(measured: Gauges, *, families: Sequence[str]) -> dict[Metric, Values]:

@@ -24,13 +24,17 @@ IS_OWNER_KEY = "aiprod.owner"  # a key of the ASGI scope, and of gRPC's `auth_co
 REPORTS_SOCKET_USERS = sys.platform == "linux" and "microsoft" not in platform.release().lower()  # Linux, but not WSL
 
 # Constants and message layouts of sock_diag(7), the netlink interface by which Linux describes its sockets.
-NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST, NLM_F_DUMP = 4, 20, 0x1, 0x300
+NETLINK_SOCK_DIAG = 4
+SOCK_DIAG_BY_FAMILY = 20
+NLM_F_REQUEST = 0x1
+NLM_F_DUMP = 0x300
 HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence, port
 DIAG_REQUEST = struct.Struct("=BB2xI36sIQ")  # family, protocol, states, ports and addresses, interface, cookie
 ENDPOINTS = struct.Struct("!HH16s16s")  # source port, destination port, source address, destination address
 DIAG_RESPONSE = struct.Struct("=BB6x16s40xII")  # family, state, address, user, inode
 ERROR_CODE = struct.Struct("=i")  # the error number in an error message
-NO_COOKIE, LOOPBACK_INTERFACE = 2**64 - 1, 1
+NO_COOKIE = 2**64 - 1
+LOOPBACK_INTERFACE = 1
 ESTABLISHED, LISTEN = 1, 10  # TCP states
 CONNECTED = 1 << ESTABLISHED  # bit mask of the states that a query matches
 PROC_TCP_TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))  # the fallback where sock_diag is not available
@@ -79,7 +83,8 @@ def is_owner(client: Address, server: Address | None) -> bool:
 
 def _ask_kernel(client: Address, server: Address | None) -> list[_Socket]:
     """Return the client's socket of one connection, or without a server all that are connected from its port. Raises OSError."""
-    source, target = parse_ip(client[0]), parse_ip(server[0]) if server else None
+    source = parse_ip(client[0])
+    target = parse_ip(server[0]) if server else None
     if source and target and server and server[1]:
         family = socket.AF_INET if source.version == 4 else socket.AF_INET6
         return list(_ask(family, ENDPOINTS.pack(client[1], server[1], source.packed, target.packed), is_search=False))

@@ -12,7 +12,9 @@ from deployments.telemetry.traces import request_span
 TRACEPARENT = "traceparent"  # the W3C header that names the client's trace
 # HTTP requests are traced if they POST to a path under TRACED_PATHS, except for WAIT_PATH.
 # Clients repeat the other requests while a video is made, so their spans would only add noise.
-TRACED_METHOD, TRACED_PATHS, WAIT_PATH = "POST", ("/v1/videos", "/v1/images"), "/v1/videos/wait"
+TRACED_METHOD = "POST"
+TRACED_PATHS = ("/v1/videos", "/v1/images")
+WAIT_PATH = "/v1/videos/wait"
 # The gRPC calls that are traced.
 TRACED_RPCS = ("CreateVideo", "RemixVideo", "FinishVideo", "EditVideo", "ExtendVideo", "GenerateVideo", "GenerateImages", "CancelVideo")
 
@@ -39,7 +41,8 @@ class TracedRequests:
 
             async def watch(message: Message) -> None:
                 if message["type"] == "http.response.start":
-                    request.attributes[HTTP_STATUS] = status = message["status"]
+                    status = message["status"]
+                    request.attributes[HTTP_STATUS] = status
                     request.error = str(status) if status >= 500 else None
                 await send(message)
 
@@ -51,4 +54,5 @@ class TracedRequests:
             finally:
                 # The router has set the route by now.
                 if route := getattr(scope.get("route"), "path", None):
-                    request.name, request.attributes[HTTP_ROUTE] = f"{TRACED_METHOD} {route}", route
+                    request.name = f"{TRACED_METHOD} {route}"
+                    request.attributes[HTTP_ROUTE] = route

@@ -37,10 +37,10 @@ class FairQueue:
         """
         self._tasks = {batch: task for batch, task in self._tasks.items() if not task.done()}
 
-    def start(self, batch: Batch, acts: Sequence[Action]) -> None:
+    def start(self, batch: Batch, actions: Sequence[Action]) -> None:
         """Queue the actions for a batch, unless it has a task already."""
-        if acts and batch.id not in self._tasks:
-            self._tasks[batch.id] = asyncio.create_task(self._run(batch, acts))
+        if actions and batch.id not in self._tasks:
+            self._tasks[batch.id] = asyncio.create_task(self._run(batch, actions))
 
     def cancel(self, batch: Batch) -> None:
         if (task := self._tasks.get(batch.id)) is not None:
@@ -50,12 +50,12 @@ class FairQueue:
         for task in self._tasks.values():
             task.cancel()
 
-    async def _run(self, batch: Batch, acts: Sequence[Action]) -> None:
+    async def _run(self, batch: Batch, actions: Sequence[Action]) -> None:
         failures = self._failures.pop(batch.id, 0)
         try:
             async with self._tenants[batch.tenant], self._all:
-                for act in acts:
-                    await act()
+                for action in actions:
+                    await action()
         except Exception as error:  # one batch must not end the others
             self._failures[batch.id] = failures + 1
             seconds = batch_pause(failures + 1)

@@ -1,6 +1,6 @@
 """Feed unfinished batches: create jobs for their next lines, collect the jobs' results, and finally write the result files.
 
-A batch is a file with one request per line. It is called live until it has ended. To take a line is to create its job.
+A batch is a file with one request per line. It is called live until it has ended.
 
 A batch has only a few jobs in the queue at a time, so a long batch costs no more memory than a short one. Every
 dispatcher feeds every batch, which is safe because each action is idempotent. While no batch is live, the feeder does
@@ -35,10 +35,10 @@ class Feeder:
         self._storage = storage
         self._announce = announce
         self._checks_frames = args.checks_frames
-        self._taker = LineSubmitter(args, loaded, storage)
+        self._submitter = LineSubmitter(args, loaded, storage)
         self._wake = asyncio.Event()
-        # Two separate queues: taking a line may wait minutes for a media download, which must not delay results and cancellations.
-        self._taking = FairQueue(self._wake.set)
+        # Two separate queues: creating a line's job may wait minutes for a media download, which must not delay results and cancellations.
+        self._submitting = FairQueue(self._wake.set)
         self._ending = FairQueue(self._wake.set)
         self._is_live = False  # whether any batch is believed to be live
 
@@ -53,7 +53,7 @@ class Feeder:
         self._wake.set()
 
     def stop(self) -> None:
-        self._taking.cancel_all()
+        self._submitting.cancel_all()
         self._ending.cancel_all()
 
     async def feed(self) -> None:
@@ -64,19 +64,19 @@ class Feeder:
         self._wake.clear()
         if self.is_paused:
             return
-        self._taking.forget_ended()
+        self._submitting.forget_ended()
         self._ending.forget_ended()
         found = await in_database_thread(self._storage.batches.live)
         self._is_live = bool(found)
-        self._taker.keep_only({live.batch.id for live in found})
+        self._submitter.keep_only({live.batch.id for live in found})
         if any(live.queued for live in found):
             self._announce()
         for live in found:
             batch = live.batch
             if batch.outcome is not None or live.is_late:  # the batch is ending, or its deadline has passed
-                self._taking.cancel(batch)
-            elif self._taker.is_due(live) and live.queued <= MAX_QUEUED_PER_BATCH // 2:
-                self._taking.start(batch, [partial(self._taker.take, batch, MAX_QUEUED_PER_BATCH - live.queued)])
+                self._submitting.cancel(batch)
+            elif self._submitter.is_due(live) and live.queued <= MAX_QUEUED_PER_BATCH // 2:
+                self._submitting.start(batch, [partial(self._submitter.submit, batch, MAX_QUEUED_PER_BATCH - live.queued)])
             self._ending.start(batch, self._endings(live))
 
     def _endings(self, live: LiveBatch) -> list[Action]:

@@ -1,6 +1,6 @@
-"""Create a job for each of a batch's next lines, which is called taking the lines.
+"""Create a job for each of a batch's next lines.
 
-If a line cannot be taken, the kind of error decides what happens:
+If a line's job cannot be created, the kind of error decides what happens:
 
     a permanent error           the line is refused
     a media URL's host is down  the line is retried later, and the following lines go on
@@ -62,7 +62,7 @@ class _Backoff:
 class LineSubmitter:
     """Creates the jobs for a batch's lines, each in its own transaction.
 
-    The methods that take one line return the updated batch, or None if another dispatcher has changed the batch first.
+    The methods that handle one line return the updated batch, or None if another dispatcher has changed the batch first.
     """
 
     def __init__(self, args: ApiArgs, loaded: LoadedFamilies, storage: Storage) -> None:
@@ -70,7 +70,7 @@ class LineSubmitter:
         self._loaded = loaded
         self._storage = storage
         self._batches = storage.batches
-        self._waits: dict[str, _Backoff] = {}  # by batch id
+        self._backoffs: dict[str, _Backoff] = {}  # by batch id
 
     @cached_property
     def _reader(self) -> RequestReader:
@@ -83,17 +83,17 @@ class LineSubmitter:
 
     def keep_only(self, batch_ids: Collection[str]) -> None:
         """Forget the backoff of every batch that is not in `batch_ids`."""
-        self._waits = {key: wait for key, wait in self._waits.items() if key in batch_ids}
+        self._backoffs = {key: wait for key, wait in self._backoffs.items() if key in batch_ids}
 
     def is_due(self, live: LiveBatch) -> bool:
-        """Return whether a batch has a line to take now."""
-        wait = self._waits.get(live.batch.id)
+        """Return whether a batch has a line to submit now."""
+        wait = self._backoffs.get(live.batch.id)
         return live.has_due_lines and (wait is None or wait.until <= time.monotonic())
 
-    async def take(self, batch: Batch, count: int) -> None:
+    async def submit(self, batch: Batch, count: int) -> None:
         """Create the jobs for up to `count` lines. After a transient error, the batch backs off."""
         try:
-            await in_store_thread(self._check_capacity, batch.tenant, self._wait_of(batch).cost)
+            await in_store_thread(self._check_capacity, batch.tenant, self._backoff_of(batch).cost)
         except (QuotaError, StorageFullError) as error:
             await self._pause(batch, error, pauses.BATCH_PAUSE)
             return
@@ -107,7 +107,7 @@ class LineSubmitter:
         except Exception as error:
             if not is_transient(error):
                 raise
-            wait = self._wait_of(batch)
+            wait = self._backoff_of(batch)
             wait.failures += 1
             seconds = max(pauses.batch_pause(wait.failures), requested_pause(error))
             await self._pause(batch, error, seconds)
@@ -116,18 +116,18 @@ class LineSubmitter:
         """Raise the obstacles that show without reading, fetching or planning a line."""
         self._storage.check_space()
         if cost is not None:
-            with suppress(QuotaTooSmallError):  # taking the line refuses it
+            with suppress(QuotaTooSmallError):  # the line is refused when it is submitted
                 self._storage.jobs.check_quota(tenant, cost)
 
-    def _wait_of(self, batch: Batch) -> _Backoff:
-        wait = self._waits.get(batch.id)
+    def _backoff_of(self, batch: Batch) -> _Backoff:
+        wait = self._backoffs.get(batch.id)
         if wait is None or wait.version != batch.version:
-            wait = self._waits[batch.id] = _Backoff(batch.version)
+            wait = self._backoffs[batch.id] = _Backoff(batch.version)
         return wait
 
     async def _pause(self, batch: Batch, error: Exception, seconds: float) -> None:
         """Leave a batch alone for a time, and store the reason for its client."""
-        self._wait_of(batch).until = time.monotonic() + seconds
+        self._backoff_of(batch).until = time.monotonic() + seconds
         obstacle = _describe(error, line=None)
         if obstacle == batch.obstacle:
             return
@@ -193,7 +193,7 @@ class LineSubmitter:
     async def _store(self, batch: Batch, line: Line, row: OpenLine, planned: PlannedRequest) -> Batch | None:
         origin = Origin(batch.tenant, key_id=batch.key_id, deadline=batch.deadline)
         prepared = await self._intake.prepare(planned, origin)
-        self._wait_of(batch).cost = prepared.job.cost
+        self._backoff_of(batch).cost = prepared.job.cost
         try:
             after = await in_database_thread(self._create_job, batch, line, row, prepared)
         except DatabaseUnavailableError:

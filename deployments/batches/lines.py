@@ -100,7 +100,7 @@ class Line:
 def _image_body(sent: Body) -> Body:
     options, bodies = read_images(sent)
     if options.n != 1:
-        message = f"n must be 1 in a batch, got {options.n}; write a line for each picture"
+        message = f"n must be 1 in a batch, got {options.n}; write a line for each image"
         raise InvalidRequestError(message, field="n")
     if options.response_format == "url":
         message = "response_format url would expire before a batch is read; leave it out"
@@ -113,7 +113,7 @@ def _is_id(value: Any) -> bool:
 
 
 def unread_lines(batch: Batch, artifacts: ArtifactStore) -> Iterator[Line]:
-    """Yield the lines that a batch has not taken, reading as little as that needs. Raises MissingArtifactError."""
+    """Yield the lines that a batch has not submitted yet. The file is read lazily. Raises MissingArtifactError."""
     number = batch.read_lines
     end = batch.read_bytes
     parts: list[bytes] = []

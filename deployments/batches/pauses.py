@@ -43,7 +43,8 @@ def add_failure(
     is_paused = error.is_rate_limit or failures >= HOST_DOWN_FAILURES
     pause = media_pause(failures, error) if is_paused else 0.0
     failing = FailingHost(failures=failures, paused_until=now + pause, obstacle=obstacle)
-    return dict([*others.items(), (error.host, failing)][-MAX_HOSTS:])
+    oldest_first = [*others.items(), (error.host, failing)]
+    return dict(oldest_first[-MAX_HOSTS:])
 
 
 def _backoff_factor(failures: int) -> int:

@@ -95,7 +95,8 @@ def close(batch: Batch, storage: Storage, must_be_checked: bool) -> None:
 
 def _write_files(batch: Batch, storage: Storage, must_be_checked: bool) -> dict[str, NewFile]:
     """Store the `output` and the `error` file, if it has any line."""
-    counts, files = {"output": 0, "error": 0}, dict[str, NewFile]()
+    counts = {"output": 0, "error": 0}
+    files = dict[str, NewFile]()
     with ExitStack() as stack:
         written = {kind: stack.enter_context(TemporaryFile()) for kind in counts}
         for result in _all_results(batch, storage):
@@ -125,7 +126,7 @@ def _add_image(result: Result, storage: Storage, must_be_checked: bool, *, has_s
     try:
         data = _read_image(image["id"], storage, must_be_checked)
     except (NotFoundError, MissingArtifactError):
-        answer["warnings"].append("the picture was deleted before the batch ended")
+        answer["warnings"].append("the image was deleted before the batch ended")
     except ConflictError as error:
         answer["warnings"].append(error.message)
     else:
@@ -136,7 +137,7 @@ def _read_image(job_id: str, storage: Storage, must_be_checked: bool) -> bytes:
     """Read an image under the rules of a download. Raises what `find_content` raises."""
     job = storage.jobs.get(job_id)
     if job is None:
-        raise NotFoundError(f"picture {job_id} does not exist any more")
+        raise NotFoundError(f"image {job_id} does not exist any more")
     content = find_content(job, "video", storage, must_be_checked)
     return storage.artifacts.get(content.key)
 

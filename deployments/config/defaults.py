@@ -10,11 +10,19 @@ from typing import Any
 
 from aiprod_components.stage_table import STAGES, StageKind
 
-FAMILY, INGRESS, DISPATCHER, MODERATOR = "family", "ingress", "dispatcher", "moderator"  # names of the deployments that are not stages
-FAMILY_BUILDER, API_BUILDER = "deployments.graph:family", "deployments.graph:api"  # import paths of the applications
-SHARED_BUILDER, SHARED = "deployments.graph:shared", "stages"  # the builder of a process that several stages share, and its deployment
+# The names of the deployments that are not stages.
+FAMILY = "family"  # the root of a model's application
+INGRESS = "ingress"
+DISPATCHER = "dispatcher"
+MODERATOR = "moderator"
+SHARED = "stages"  # a process that several stages share
+
+# The import paths of the functions that build the three kinds of application.
+FAMILY_BUILDER = "deployments.graph:family"
+API_BUILDER = "deployments.graph:api"
+SHARED_BUILDER = "deployments.graph:shared"
 API = "api"  # the name of the application with the ingress and the dispatcher
-MAX_BATCH_SIZE = 8  # max requests batched into one sampler step on a GPU; a group of ranks works on one request
+MAX_BATCH_SIZE = 8  # max requests batched into one sampler step on one GPU; a group of ranks takes one request at a time
 # The options that make a deployment use our own request router, which chooses a stage's replica for each call.
 STAGE_ROUTER_OPTIONS = {
     "request_router_config": {"request_router_class": "deployments.head.stage_router:StageRouter", "request_routing_stats_period_s": 3}

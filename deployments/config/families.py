@@ -39,7 +39,8 @@ def load_families(args: ApiArgs) -> LoadedFamilies:
         try:
             # Wait while the weights are still being copied, which ends by itself. An outage may not end, so its retries have a timeout.
             once_copied = partial(call_with_retries, family.make, retry_on=STILL_COPYING_ERRORS)
-            made = families[family.name] = call_with_retries(once_copied, timeout=HUB_RETRY_SECONDS)
+            made = call_with_retries(once_copied, timeout=HUB_RETRY_SECONDS)
+            families[family.name] = made
             if made.warning is not None:
                 log.warning("model %s: %s", family.name, made.warning)
         except AiprodError as error:

@@ -28,7 +28,8 @@ def gpus_errors(config: ServeConfig) -> Iterator[str]:
                     yield f"{at}.deployments has {name}, which WorkPolicy does not scale; {known}"
                     continue
                 owner = name.rpartition(".")[0]
-                if [each for each in policies[owner].cards if name in each.deployments] != [gpus]:
+                owners_pools = [each for each in policies[owner].cards if name in each.deployments]
+                if owners_pools != [gpus]:
                     way_out = f"write this entry in the policy of {owner} too, and no other with it"
                     yield f"{at}.deployments has {name}, whose own cards differ; {way_out}"
                 yield from _deployment_errors(scaled[name], gpus.deployments[name], at=name)
@@ -40,7 +41,7 @@ def _deployment_errors(deployment: Deployment, cards: int, *, at: str) -> Iterat
     """Check one deployment of a pool. `cards` is the number of GPUs that the pool counts for each of its replicas."""
     for option in DELAYS:
         if delay := getattr(deployment.scaling, option):
-            reason = "which holds up a card that the policy moves"
+            reason = "which holds up a GPU that the policy moves"
             yield f"{at}.autoscaling_config.{option} is {delay:g}, {reason}; set 0"
     if (gpus := deployment.needs.get("GPU", 0)) > cards:
         yield f"{at} takes {gpus:g} GPUs a replica, but its policy's cards count {cards}; raise that"
@@ -56,6 +57,6 @@ def _count_errors(gpus: GPUsArgs, scaled: Mapping[str, Deployment], *, at: str) 
     given = f"{at}.count is {gpus.count}"
     if minimum > gpus.count:
         way_out = "lower min_replicas, or let stages take turns in a shared process"
-        yield f"{given}, but its deployments need {minimum} cards when all have work; {way_out}"
+        yield f"{given}, but its deployments need {minimum} GPUs when all have work; {way_out}"
     elif initial > gpus.count:
-        yield f"{given}, but its deployments start on {initial} cards; lower initial_replicas"
+        yield f"{given}, but its deployments start on {initial} GPUs; lower initial_replicas"

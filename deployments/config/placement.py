@@ -18,7 +18,7 @@ Bundle = dict[str, float]
 
 def placement_errors(deployment: Deployment) -> Iterator[str]:
     """Yield a message for each mistake that would put ranks on several nodes, or leave a rank without a GPU."""
-    at = deployment.qualified_name  # APPLICATION.DEPLOYMENT, with which each message begins
+    at = deployment.qualified_name  # each message begins with APPLICATION.DEPLOYMENT
     bundles = deployment.placement_group_bundles
     strategy = deployment.placement_group_strategy
     if not bundles and strategy is not None:

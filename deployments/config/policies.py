@@ -24,7 +24,8 @@ def policy_errors(application: Mapping[str, Any], *, at: str, stages: Collection
     if is_work_policy(policy.get("policy_function")):
         arguments = policy.get("policy_kwargs") or {}
         for error in correct_slips(arguments, PolicyArgs):  # fixes unambiguous slips in place, and returns the other errors
-            yield describe_validation_error(arguments, error, PolicyArgs, at=f"{at}.autoscaling_policy.policy_kwargs")[1]
+            _, message = describe_validation_error(arguments, error, PolicyArgs, at=f"{at}.autoscaling_policy.policy_kwargs")
+            yield message
         yield from _stage_errors([each for each in deployments if each.name in stages], at=at)
     elif application.get("import_path", "").endswith(":family"):
         yield f"{at}.autoscaling_policy.policy_function is {policy.get('policy_function')!r}; the policy for a family is {POLICY}"

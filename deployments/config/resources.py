@@ -18,9 +18,11 @@ def lacking_resources(config: ServeConfig, available: Mapping[str, float]) -> It
             if total := amount * deployment.first_replicas:
                 needs.setdefault(resource, {})[deployment.qualified_name] = total
     for resource, by_deployment in needs.items():
-        needed, supply = sum(by_deployment.values()), available.get(resource, 0)
+        needed = sum(by_deployment.values())
+        supply = available.get(resource, 0)
         if needed > supply + 1e-6:  # tolerates rounding in sums of fractions
             # The message names the three deployments that need the most.
             largest_first = [f"{name} {amount:g}" for name, amount in sorted(by_deployment.items(), key=lambda user: -user[1])]
-            shown = ", ".join([*largest_first[:3], *["…"] * (len(largest_first) > 3)])
+            ellipsis = ["…"] if len(largest_first) > 3 else []
+            shown = ", ".join([*largest_first[:3], *ellipsis])
             yield f"the config asks for {needed:g} {NOUNS.get(resource, resource)} ({shown}), and there are {supply:g}"

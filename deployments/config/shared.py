@@ -15,7 +15,8 @@ def shared_errors(application: Application[SharedArgs]) -> Iterator[str]:
     for deployment in application.deployments:
         place = deployment.qualified_name
         # `user_config.prompts` needs the text encoder. A process without a list of `stages` has all stages.
-        if deployment.stage_config.prompts and EncodePrompt.stage not in (application.args.stages or [EncodePrompt.stage]):
+        lacks_text_encoder = EncodePrompt.stage not in (application.args.stages or [EncodePrompt.stage])
+        if deployment.stage_config.prompts and lacks_text_encoder:
             yield f"{place}.user_config.prompts: these stages encode no prompts; move them to the process with {EncodePrompt.stage}"
         if (ranks := deployment.ranks) > 1 and len(application.args.families) > 1:
             problem = f"{place}.placement_group_bundles has {ranks} ranks, which serve one family only"
@@ -29,8 +30,11 @@ def group_errors(family: Family, stages: Sequence[str], *, at: str) -> Iterator[
 
     Its denoiser and refiner must support ranks. If the process has neither, another of its stages must.
     """
-    needed = [stage for stage in stages if stage in SAMPLING_STAGES] or stages_on_ranks(family, stages) or stages[:1]
-    for error in dict.fromkeys(filter(None, map(family.sharing_error, needed))):
+    sampling = [stage for stage in stages if stage in SAMPLING_STAGES]
+    # If no stage can use ranks, the first stage's error explains why.
+    needed = sampling or stages_on_ranks(family, stages) or stages[:1]
+    errors = filter(None, map(family.sharing_error, needed))
+    for error in dict.fromkeys(errors):  # each distinct error once
         yield f"{at}: {error}"
 
 

@@ -13,4 +13,5 @@ def spin_wait_environment(config: ServeConfig) -> dict[str, str]:
     They are set only if some stage has `threads: auto`, and no stage has a fixed number of threads above one.
     """
     threads = {each.stage_config.threads for each in config.deployments}
-    return {"GOMP_SPINCOUNT": str(SPIN_COUNT)} if threads - {1} == {"auto"} else {}
+    should_spin = threads - {1} == {"auto"}
+    return {"GOMP_SPINCOUNT": str(SPIN_COUNT)} if should_spin else {}

@@ -32,16 +32,16 @@ class Moderator(UnhealthyAfterShutdown):
     """Runs the moderation steps of a plan, as a stage runs the other steps. It only reports: the dispatcher ends a refused job."""
 
     def __init__(self, args: ApiArgs) -> None:
-        start_telemetry()  # this process's telemetry
+        start_telemetry()
         assert args.moderation is not None, "without moderation the graph has no moderator"
-        self._per_second = args.moderation.frames_per_second  # frames to check per second of video
+        self._frames_per_second = args.moderation.frames_per_second  # frames to check per second of video
         self._artifacts = ArtifactStore(args.artifacts_url)
         self._replica = replica_id()
         given = {"text": args.moderation.text, "pictures": args.moderation.pictures}
         self._scorers = {kind: make_scorer(each, kind) for kind, each in given.items() if each is not None}
         # A Gate is a semaphore that tenants share fairly. It limits the concurrent calls to a scorer.
         self._gates = {kind: Gate(scorer.at_once) for kind, scorer in self._scorers.items()}
-        self._remembered: dict[Hashable, Scores] = {}
+        self._score_cache: dict[Hashable, Scores] = {}
 
     async def check_health(self) -> None:
         """Raise if a classifier hangs, so that Serve replaces this replica."""
@@ -106,31 +106,33 @@ class Moderator(UnhealthyAfterShutdown):
 
         If each try began anew, a video with more frames than a rate limit allows would never pass.
         """
-        if key in self._remembered:
-            return self._remembered[key]
+        if key in self._score_cache:
+            return self._score_cache[key]
         kind = "text" if isinstance(item, str) else "pictures"
         async with self._gates[kind].turn(priority):
             scores = await self._scorers[kind].score(item)
         if key is not None:
-            self._remembered[key] = scores
-            if len(self._remembered) > MAX_CACHED_SCORES:
-                del self._remembered[next(iter(self._remembered))]
+            self._score_cache[key] = scores
+            if len(self._score_cache) > MAX_CACHED_SCORES:
+                del self._score_cache[next(iter(self._score_cache))]
         return scores
 
     def _request_items(self, call: CheckRequest) -> Items:
         for number, prompt in enumerate(call.prompts):
             yield "a later prompt" if number else "the prompt", prompt
         for upload in call.uploads:
-            for at, image in sample_upload(upload, per_second=self._per_second, seconds=call.seconds):
-                yield "an uploaded picture" if isinstance(upload, InputImage) else f"an uploaded video at {at:.1f} s", image
+            for at, image in sample_upload(upload, per_second=self._frames_per_second, seconds=call.seconds):
+                yield "an uploaded image" if isinstance(upload, InputImage) else f"an uploaded video at {at:.1f} s", image
 
     def _frames(self, file: Any) -> Items:
         """Yield frames of the very bytes that clients would get."""
         if isinstance(file, Published):
-            data, media_type = self._artifacts.get(file_key(file.prefix, "video")), file.files["video"][0]
+            data = self._artifacts.get(file_key(file.prefix, "video"))
+            media_type = file.files["video"][0]
         else:
-            data, media_type = file.data, "image/webp" if isinstance(file, InputImage) else "video/mp4"
-        for at, image in sample_generated(data, media_type, per_second=self._per_second):
+            data = file.data
+            media_type = "image/webp" if isinstance(file, InputImage) else "video/mp4"
+        for at, image in sample_generated(data, media_type, per_second=self._frames_per_second):
             yield f"the frame at {at:.1f} s", image
 
 

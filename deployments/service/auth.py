@@ -59,7 +59,7 @@ class Authenticator:
     def __init__(self, keys: KeyStore, args: ApiArgs) -> None:
         self._keys = keys
         self.keys_required = args.keys or keys.has_any()
-        self._looked_at = -math.inf
+        self._keys_checked_at = -math.inf
         # Each ingress replica counts its own requests, so two replicas allow twice the rate. A shared count would add a network call to
         # every request, and the job queue has limits of its own.
         self._writes = (MovingWindowRateLimiter(MemoryStorage()), parse(args.rate))
@@ -73,8 +73,8 @@ class Authenticator:
             return True
         if key and SECRET.fullmatch(key):  # the first key may have just been created, so check at once
             await self._look_for_keys()
-        elif time.monotonic() - self._looked_at >= KEY_CHECK_SECONDS:
-            self._looked_at = time.monotonic()
+        elif time.monotonic() - self._keys_checked_at >= KEY_CHECK_SECONDS:
+            self._keys_checked_at = time.monotonic()
             with suppress(UnavailableError, TimeoutError):
                 await asyncio.wait_for(self._look_for_keys(), KEY_CHECK_TIMEOUT)
         return self.keys_required

@@ -38,7 +38,8 @@ from deployments.storage.artifacts import batch_file_key
 from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 
-JSON_LINES, BYTES = "application/jsonl", "application/octet-stream"
+JSON_LINES = "application/jsonl"
+BYTES = "application/octet-stream"
 MAX_RESULTS = 100  # results per page
 MAX_UPLOADS = 16  # concurrent uploads per tenant
 MAX_FILENAME_LENGTH = 255  # max characters of a file's name
@@ -51,7 +52,8 @@ class BatchService:
 
     def __init__(self, storage: Storage, wake: Callable[[], Awaitable[None]], budget: UploadBudget) -> None:
         self._budget = budget
-        self._storage, self._wake = storage, wake
+        self._storage = storage
+        self._wake = wake
         # Not the artifact store's threads: copying 200 MB takes seconds, and would hold up downloads.
         self._threads = BodyThreads()
         self._uploads = Counter[str]()
@@ -82,9 +84,12 @@ class BatchService:
         Both happen in one thread call. Otherwise a client could disconnect in between, and leave content that no quota counts.
         """
         with report_full_temp_disk(), TemporaryFile() as copy:
-            lines, stored = (copy_lines(content, copy), copy) if form.purpose == INPUT else (0, content)
-            file = NewFile(new_file_id(), tenant, filename, form.purpose, stored.seek(0, io.SEEK_END), lines)
-            if form.purpose != INPUT and not 1 <= file.bytes <= MAX_BYTES:
+            has_requests = form.purpose == INPUT  # otherwise it is a media file, which is stored unchanged
+            lines = copy_lines(content, copy) if has_requests else 0
+            stored = copy if has_requests else content
+            size = stored.seek(0, io.SEEK_END)
+            file = NewFile(new_file_id(), tenant, filename, form.purpose, size, lines)
+            if not has_requests and not 1 <= file.bytes <= MAX_BYTES:
                 raise InvalidRequestError(f"file must be a medium of 1 to {MAX_BYTES} bytes, got {file.bytes}; send another", field="file")
             self._storage.files.check_room(tenant, file)
             self._storage.check_space(file.bytes)
@@ -112,7 +117,8 @@ class BatchService:
         return page_of(list(map(file_object, found)), has_more=has_more)
 
     async def content(self, file_id: str, *, caller: Caller) -> Content:
-        file, artifacts = await in_database_thread(self._storage.files.get, caller.tenant, file_id), self._storage.artifacts
+        file = await in_database_thread(self._storage.files.get, caller.tenant, file_id)
+        artifacts = self._storage.artifacts
         if (stat := await in_store_thread(artifacts.stat, key := batch_file_key(file.id))) is None:
             raise NotFoundError(f"the content of file {file.id} does not exist any more")
         name, media_type = (f"{file.id}.jsonl", JSON_LINES) if file.purpose in (INPUT, OUTPUT) else (file.id, BYTES)
@@ -132,7 +138,8 @@ class BatchService:
         options = _validate(BatchFields, {name: value for name, value in fields.items() if value is not None})
         if idempotency_key is not None:
             check_key(idempotency_key)
-        hours, lifetime = int(options.completion_window.removesuffix("h")), self._seconds_of(options.output_expires_after)
+        hours = int(options.completion_window.removesuffix("h"))
+        lifetime = self._seconds_of(options.output_expires_after)
         new = NewBatch(caller.tenant, options.input_file_id, hours, options.metadata, lifetime, idempotency_key, options.endpoint)
         batch = await in_database_thread(self._create_if_space, new, caller.key_id)
         await self._wake()

@@ -107,7 +107,7 @@ def _locate(job: Job, variant: str, *, must_be_checked: bool) -> tuple[str, str]
     if job.status != COMPLETED or job.output is None:
         raise not_completed(job, field="video_id")
     if variant not in (files := job.output["files"]):
-        raise NotFoundError(f"video {job.id} is a sound file and has no {variant}; leave variant out to get the sound", field="variant")
+        raise NotFoundError(f"video {job.id} is an audio file and has no {variant}; leave variant out to get the audio", field="variant")
     if must_be_checked and files["video"][0] not in AUDIO_TYPES.values() and not _has_passed(job):
         way_out = "ask for it again with the same seed, or remix it with the same prompt"
         raise ConflictError(f"video {job.id} was made before moderation was turned on, and is not shown; {way_out}", field="video_id")

@@ -42,14 +42,18 @@ def new_job(planned: PlannedRequest, *, tenant: str) -> tuple[NewJob, dict[str, 
         job = replace(job, shown={**job.shown, IS_PARTIAL: True})
     if planned.extends is not None:
         job = replace(job, shown={**job.shown, EXTENDED_FROM: planned.extends})
-    return job if planned.finishes is None else _as_draft_finish(job, planned.plan, *planned.finishes), media
+    if planned.finishes is not None:
+        job = _as_draft_finish(job, planned.plan, *planned.finishes)
+    return job, media
 
 
 def _as_draft_finish(job: NewJob, plan: Plan, draft_id: str, draft: Plan) -> NewJob:
     """Return `job` as the job that finishes a draft: its work and cost leave out what the draft has already computed."""
-    # The "lasting" steps are those whose results the draft has kept.
-    whole, lasting = graph_of(plan), {step.name for step in lasting_steps(draft)}
+    # `lasting` names the steps whose results the draft has stored, and `done` has their units of work.
+    whole = graph_of(plan)
+    lasting = {step.name for step in lasting_steps(draft)}
     done = {task.step: task.units for task in graph_of(draft).tasks if task.step in lasting}
-    left = replace(whole, tasks=tuple(replace(task, units=task.units - done.get(task.step, 0.0)) for task in whole.tasks))
+    remaining_tasks = (replace(task, units=task.units - done.get(task.step, 0.0)) for task in whole.tasks)
+    left = replace(whole, tasks=tuple(remaining_tasks))
     fraction = sum(task.units for task in left.tasks) / sum(task.units for task in whole.tasks)
     return replace(job, shown={**job.shown, FINISHED_FROM: draft_id}, cost=fraction * job.cost, work=to_text(left))

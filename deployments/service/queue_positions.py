@@ -1,8 +1,8 @@
 """Compute the queue positions of waiting jobs, and read the "holds": whether an operator has paused the queue or a tenant.
 
-A position depends on the jobs of all tenants, so finding one needs a "count": a pass over the whole queue. The count of a
+A position depends on the jobs of all tenants, so finding one needs a snapshot of the whole queue. The snapshot of a
 long queue is therefore cached, and refreshed in the background, so that a request costs the same however long the queue is.
-Only one count runs at a time; otherwise many requests would take all of the database's threads.
+Only one snapshot is read at a time; otherwise many requests would take all of the database's threads.
 """
 
 import asyncio
@@ -18,22 +18,24 @@ from deployments.jobs.records import QUEUED, Holds, Job
 from deployments.jobs.store import JobStore
 from deployments.scheduling.job_priority import JobClass
 
-# A queue of up to this many jobs is counted anew for each request, which is as fast as reading a page of videos.
+# A queue of up to this many jobs is read anew for each request, which is as fast as reading a page of videos.
 MAX_SHORT_QUEUE_JOBS = 200
-# A longer queue's count is refreshed once its age is this many times what the counting took. At twice that age,
-# requests wait for the new count.
+# A longer queue's snapshot is refreshed once its age is this many times what reading it took. At twice that age,
+# requests wait for the new snapshot.
 REUSE_FACTOR = 30
 
 
 class QueuePositions:
-    """Counts the queue when a client asks for a position in it. Each count also refreshes `holds`."""
+    """Reads a snapshot of the queue when a client asks for a position in it. Each snapshot also refreshes `holds`."""
 
     def __init__(self, jobs: JobStore) -> None:
         self._jobs = jobs
         self.holds = Holds()
-        # The last count, when it ended, and for how long it is reused.
-        self._shared, self._counted_at, self._reuse_seconds = _QueueSnapshot(()), 0.0, 0.0
-        self._counting: asyncio.Task[_QueueSnapshot] | None = None
+        # The last snapshot, when it was read, and for how long it is reused.
+        self._snapshot = _QueueSnapshot(())
+        self._refreshed_at = 0.0
+        self._reuse_seconds = 0.0
+        self._refreshing: asyncio.Task[_QueueSnapshot] | None = None
 
     async def find(self, jobs: Iterable[Job]) -> dict[str, int]:
         """Return the positions of those jobs that wait, by id; 1 is next. The jobs of batches have none."""
@@ -41,43 +43,46 @@ class QueuePositions:
         if not queued:
             return {}
         waiting = [job for job in queued if job.job_class is JobClass.INTERACTIVE]
-        count = self._shared if self._shared.length > MAX_SHORT_QUEUE_JOBS else await self._count_anew()
-        if count.length <= MAX_SHORT_QUEUE_JOBS:
-            return {job.id: count.positions[job.id] for job in waiting if job.id in count.positions}
-        if (age := time.monotonic() - self._counted_at) > self._reuse_seconds:
-            counting = self._join_count()
+        snapshot = self._snapshot if self._snapshot.length > MAX_SHORT_QUEUE_JOBS else await self._fresh_snapshot()
+        if snapshot.length <= MAX_SHORT_QUEUE_JOBS:
+            return {job.id: snapshot.positions[job.id] for job in waiting if job.id in snapshot.positions}
+        if (age := time.monotonic() - self._refreshed_at) > self._reuse_seconds:
+            refreshing = self._join_refresh()
             if age > 2 * self._reuse_seconds:
-                count = await asyncio.shield(counting)
-        return {job.id: count.positions.get(job.id) or count.estimate(job) for job in waiting}
+                snapshot = await asyncio.shield(refreshing)
+        return {job.id: snapshot.positions.get(job.id) or snapshot.estimate(job) for job in waiting}
 
-    async def _count_anew(self) -> "_QueueSnapshot":
-        """Return a count that began after this call, so that it includes the caller's jobs.
+    async def _fresh_snapshot(self) -> "_QueueSnapshot":
+        """Return a snapshot whose reading began after this call, so that it includes the caller's jobs.
 
-        If a count is already running and finds a long queue, that count is returned instead.
+        If a snapshot is already being read and shows a long queue, that snapshot is returned instead.
         """
         async with database_limit():
-            if (earlier := self._running_count()) is not None and (count := await asyncio.shield(earlier)).length > MAX_SHORT_QUEUE_JOBS:
-                return count
-            return await asyncio.shield(self._join_count())
+            if (earlier := self._running_refresh()) is not None:
+                snapshot = await asyncio.shield(earlier)
+                if snapshot.length > MAX_SHORT_QUEUE_JOBS:
+                    return snapshot
+            return await asyncio.shield(self._join_refresh())
 
-    def _running_count(self) -> "asyncio.Task[_QueueSnapshot] | None":
-        task = self._counting
-        return task if task is not None and not task.done() and task.get_loop() is asyncio.get_running_loop() else None
+    def _running_refresh(self) -> "asyncio.Task[_QueueSnapshot] | None":
+        task = self._refreshing
+        is_running = task is not None and not task.done() and task.get_loop() is asyncio.get_running_loop()
+        return task if is_running else None
 
-    def _join_count(self) -> "asyncio.Task[_QueueSnapshot]":
-        """Return the count that runs, or start one."""
-        if (task := self._running_count()) is None:
-            task = self._counting = asyncio.create_task(self._count(), context=Context())
+    def _join_refresh(self) -> "asyncio.Task[_QueueSnapshot]":
+        """Return the task that is reading a snapshot, or start one."""
+        if (task := self._running_refresh()) is None:
+            task = self._refreshing = asyncio.create_task(self._refresh(), context=Context())
             task.add_done_callback(lambda task: task.cancelled() or task.exception())  # the next request tries again
         return task
 
-    async def _count(self) -> "_QueueSnapshot":
+    async def _refresh(self) -> "_QueueSnapshot":
         began = time.monotonic()
         order, self.holds = await in_database_thread(self._read_queue)
-        self._shared = count = _QueueSnapshot(order)
-        self._counted_at = time.monotonic()
-        self._reuse_seconds = REUSE_FACTOR * (self._counted_at - began)
-        return count
+        self._snapshot = snapshot = _QueueSnapshot(order)
+        self._refreshed_at = time.monotonic()
+        self._reuse_seconds = REUSE_FACTOR * (self._refreshed_at - began)
+        return snapshot
 
     def _read_queue(self) -> tuple[list[Waiting], Holds]:
         return self._jobs.queue_order(), self._jobs.read_holds()
@@ -87,7 +92,8 @@ class _QueueSnapshot:
     """Holds a snapshot of the queue: its front, and samples of the rest."""
 
     def __init__(self, order: Sequence[Waiting]) -> None:
-        self.positions, self.length = {job.id: job.position for job in order}, order[-1].position if order else 0
+        self.positions = {job.id: job.position for job in order}
+        self.length = order[-1].position if order else 0
         self._samples = defaultdict[str, list[Waiting]](list)
         for job in order:
             self._samples[job.tenant].append(job)
@@ -99,5 +105,6 @@ class _QueueSnapshot:
         index = bisect_left(samples, job.rank, key=lambda sample: sample.rank)
         if index in (0, len(samples)):
             return samples[-1].position + 1 if index else samples[0].position
-        before, after = samples[index - 1], samples[index]
+        before = samples[index - 1]
+        after = samples[index]
         return before.position + round((after.position - before.position) * (job.rank - before.rank) / (after.rank - before.rank))

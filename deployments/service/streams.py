@@ -37,7 +37,9 @@ class Streams:
     """
 
     def __init__(self, store: ArtifactStore, content_of: Callable[[Job], Awaitable[Content]], *, must_be_checked: bool) -> None:
-        self._store, self._content_of, self._must_be_checked = store, content_of, must_be_checked
+        self._store = store
+        self._content_of = content_of
+        self._must_be_checked = must_be_checked
 
     async def read(
         self, job: Job, changes: AsyncIterator[Job | None], *, offset: int, length: int | None, as_file_ranges: bool = False
@@ -49,30 +51,35 @@ class Streams:
         """
         if offset < 0:
             raise InvalidRequestError(f"offset must be at least 0, got {offset}", field="offset")
-        # `begin` is the offset in the stream at which the current file starts.
-        begin, media_type = 0, ""
+        # `file_start` is the offset in the stream at which the current file starts.
+        file_start = 0
+        media_type = ""
         async with aclosing(self._files(job, changes)) as files:
             async for key, size, media_type in files:
                 # The range of the stream that is both wanted and inside this file.
-                at, end = max(offset, begin), begin + size if length is None else min(begin + size, offset + length)
-                file = FileRange(key, at - begin, end - begin)
+                at = max(offset, file_start)
+                end = file_start + size if length is None else min(file_start + size, offset + length)
+                file = FileRange(key, at - file_start, end - file_start)
                 if as_file_ranges and file.is_large:
                     yield Piece(b"", at, media_type, file)
                 else:
                     async for data in self._store.read(key, start=file.start, end=file.end):
                         yield Piece(data, at, media_type)
                         at += len(data)
-                begin += size
-                if length is not None and begin >= offset + length:
+                file_start += size
+                if length is not None and file_start >= offset + length:
                     return
-        if offset > begin:
-            raise UnsatisfiableRangeError(f"offset must be from 0 to {begin}, the stream's size, got {offset}", field="offset", size=begin)
-        if offset == begin:
+        if offset > file_start:
+            raise UnsatisfiableRangeError(
+                f"offset must be from 0 to {file_start}, the stream's size, got {offset}", field="offset", size=file_start
+            )
+        if offset == file_start:
             yield Piece(b"", offset, media_type)
 
     async def _files(self, job: Job, changes: AsyncIterator[Job | None]) -> AsyncGenerator[tuple[str, int, str], None]:
         """Yield key, size and media type of each file of the stream. A job is completed only when all of its parts are there."""
-        number, media_type = 0, ""
+        number = 0
+        media_type = ""
         while job.status in (*LIVE, COMPLETED):
             if job.is_stream_broken:
                 raise ConflictError(

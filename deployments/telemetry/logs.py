@@ -46,7 +46,9 @@ def install() -> None:
 
 def _should_log(record: logging.LogRecord) -> bool:
     """Drop Serve's lines about successful calls between the server's own processes: twenty for each video."""
-    return INNER_CALL.match(record.getMessage()) is None if getattr(record, "serve_access_log", False) else True
+    if not getattr(record, "serve_access_log", False):
+        return True
+    return INNER_CALL.match(record.getMessage()) is None
 
 
 def _format_stderr_like_file(serve: logging.Logger) -> None:

@@ -33,8 +33,12 @@ GENERATE_CONTENT, VIDEO = "generate_content", "video"  # values of OPERATION and
 
 # Attributes of the general conventions.
 ERROR = "error.type"
-HTTP_METHOD, HTTP_ROUTE, HTTP_STATUS = "http.request.method", "http.route", "http.response.status_code"
-RPC_SYSTEM, RPC_METHOD, RPC_STATUS = "rpc.system.name", "rpc.method", "rpc.status_code"
+HTTP_METHOD = "http.request.method"
+HTTP_ROUTE = "http.route"
+HTTP_STATUS = "http.response.status_code"
+RPC_SYSTEM = "rpc.system.name"
+RPC_METHOD = "rpc.method"
+RPC_STATUS = "rpc.status_code"
 
 # Attributes of AIPROD.
 JOB_ID = "aiprod.job.id"
@@ -54,7 +58,9 @@ TOKENS = "aiprod.step.tokens"
 NETWORK_CALLS = "aiprod.step.network_calls"
 QUEUED_SECONDS = "aiprod.step.queued_seconds"
 RUN_SECONDS = "aiprod.step.run_seconds"
-FIRST_STEP, LAST_STEP, STEPS = "aiprod.steps.first", "aiprod.steps.last", "aiprod.steps.total"
+FIRST_STEP = "aiprod.steps.first"
+LAST_STEP = "aiprod.steps.last"
+STEPS = "aiprod.steps.total"
 TRY = "aiprod.webhook.try"
 
 # Events.

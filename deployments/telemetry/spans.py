@@ -21,8 +21,11 @@ class TraceContext:
     @classmethod
     def parse(cls, header: str | None) -> "TraceContext | None":
         """Read a traceparent header. Return None if it is missing or invalid; the caller then starts a new trace, as W3C recommends."""
-        found = get_current_span(TraceContextTextMapPropagator().extract({"traceparent": header or ""})).get_span_context()
-        return cls(format_trace_id(found.trace_id), format_span_id(found.span_id), found.trace_flags.sampled) if found.is_valid else None
+        extracted = TraceContextTextMapPropagator().extract({"traceparent": header or ""})
+        found = get_current_span(extracted).get_span_context()
+        if not found.is_valid:
+            return None
+        return cls(format_trace_id(found.trace_id), format_span_id(found.span_id), found.trace_flags.sampled)
 
     @classmethod
     def new(cls, *, sampled: bool) -> "TraceContext":
@@ -33,7 +36,11 @@ class TraceContext:
 
         The child's id is a hash of this span's id and the `names`, so any process derives the same id. Without names it is random.
         """
-        span_id = hashlib.sha256("/".join(map(str, (self.span_id, *names))).encode()).hexdigest()[:16] if names else secrets.token_hex(8)
+        if names:
+            path = "/".join(map(str, (self.span_id, *names)))
+            span_id = hashlib.sha256(path.encode()).hexdigest()[:16]
+        else:
+            span_id = secrets.token_hex(8)
         return TraceContext(self.trace_id, span_id, self.sampled)
 
     def __str__(self) -> str:

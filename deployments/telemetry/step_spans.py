@@ -11,7 +11,7 @@ from deployments.telemetry import span_names
 from deployments.telemetry.spans import Span, TraceContext
 from deployments.telemetry.traces import is_recorded, record
 
-# A range of denoising steps that has finished: its first step, its last step, the total number of steps, and the time of its end.
+# A range of sampler steps that has finished: its first step, its last step, the total number of steps, and the time of its end.
 SamplerStepRange = tuple[int, int, int, float]
 
 
@@ -28,10 +28,11 @@ class StepSpans:
             span_names.STAGE: stage,
             span_names.REPLICA: replica,
         }
-        self._started, self._queued = time.time(), 0.0  # when the work began, and the seconds that it waited before
+        self._started = time.time()  # when the work began
+        self._queued = 0.0  # the seconds that the step waited before that
         self._phases: list[tuple[str, float, float]] = []  # each phase's name, start and end
         self._work: Work | None = None  # the step's tokens and network calls
-        self.marks: Sequence[SamplerStepRange] = ()  # set by the caller; each mark becomes a span
+        self.marks: Sequence[SamplerStepRange] = ()  # set by the caller; each range of sampler steps becomes a span
 
     @property
     def are_exported(self) -> bool:
@@ -40,7 +41,9 @@ class StepSpans:
 
     def begin(self, *, queued: float, work: Work | None) -> None:
         """Record the start of the work. `queued` is the seconds that the step has waited since all its inputs were ready."""
-        self._started, self._queued, self._work = time.time(), queued, work
+        self._started = time.time()
+        self._queued = queued
+        self._work = work
 
     @contextmanager
     def phase(self, name: str) -> Iterator[None]:
@@ -62,7 +65,9 @@ class StepSpans:
             self._write(self._parent, None if kind is None else kind.__name__)
 
     def _write(self, parent: TraceContext, error: str | None) -> None:
-        context, end, ready = parent.child(), time.time(), self._started - self._queued
+        context = parent.child()
+        end = time.time()
+        ready = self._started - self._queued
         times = {span_names.QUEUED_SECONDS: self._queued, span_names.RUN_SECONDS: end - self._started}
         work = {} if self._work is None else {span_names.TOKENS: self._work.tokens, span_names.NETWORK_CALLS: self._work.network_calls}
         record(Span(self._name, context, parent, ready, end, self._attributes | times | work, error=error))

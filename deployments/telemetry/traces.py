@@ -60,7 +60,9 @@ class RequestSpan:
 @contextmanager
 def request_span(traceparent: str | None, name: str, attributes: Mapping[str, Any]) -> Iterator[RequestSpan]:
     """Record the span of a request, in the client's trace or a new one. Jobs that are created inside belong to it."""
-    parent, request, start = TraceContext.parse(traceparent), RequestSpan(name, dict(attributes)), time.time()
+    parent = TraceContext.parse(traceparent)
+    request = RequestSpan(name, dict(attributes))
+    start = time.time()
     context = _begin(parent, name)
     _current.set(context)  # never reset: each request has a task of its own, and a stream may end in another one
     try:

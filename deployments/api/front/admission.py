@@ -26,12 +26,13 @@ MAX_WAITING_BYTES = 2 * 10**9  # memory of the waiting requests, per tenant
 SLOT_SECONDS = 1.0
 # Some requests are expected to block, for example until their video is done. Such a request holds its slot for at most
 # twice the average response time, clamped to these bounds.
-MIN_BLOCKING_SLOT_SECONDS, MAX_BLOCKING_SLOT_SECONDS = 0.03, 0.25
+MIN_BLOCKING_SLOT_SECONDS = 0.03
+MAX_BLOCKING_SLOT_SECONDS = 0.25
 SMOOTHING = 0.1  # weight of the latest response in the moving average of response times
 SHORT_WAIT_SECONDS = 0.5  # a backlog becomes a burst once its oldest request has waited this long
 BURST_SECONDS = 5.0  # a burst may grow to any size for this long
-FLOOD_GROWTH_FACTOR = 1.25  # a flood has grown to this multiple of the burst's peak size, and is late (next line)
-FLOOD_WAIT_SECONDS = 6.0  # a backlog is late once its oldest request has waited this long
+FLOOD_GROWTH_FACTOR = 1.25  # a backlog is a flood once it has grown to this multiple of the burst's peak size,
+FLOOD_WAIT_SECONDS = 6.0  # and its oldest request has waited this long
 FLOOD_BACKLOG_SECONDS = 2.0  # a flood's backlog is cut to the number of requests that were admitted in this time
 OVERLOAD_MESSAGE = "you send more requests than this server can answer; try again in 5 s, and send fewer"
 
@@ -50,7 +51,7 @@ class _Backlog:
 
     since: float  # when the burst began: the last time that no request had waited for SHORT_WAIT_SECONDS
     waiters: deque[_Waiter] = field(default_factory=deque[_Waiter])
-    burst: int = 0  # the peak number of waiters in the first BURST_SECONDS of the burst
+    peak_size: int = 0  # the peak number of waiters in the first BURST_SECONDS of the burst
     is_flood: bool = False
     admitted: deque[float] = field(default_factory=deque[float])  # when the latest requests got their slots
 
@@ -59,10 +60,10 @@ class _Backlog:
         longest_wait = now - self.waiters[0].since
         if longest_wait < SHORT_WAIT_SECONDS:
             self.since = now
-            self.burst = len(self.waiters)
+            self.peak_size = len(self.waiters)
         elif now - self.since <= BURST_SECONDS:
-            self.burst = max(self.burst, len(self.waiters))
-        elif len(self.waiters) > FLOOD_GROWTH_FACTOR * self.burst and longest_wait > FLOOD_WAIT_SECONDS:
+            self.peak_size = max(self.peak_size, len(self.waiters))
+        elif len(self.waiters) > FLOOD_GROWTH_FACTOR * self.peak_size and longest_wait > FLOOD_WAIT_SECONDS:
             self.is_flood = True
 
     def limit(self, now: float) -> int:

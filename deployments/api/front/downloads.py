@@ -41,13 +41,13 @@ class _Part:
 
     def __init__(self, held: Counter[str], tenant: str, size: int) -> None:
         self._held = held
-        self._share = Counter({tenant: size})
-        self._held += self._share
+        self._charged = Counter({tenant: size})
+        self._held += self._charged
         self.data = b""
 
     def drop(self) -> None:
-        self._held -= self._share
-        self._share.clear()
+        self._held -= self._charged
+        self._charged.clear()
         self.data = b""
 
 
@@ -57,14 +57,15 @@ class Downloads:
     def __init__(self, read: ReadRange) -> None:
         self._read = read
         self._reading = asyncio.Semaphore(MAX_CONCURRENT_READS)
-        self._next_of = WeakValueDictionary[str, asyncio.Lock]()  # only one download per tenant waits to read, so tenants alternate
+        self._tenant_locks = WeakValueDictionary[str, asyncio.Lock]()  # only one download per tenant waits to read, so tenants alternate
         self._held = Counter[str]()
 
     async def send(self, file: FileRange, write: WriteChunk, *, tenant: str) -> None:
         """Write a range in chunks. Raises UnavailableError if it cannot be read to its end."""
-        start, wanted = file.start, FIRST_PART_BYTES
+        start = file.start
+        wanted = FIRST_PART_BYTES
         while start < file.end:
-            async with self._next_of.setdefault(tenant, asyncio.Lock()):
+            async with self._tenant_locks.setdefault(tenant, asyncio.Lock()):
                 await self._reading.acquire()
             slot = Slot(self._reading.release, SLOT_SECONDS)  # reads that hang must not hold up the others
             free_bytes = min(BUDGET_BYTES // 2 - self._held[tenant], BUDGET_BYTES - self._held.total())

@@ -23,7 +23,9 @@ from deployments.service.file_ranges import FileRange
 
 # Requests without a tenant fall into these groups: those without a valid API key, those with a signed link, and CORS
 # preflights. Admission control treats each group as one tenant.
-ANONYMOUS, LINK_VIEWERS, PREFLIGHTS = "no valid key", "signed links", "preflights"
+ANONYMOUS = "no valid key"
+LINK_VIEWERS = "signed links"
+PREFLIGHTS = "preflights"
 KEYLESS_TENANTS = (ANONYMOUS, "tenant local")  # the only tenants of a server without API keys
 READ_SECONDS = 30.0  # timeout for reading one part of a file
 REPORT_SECONDS = 1.0  # interval at which refused requests are reported to an ingress

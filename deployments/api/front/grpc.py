@@ -133,10 +133,12 @@ class _Rpc:
     @asynccontextmanager
     async def _slot(self, request: Any, context: Any) -> AsyncIterator[tuple[Slot, str]]:
         if self._name == HEALTH_RPC:
-            admission, tenant = self._front.probes, context.peer().rpartition(":")[0]
+            admission = self._front.probes
+            tenant = context.peer().rpartition(":")[0]
         else:
             key = bearer_key(dict(context.invocation_metadata()).get("authorization"))
-            admission, tenant = self._front.requests, await self._front.tenant_of(key)
+            admission = self._front.requests
+            tenant = await self._front.tenant_of(key)
         waits_with_message = isinstance(request, Message) and not admission.has_free_slot(tenant)
         nbytes = request.ByteSize() if waits_with_message else 0  # measuring copies the message
         try:

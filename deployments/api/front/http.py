@@ -83,7 +83,8 @@ class HttpFront:
         admission = self._front.requests
         if probe := HEALTH_PATH.fullmatch(scope["path"]):
             address, _ = scope.get("client") or ("", 0)
-            admission, tenant = self._front.probes, f"{address} {probe[1]}"
+            admission = self._front.probes
+            tenant = f"{address} {probe[1]}"
         elif scope["method"] == "OPTIONS":  # browsers send no key with a preflight
             tenant = PREFLIGHTS
         else:

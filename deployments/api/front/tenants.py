@@ -44,30 +44,30 @@ class TenantCache:
 
     def __init__(self, find: FindTenants) -> None:
         self._find = find
-        self._found: dict[bytes, _CachedTenant] = {}
-        self._unasked: dict[str, asyncio.Event] = {}  # keys for the next lookup; each event is set when it is done
-        self._asking: asyncio.Task[None] | None = None
+        self._cache: dict[bytes, _CachedTenant] = {}
+        self._pending: dict[str, asyncio.Event] = {}  # keys for the next lookup; each event is set when it is done
+        self._lookup_task: asyncio.Task[None] | None = None
 
     async def tenant_of(self, key: str | None) -> str | None:
         """Return the key's tenant, or None if the key is missing or wrong, or no ingress could look it up."""
         if not key or len(key) > MAX_KEY_LENGTH:
             return None
-        found = self._found.get(_hash(key))
+        found = self._cache.get(_hash(key))
         if found is None:
-            await self._ask(key).wait()
-            found = self._found.get(_hash(key))
+            await self._queue_lookup(key).wait()
+            found = self._cache.get(_hash(key))
         elif time.monotonic() - found.at > CACHE_TTL_SECONDS:
-            self._ask(key)
+            self._queue_lookup(key)
         return None if found is None else found.tenant
 
-    def _ask(self, key: str) -> asyncio.Event:
-        if self._asking is None or self._asking.done():
-            self._asking = asyncio.create_task(self._look_up(), context=Context())  # it outlives the request that starts it
-        return self._unasked.setdefault(key, asyncio.Event())
+    def _queue_lookup(self, key: str) -> asyncio.Event:
+        if self._lookup_task is None or self._lookup_task.done():
+            self._lookup_task = asyncio.create_task(self._look_up(), context=Context())  # it outlives the request that starts it
+        return self._pending.setdefault(key, asyncio.Event())
 
     async def _look_up(self) -> None:
-        while self._unasked:
-            asked, self._unasked = self._unasked, {}
+        while self._pending:
+            asked, self._pending = self._pending, {}
             keys = list(asked)
             try:
                 async with asyncio.timeout(CALL_TIMEOUT_SECONDS):
@@ -83,11 +83,11 @@ class TenantCache:
 
     def _remember(self, keys: Sequence[str], tenants: Sequence[str | None]) -> None:
         for key, tenant in zip(keys, tenants, strict=True):
-            self._found.pop(_hash(key), None)
+            self._cache.pop(_hash(key), None)
             if tenant is not None:
-                self._found[_hash(key)] = _CachedTenant(tenant, time.monotonic())
-        while len(self._found) > MAX_KEYS:
-            del self._found[next(iter(self._found))]
+                self._cache[_hash(key)] = _CachedTenant(tenant, time.monotonic())
+        while len(self._cache) > MAX_KEYS:
+            del self._cache[next(iter(self._cache))]
 
 
 def _hash(key: str) -> bytes:

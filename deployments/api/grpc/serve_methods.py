@@ -42,13 +42,13 @@ Deployment = TypeVar("Deployment", bound=type)
 FindMethod = Callable[[Any], Callable[..., Any]]  # finds, in a deployment, the method that handles an RPC
 
 
-def add_grpc_methods(kind: Deployment) -> Deployment:
+def add_grpc_methods(cls: Deployment) -> Deployment:
     """Decorate a deployment class: add a method for each RPC, which has the RPC's name and calls `self.grpc_service`."""
     for owner, rpcs in (("grpc_service", RPCS), ("grpc_service.standard_health", HEALTH_RPCS)):
         for rpc in rpcs:
             wrap = _streaming if rpc.server_streaming else _unary
-            setattr(kind, rpc.name, wrap(rpc.name, attrgetter(f"{owner}.{method_of(rpc.name)}")))
-    return kind
+            setattr(cls, rpc.name, wrap(rpc.name, attrgetter(f"{owner}.{method_of(rpc.name)}")))
+    return cls
 
 
 def method_of(rpc: str) -> str:

@@ -204,7 +204,8 @@ class GrpcService:
     async def generate_video(
         self, request: pb.CreateVideoRequest, context: RayServegRPCContext
     ) -> AsyncGenerator[pb.GenerateVideoResponse | FileChunks, None]:
-        caller, key = await self._caller(context, scope=WRITE), read_metadata(context, "idempotency-key")
+        caller = await self._caller(context, scope=WRITE)
+        key = read_metadata(context, "idempotency-key")
         content: Content | None = None
         async with create_for_waiting_client(self._service, read_body(request), caller=caller, idempotency_key=key) as created:
             video = created.video
@@ -296,7 +297,8 @@ class GrpcService:
         return pb.DeleteFileResponse()
 
     async def create_batch(self, request: pb.CreateBatchRequest, context: RayServegRPCContext) -> pb.Batch:
-        caller, key = await self._caller(context, scope=WRITE), read_metadata(context, "idempotency-key")
+        caller = await self._caller(context, scope=WRITE)
+        key = read_metadata(context, "idempotency-key")
         given = {"completion_window": request.completion_window or None, "metadata": dict(request.metadata) or None}
         fields = {"input_file_id": request.input_file_id, "endpoint": request.endpoint or ENDPOINT, **given}
         fields |= read_lifetime(request, "output_expires_after")

@@ -16,14 +16,16 @@ async def receive_media(pieces: AsyncIterator[UploadMediaRequest], file: IO[byte
     `charge` is called with that size, to charge the upload budget. Raises InvalidRequestError if the size is out of range
     or differs from the bytes received. Only this comparison detects a broken stream, which Serve ends without an error.
     """
-    piece = first = await _next_piece(pieces) or UploadMediaRequest()
+    first = await _next_piece(pieces) or UploadMediaRequest()
     if not 1 <= first.size <= MAX_BYTES:
         message = f"size must be 1 to {MAX_BYTES} bytes, got {first.size}"
         raise InvalidRequestError(f"{message}; state that of the whole file in the first message", field="size")
     charge(first.size)
     received = 0
+    piece = first
     while piece is not None:
-        received += len(data := piece.data)
+        data = piece.data
+        received += len(data)
         if received > first.size:
             break
         await asyncio.to_thread(file.write, data)

@@ -44,7 +44,6 @@ class BatchRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses, and `openapi_body` its body.
         file = {JSON: schema_ref("File")}
         batch = {JSON: schema_ref("Batch")}
         form = {"requestBody": {"required": True, "content": {FORM: {"schema": schema_ref("FileForm")}}}}

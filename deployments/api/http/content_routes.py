@@ -42,7 +42,6 @@ class ContentRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses, and `openapi_body` its body.
         whole = openapi_responses(FILE_CONTENT, 404, 409, 416)
         content = {
             **whole,

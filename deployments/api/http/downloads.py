@@ -46,7 +46,9 @@ def file_response(content: Content, wanted: str | None, *, tag: str, is_head: bo
     headers |= {"content-length": str(end - start)}
     if part is not None:
         headers["content-range"] = f"bytes {start}-{end - 1}/{content.size}"
-    return ContentResponse(content, headers, start=start, end=start if is_head else end, status=200 if part is None else 206)
+    status = 200 if part is None else 206
+    body_end = start if is_head else end  # the response to HEAD has no body
+    return ContentResponse(content, headers, start=start, end=body_end, status=status)
 
 
 def parse_range(header: str | None, *, size: int) -> tuple[int, int] | None:
@@ -61,7 +63,8 @@ def parse_range(header: str | None, *, size: int) -> tuple[int, int] | None:
     if not first:  # `bytes=-N` means the last N bytes
         start, end = max(size - int(last), 0), size
     else:
-        start, end = int(first), min(int(last) + 1 if last else size, size)
+        start = int(first)
+        end = min(int(last) + 1, size) if last else size
         if last and int(last) < int(first):
             return None
     if start >= size or start >= end:

@@ -32,7 +32,7 @@ CODES = {
 }
 # Advice that several entries of UNSUPPORTED_ROUTES share.
 LORA_ADVICE = "each request names its own LoRAs in `loras`, and GET /v1/models lists them"
-IMAGE_EDIT_ADVICE = "no served model changes a given picture; POST /v1/images/generations makes new ones"
+IMAGE_EDIT_ADVICE = "no served model changes a given image; POST /v1/images/generations makes new ones"
 # Routes of OpenAI, SGLang and vLLM-Omni that this server lacks, each with advice on what to do instead.
 UNSUPPORTED_ROUTES = {
     "/v1/images/edits": IMAGE_EDIT_ADVICE,
@@ -95,7 +95,8 @@ def _invalid_parameter(request: Request, error: Exception) -> JSONResponse:
 
 def _http_error(request: Request, error: Exception) -> JSONResponse:
     assert isinstance(error, HTTPException)
-    status, path = error.status_code, request.url.path
+    status = error.status_code
+    path = request.url.path
     if status == 404 and (way_out := UNSUPPORTED_ROUTES.get(path_without_prefix(request.scope))):
         message = f"{path} is not supported: {way_out}"
         return respond(Problem(404, message, code="not_supported"))

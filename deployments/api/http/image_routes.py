@@ -29,7 +29,6 @@ class ImageRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses, and `openapi_body` its body.
         made = openapi_responses({JSON: schema_ref("Images")}, *CREATE_ERRORS)
         file = openapi_responses(FILE_CONTENT, 404, 409)
         return [
@@ -44,7 +43,8 @@ class ImageRoutes:
         """
         options, bodies = read_images(await read_body(request))
         jobs = await make_images(self._service, bodies, caller=caller, idempotency_key=idempotency_key)
-        if failed := next((job for job in jobs if job.status != COMPLETED), None):
+        failed = next((job for job in jobs if job.status != COMPLETED), None)
+        if failed:
             return errors.respond_to_job(failed)
         url_of = partial(file_url, base_url(request), self._service.links, caller=caller)
         return JSONResponse(await images_object(self._service, jobs, options, url_of=url_of))

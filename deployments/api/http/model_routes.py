@@ -23,7 +23,6 @@ class ModelRoutes:
         self._reader = reader
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses.
         models = openapi_responses({JSON: schema_ref("ModelList")})
         model = openapi_responses({JSON: schema_ref("Model")}, 404)
         info = openapi_responses({JSON: schema_ref("ModelInfo")})

@@ -29,18 +29,18 @@ class OpenRouterRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `openapi_responses` describes a route's responses, with 200 for success. Here 202 and 307 replace it.
+        # `openapi_responses` documents success as status 200. These routes respond with 202 and 307 instead.
         video = {JSON: schema_ref("OpenRouterVideo")}
         accepted = openapi_responses(video, *CREATE_ERRORS)
         accepted = {202: accepted.pop(200), **accepted}
         redirect = openapi_responses({}, 404)
         del redirect[200]
         redirect = {307: {"description": "Redirect to `/v1/videos/{video_id}/content`."}, **redirect}
-        one = f"{VIDEOS}/{{video_id}}"
+        video_path = f"{VIDEOS}/{{video_id}}"
         return [
             Route("POST", VIDEOS, self.create_openrouter_video, WRITE, accepted, openapi_body("VideoRequest")),
-            Route("GET", one, self.get_openrouter_video, READ, openapi_responses(video, 404)),
-            Route("GET", f"{one}/content", self.download_openrouter_video, READ, redirect),
+            Route("GET", video_path, self.get_openrouter_video, READ, openapi_responses(video, 404)),
+            Route("GET", f"{video_path}/content", self.download_openrouter_video, READ, redirect),
         ]
 
     async def create_openrouter_video(self, request: Request, caller: Authorized, idempotency_key: IdempotencyKey = None) -> Response:

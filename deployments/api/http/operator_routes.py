@@ -29,7 +29,6 @@ class OperatorRoutes:
         self._service = service
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses, and `openapi_body` its body.
         page = openapi_responses({JSON: schema_ref("OperatorJobPage")}, 404)
         job = openapi_responses({JSON: schema_ref("OperatorJob")}, 404)
         selects = openapi_body("BulkFields")

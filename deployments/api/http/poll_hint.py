@@ -11,6 +11,9 @@ def poll_after(video: Video, *, now: float) -> float:
     """Return the seconds that a client should wait before its next poll."""
     # Extrapolate the remaining time from the video's age and its progress in percent. Progress counts as at least 50, so
     # a video is never expected to need longer than it has taken so far, unless its queue position suggests that.
-    age, percent = now - video["created_at"], max(video["progress"], 50)
-    expected = max(age * (100 - percent) / percent, (video["queue_position"] or 0) * SECONDS_PER_QUEUE_POSITION)
+    age = now - video["created_at"]
+    percent = max(video["progress"], 50)
+    extrapolated = age * (100 - percent) / percent
+    queue_wait = (video["queue_position"] or 0) * SECONDS_PER_QUEUE_POSITION
+    expected = max(extrapolated, queue_wait)
     return min(max(REMAINING_TIME_FRACTION * expected, MIN_SECONDS), MAX_SECONDS)

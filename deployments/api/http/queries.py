@@ -80,7 +80,8 @@ def is_misspelling(name: str, known: str) -> bool:
     shorter, longer = sorted((name, known), key=len)
     differing = (at for at, letter in enumerate(shorter) if letter != longer[at])
     first = next(differing, len(shorter))
-    one, other = shorter[first:], longer[first:]
+    one = shorter[first:]
+    other = longer[first:]
     if len(one) != len(other):
         return one == other[1:]
     is_swapped = one[:2] == other[:2][::-1] and one[2:] == other[2:]

@@ -44,7 +44,6 @@ class ServerRoutes:
         self._cluster = cluster
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses.
         graph = openapi_responses({JSON: schema_ref("Graph")})
         timelines = openapi_responses({JSON: schema_ref("TimelineList")})
         timeline = openapi_responses({JSON: schema_ref("Timeline")}, 404)

@@ -44,7 +44,8 @@ class _File:
 def add_page(app: FastAPI, folder: Path, *, at: str, files_at: str, policy: Mapping[str, str | Iterable[str]]) -> None:
     """Serve a folder's index.html at the path `at`, and its files under `files_at`, with this content security policy."""
     files = {path.relative_to(folder).as_posix(): _read_file(path) for path in sorted(folder.rglob("*")) if path.is_file()}
-    rules = (f"{name} {value if isinstance(value, str) else ' '.join(value)}" for name, value in policy.items())
+    sources = {directive: value if isinstance(value, str) else " ".join(value) for directive, value in policy.items()}
+    rules = (f"{directive} {allowed}" for directive, allowed in sources.items())
     headers = {"content-security-policy": "; ".join(rules), **HEADERS}
 
     async def page(request: Request) -> Response:

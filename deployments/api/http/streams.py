@@ -25,7 +25,8 @@ class StreamResponse(StreamingResponse):
 
     def __init__(self, first: Piece, rest: AsyncGenerator[Piece, None]) -> None:
         super().__init__((), media_type=first.media_type, headers={"cache-control": "no-store", "x-accel-buffering": "no"})
-        self._first, self._rest = first, rest
+        self._first = first
+        self._rest = rest
 
     async def stream_response(self, send: Send) -> None:
         async with aclosing(self._rest) as rest:

@@ -24,7 +24,6 @@ class UsageRoutes:
         self._names = names
 
     def routes(self) -> list[Route]:
-        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses.
         report = openapi_responses({JSON: schema_ref("UsageReport"), CSV: {"type": "string"}})
         return [
             Route("GET", "/v1/usage", self.get_usage, READ, report),

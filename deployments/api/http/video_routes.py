@@ -39,7 +39,6 @@ class VideoRoutes:
 
     def routes(self) -> list[Route]:
         """Return the routes. Order matters: a fixed path such as /v1/videos/sync precedes /v1/videos/{video_id}."""
-        # For the OpenAPI document: `openapi_responses` describes a route's responses and error statuses, and `openapi_body` its body.
         video = {JSON: schema_ref("Video")}
         created = openapi_responses(video, *CREATE_ERRORS)
         made = openapi_responses(FILE_CONTENT, *CREATE_ERRORS, headers=FILE_HEADERS)

@@ -53,7 +53,8 @@ def read_body(request: Message) -> Body:
     fields = {name: getattr(request, name) for name in typed if request.HasField(name)}
     if "video_id" in fields:
         fields["video"] = {"id": fields.pop("video_id")}
-    _check_size(struct := getattr(request, "settings", Struct()))
+    struct = getattr(request, "settings", Struct())
+    _check_size(struct)
     settings: dict[str, Any] = whole_numbers(_record(struct))
     files: dict[str, bytes] = dict(getattr(request, "files", {}))
     if len(files) > MAX_VALUES:
@@ -79,14 +80,15 @@ def _check_size(settings: Struct) -> None:
 
 def _count(whole: Struct | ListValue, *, max_count: int) -> int:
     """Count the values at any depth, until they are more than `max_count`."""
-    count, waiting = 0, [whole]
+    count = 0
+    waiting = [whole]
     while waiting:
         inner = waiting.pop()
         values = inner.fields.values() if isinstance(inner, Struct) else inner.values
         count += len(values)
         if count > max_count:
             break
-        waiting.extend(nested for value in values if (nested := _nested(value)) is not None)
+        waiting.extend(nested for nested in map(_nested, values) if nested is not None)
     return count
 
 

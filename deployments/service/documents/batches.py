@@ -181,9 +181,11 @@ def _obstacle_of(batch: batches.Batch, holds: Holds) -> Obstacle | None:
     if batch.status != IN_PROGRESS:
         return batch.obstacle
     if holds.is_paused:
-        code, message = "paused", "the server is paused, until an operator resumes it"
+        code = "paused"
+        message = "the server is paused, until an operator resumes it"
     elif batch.tenant in holds.tenants:
-        code, message = "tenant_held", "your tenant is held, until an operator lets it run jobs"
+        code = "tenant_held"
+        message = "your tenant is held, until an operator lets it run jobs"
     else:
         return batch.obstacle
     return Obstacle(code=code, message=message, param=None, line=None)

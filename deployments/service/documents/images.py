@@ -41,7 +41,7 @@ def describe_image(job: Job) -> Image:
 def describe_images(first: Job, images: list[Image]) -> Images:
     """Build the response for one request. The shared fields, such as the size, come from `first`, the first image's job."""
     requested = requested_of(first)
-    assert requested["size"] is not None, "only a sound has no size"
+    assert requested["size"] is not None, "only audio has no size"
     return {
         "id": first.id,
         "created": int(first.created_at),

@@ -231,7 +231,8 @@ def video_object(job: Job, *, position: int | None, hold: Hold | None = None) ->
     output = job.output or {}
     shown = _as_made(job)
     durations = _stage_durations(job)
-    of_steps = dict.fromkeys(warning for receipt in job.receipts if (warning := receipt.get("warning")))
+    reported = (receipt.get("warning") for receipt in job.receipts)
+    of_steps = dict.fromkeys(warning for warning in reported if warning)
     return {
         "id": job.id,
         "object": "video",

@@ -3,7 +3,7 @@
 import re
 from codecs import BOM_UTF8
 from collections import Counter
-from collections.abc import Container, Mapping
+from collections.abc import Collection, Container, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import chain, groupby, islice
 from typing import Any
@@ -18,9 +18,10 @@ MAX_BYTES = 35_000_000  # max size of a JSON body, a gRPC message or a form's te
 MAX_MULTIPART_BYTES = MAX_BYTES + video_probe.MAX_BYTES  # max size of a multipart body, which may also have a video file
 MAX_VALUES = 2000  # max values in a body at any depth, apart from motion tracks; real requests have far fewer
 # The field of motion tracks has its own limit. A track counts as 1 value, and each point as 4: a list and its three numbers.
-TRACKS, MAX_TRACK_VALUES = "tracks", MAX_TRACKS * (1 + 4 * MAX_POINTS)
-# JSON with too many values is refused before it is parsed, by counting its "marks": strings, commas and opening brackets.
-# A value has up to 3 marks: its key, itself and a comma.
+TRACKS = "tracks"
+MAX_TRACK_VALUES = MAX_TRACKS * (1 + 4 * MAX_POINTS)
+# JSON with too many values is refused before it is parsed, by counting these tokens: strings, commas and opening brackets.
+# A value has up to 3 tokens: its key, itself and a comma.
 MAX_JSON_TOKENS = 3 * MAX_VALUES + MAX_TRACK_VALUES + 1
 JSON_TOKEN = re.compile(rb'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[,\[{]', re.DOTALL)
 MAX_EXACT_INTEGER = 2**53  # above this, a double cannot hold every integer
@@ -40,7 +41,7 @@ class Body:
     fields: dict[str, Any]
     files: dict[str, bytes] = field(default_factory=dict)
     is_json: bool = False
-    # The client's name for each field that `other_clients.py` renamed.
+    # The name that the client sent, for each field that was translated from another server's API (`other_clients.py`).
     sent_as: Mapping[str, str] = field(default_factory=dict[str, str])
     is_edit: bool = False  # the request edits its reference video, whose length is then the default
     ends_with_keyframe: bool = False  # whether its only keyframe is meant for the last frame, whatever the length
@@ -124,7 +125,8 @@ def _is_empty_value(name: str, value: Any) -> bool:
 def _given(value: Any) -> Any:
     """Return a value without its blank parts, or None if nothing remains. Lists keep their length."""
     if isinstance(value, dict):
-        return {name: given for name, inner in value.items() if (given := _given(inner)) is not None} or None
+        cleaned = {name: _given(inner) for name, inner in value.items()}
+        return {name: inner for name, inner in cleaned.items() if inner is not None} or None
     if isinstance(value, list):
         return [inner if isinstance(inner, str) else _given(inner) for inner in value]
     if isinstance(value, str):
@@ -167,11 +169,19 @@ def check_count(fields: Any) -> None:
         raise _too_many()
 
 
+def child_values(value: Any) -> Collection[Any]:
+    """Return the values in a JSON object or list. Any other value has none."""
+    if isinstance(value, dict):
+        return value.values()
+    return value if isinstance(value, list) else ()
+
+
 def _has_more(whole: Any, maximum: int) -> bool:
-    count, waiting = 0, [whole]
+    count = 0
+    waiting = [whole]
     while waiting:
         value = waiting.pop()
-        inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
+        inner = child_values(value)
         if isinstance(value, str) and "\0" in value:
             raise InvalidRequestError("a text contains the character NUL; leave it out")
         count += len(inner)

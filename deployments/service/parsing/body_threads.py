@@ -17,7 +17,8 @@ from deployments.service.parsing.body import Body
 from deployments.service.parsing.other_clients import MAY_HOLD_MEDIA
 from deployments.service.parsing.uploads import MEDIA_NAMES
 
-TEXT_THREADS, MEDIA_THREADS = 2, 3
+TEXT_THREADS = 2
+MEDIA_THREADS = 3
 MEDIA_PER_TENANT = 2  # max bodies with media that one tenant has parsed at once, so that a thread is left for others
 WAITING_PER_TENANT = 128  # max bodies with media per tenant, being parsed or waiting
 
@@ -57,7 +58,7 @@ class BodyThreads:
             return
         queue = self._queues.setdefault(tenant, _MediaQueue())
         if queue.length >= WAITING_PER_TENANT:
-            raise RateLimitedError(f"{WAITING_PER_TENANT} of your requests with pictures or videos are being read; try again in 5 s")
+            raise RateLimitedError(f"{WAITING_PER_TENANT} of your requests with images or videos are being read; try again in 5 s")
         queue.length += 1
         try:
             async with queue.slots:

@@ -70,7 +70,8 @@ def split_source(body: Body) -> tuple[str | None, Body]:
     If `video` is a file or a URL instead of an id, the id is None, and the video moves to the field `reference_video`.
     """
     body = translate(body)
-    fields, files = dict(body.fields), dict(body.files)
+    fields = dict(body.fields)
+    files = dict(body.files)
     video = unwrap_medium(fields.pop("video", None), "video_url")
     if "video" in files and video is None:
         files[REFERENCE] = files.pop("video")
@@ -108,7 +109,9 @@ class DerivedRequests:
         fields = _validate(ExtensionFields, body)
 
         def extend(request: VideoRequest, family: Family) -> RequestWithWarnings:
-            rate, step, frames_left = request.frame_rate, family.grid.time, family.limits.max_frames - request.num_frames
+            rate = request.frame_rate
+            step = family.grid.time
+            frames_left = family.limits.max_frames - request.num_frames
             possible = range(step, frames_left + 1, step)
             if possible and fields.seconds * rate > frames_left:
                 longest = math.floor(100 * possible[-1] / rate) / 100
@@ -127,7 +130,7 @@ class DerivedRequests:
         requested = requested_of(source)
         if requested["size"] is None:
             raise InvalidRequestError(
-                f"video {source.id} is a sound file; download it, and send it as sound of a new video instead", field="video"
+                f"video {source.id} is an audio file; download it, and send it as sound of a new video instead", field="video"
             )
         if requested["num_frames"] == 1:
             raise InvalidRequestError(f"video {source.id} is a still; send it as input_reference of a new video instead", field="video")

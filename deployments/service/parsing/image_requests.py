@@ -52,13 +52,15 @@ def read_images(body: Body) -> tuple[ImageFields, list[Body]]:
     with errors_as_sent(body):
         options = validated(ImageFields, body.fields)
     passed = _job_fields(body, options)
-    # For idempotency keys, hash the fields as they were sent and without `user`, as the hashes already stored were.
+    # For idempotency keys, hash the fields as they were sent and without `user`. Any other form would not match stored hashes.
     hashed = _job_fields(sent, options)
     if options.user is not None:
         passed["user"] = options.user[:MAX_USER_LENGTH]  # truncated, not refused: this route was released without a limit
 
     def body_of(number: int) -> Body:
-        own = {"num_frames": 1} | ({} if options.seed < 0 else {"seed": (options.seed + number) % (MAX_SEED + 1)})
+        own = {"num_frames": 1}
+        if options.seed >= 0:
+            own["seed"] = (options.seed + number) % (MAX_SEED + 1)
         added = {name: value if body.is_json else str(value) for name, value in own.items()}
         return replace(body, fields=passed | added, hashed_fields=hashed | added)
 
@@ -84,5 +86,5 @@ def image_errors() -> Iterator[None]:
         # These two are valid for every model that makes images.
         if error.field not in ("output_format", "num_frames"):
             raise
-        message = "model: this model or pipeline makes no single pictures; name another"
+        message = "model: this model or pipeline makes no single images; name another"
         raise InvalidRequestError(message, field="model") from error

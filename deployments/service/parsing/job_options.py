@@ -51,4 +51,5 @@ def inherited_options(source: Job) -> dict[str, Any]:
     """Return the options that a job made from `source` has, unless its request gives them."""
     # A field of JobFields that FROM_SOURCE lacks raises KeyError here, so that no new option is forgotten.
     readers = {name: FROM_SOURCE[name] for name in JobFields.model_fields}
-    return {name: value for name, read in readers.items() if read and (value := read(source))}
+    values = {name: read(source) for name, read in readers.items() if read}
+    return {name: value for name, value in values.items() if value}

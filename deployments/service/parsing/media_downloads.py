@@ -16,7 +16,8 @@ from deployments.service.parsing.uploads import LIST_URL_KEYS, URL_KEYS, large_m
 from deployments.service.upload_budget import ChargeBytes
 
 WEB_URL = re.compile("https?://", re.IGNORECASE)
-MAX_DOWNLOADS, MAX_CONCURRENT_DOWNLOADS = 3 + MAX_KEYFRAMES, 4  # max URLs per body, and how many are fetched at once
+MAX_DOWNLOADS = 3 + MAX_KEYFRAMES  # max URLs per body
+MAX_CONCURRENT_DOWNLOADS = 4
 
 
 async def download_media(body: Body, outgoing: Outgoing, charge: ChargeBytes) -> Body:
@@ -29,13 +30,13 @@ async def download_media(body: Body, outgoing: Outgoing, charge: ChargeBytes) ->
         raise InvalidRequestError(f"the body names {len(urls)} addresses, and at most {MAX_DOWNLOADS} are fetched; send files")
     if not urls:
         return body
-    # `large` has the URLs of videos and audio by field. `small` has the URLs of images.
-    large = {name: url for name, url in large_media(body.fields).items() if isinstance(url, str) and url in urls}
-    small = {url for field, url in web_urls(body.fields) if field.rpartition(".")[0] not in large}
+    # The URLs of videos and audio, by field. All other URLs are those of images.
+    file_urls = {name: url for name, url in large_media(body.fields).items() if isinstance(url, str) and url in urls}
+    image_urls = {url for field, url in web_urls(body.fields) if field.rpartition(".")[0] not in file_urls}
     slots = asyncio.Semaphore(MAX_CONCURRENT_DOWNLOADS)
 
     async def download(url: str, field: str) -> bytes:
-        maximum = image_decoder.MAX_BYTES if url in small else video_probe.MAX_BYTES
+        maximum = image_decoder.MAX_BYTES if url in image_urls else video_probe.MAX_BYTES
         async with slots:
             return await outgoing.fetch(url, field=field, max_bytes=maximum, charge=charge)
 
@@ -45,8 +46,8 @@ async def download_media(body: Body, outgoing: Outgoing, charge: ChargeBytes) ->
     finally:
         for task in downloads:  # when one fails, `gather` lets the others go on
             task.cancel()
-    body = with_large_files(body, {name: contents[url] for name, url in large.items()})
-    data_urls = {url: f"data:application/octet-stream;base64,{base64.b64encode(contents[url]).decode()}" for url in small}
+    body = with_large_files(body, {name: contents[url] for name, url in file_urls.items()})
+    data_urls = {url: f"data:application/octet-stream;base64,{base64.b64encode(contents[url]).decode()}" for url in image_urls}
     media = {name: body.fields[name] for name in (*URL_KEYS, *LIST_URL_KEYS) if name in body.fields}
     return replace(body, fields=body.fields | _replace_urls(media, data_urls))
 

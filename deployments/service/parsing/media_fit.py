@@ -25,18 +25,19 @@ TOO_LONG_HINT = "cut it, or set seconds to use its beginning"  # advice in warni
 def crop_warnings(request: VideoRequest, family: Family) -> Iterator[tuple[str, str]]:
     """Yield (field, warning) for each image or video that loses a large part when it is cropped to the output's aspect ratio."""
     # `video` is the output's shape. `framed` has the input media that are cropped to that shape, by field.
-    video, framed = request.video, request.framed_media()
+    video = request.video
+    framed = request.framed_media()
     if isinstance(request, Native) and family.crops_references:
         framed |= _reference_images(request)
     for field, medium in framed.items():
         if medium.aspect is None:
             continue
         # The input's aspect ratio relative to the output's, and the fraction of the input that is cropped away.
-        wider = medium.aspect * video.height / video.width
-        lost = 1 - min(wider, 1 / wider)
-        if lost > LARGE_CROP:
-            side = "width" if wider > 1 else "height"
-            loss = f"{100 * lost:.0f} % of its {side} is cropped to fit {video.width}x{video.height}"
+        relative_aspect = medium.aspect * video.height / video.width
+        cropped_fraction = 1 - min(relative_aspect, 1 / relative_aspect)
+        if cropped_fraction > LARGE_CROP:
+            side = "width" if relative_aspect > 1 else "height"
+            loss = f"{100 * cropped_fraction:.0f} % of its {side} is cropped to fit {video.width}x{video.height}"
             yield field, f"{loss}; choose a size of its shape, or crop it yourself"
 
 
@@ -46,7 +47,7 @@ def unused_media_warnings(request: VideoRequest) -> Iterator[tuple[str, str]]:
         if isinstance(medium, InputImage) and medium.is_animated and field != "mask":  # a mask is checked when it is read
             yield field, "it is animated, and only its first frame is used; send a still image"
         if isinstance(medium, InputAudio) and medium.tracks > 1:
-            yield field, f"only one of its {medium.tracks} sound tracks is used, the first that can be decoded; remove the others"
+            yield field, f"only one of its {medium.tracks} audio tracks is used, the first that can be decoded; remove the others"
 
 
 def _reference_images(request: VideoRequest) -> dict[str, InputImage]:
@@ -67,7 +68,8 @@ def clip_rate(clip: Footage) -> float:
 def rate_warnings(request: VideoRequest, clip: Footage) -> list[str]:
     """Return a warning if the request's frame rate differs from its reference video's, or if that video has a variable frame rate."""
     shape = probe_footage(clip)
-    own, rate = shape.frame_rate, request.frame_rate
+    own = shape.frame_rate
+    rate = request.frame_rate
     if abs(rate / own - 1) < FRAME_RATE_REL_TOLERANCE:
         uneven = f"its frames come at uneven times, and {shape.crowded_frames} of them have no place at {own:.5g} a second"
         return [f"reference_video: {uneven}; set a higher fps to keep them"] if shape.crowded_frames else []
@@ -86,7 +88,8 @@ def with_keyframe_last(request: VideoRequest) -> VideoRequest:
 
 def at_clip_length(request: VideoRequest, clip: Footage, *, family: Family) -> tuple[VideoRequest, list[str]]:
     """Give a request the shortest length that has all frames of its reference video, and say what differs."""
-    rate, lengths = request.frame_rate, request.lengths(family)
+    rate = request.frame_rate
+    lengths = request.lengths(family)
     own = probe_footage(clip).frames_at(rate) - 1
     _, covered = request.given_frames(family)  # frames covered by the clip, or by a shorter mask
     possible = [length for length in lengths if 1 < length <= covered]
@@ -136,6 +139,7 @@ def changed_span(request: VideoRequest, *, family: Family, strict: bool) -> list
     """Return how the ends of a retake's span move to whole latent frames. Small moves count only for a `strict` request."""
     if not isinstance(request, Retake) or request.span[0] >= request.span[1]:
         return []
-    rate, slack = request.frame_rate, 1 if strict else RETAKE_TOLERANCE_SECONDS * request.frame_rate
+    rate = request.frame_rate
+    slack = 1 if strict else RETAKE_TOLERANCE_SECONDS * request.frame_rate
     ends = zip(("from_seconds", "to_seconds"), request.span, request.made_frames(family.grid), strict=True)
     return [(field, f"{getattr(request, field):g}", f"{made / rate:.4g}") for field, asked, made in ends if abs(made - asked) > slack]

@@ -165,7 +165,7 @@ def _read_frames(name: str, value: Any, rest: Body, family: Family) -> Body:
             raise InvalidRequestError(message, field=name)
         unused.remove(frame)
         if image.keys() <= {"type"}:
-            raise InvalidRequestError(f"{name}: the {frame} has no picture; send its image_url", field=name)
+            raise InvalidRequestError(f"{name}: the {frame} has no image; send its image_url", field=name)
         if frame == "first_frame":
             rest = _rename(rest, "input_reference", image, source=name)
         elif "keyframe_interpolation" in pipelines_of(family):
@@ -226,7 +226,8 @@ def _read_audio(name: str, value: Any, rest: Body, family: Family) -> Body:
     """Mute a video whose model would make audio. Uploaded audio is not generated, so it stays."""
     wants_audio = parse_text(value, field=name)
     if wants_audio not in (False, family.makes_audio):
-        raise _unsupported(name, value, f"send true or false; {family.name} makes {'' if family.makes_audio else 'no '}sound")
+        ability = "makes audio" if family.makes_audio else "makes no audio"
+        raise _unsupported(name, value, f"send true or false; {family.name} {ability}")
     may_make_audio = family.makes_audio or "remote" in family.architecture.pipelines
     if not may_make_audio or "sound" in (*rest.fields, *rest.files):
         return rest
@@ -288,7 +289,7 @@ FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByValue | ByModel] 
     "n": Neutral((1,), "a request makes one video; send a request for each"),
     "quality": ByValue(_read_quality),
     "style": Neutral(("vivid",), "describe the style in the prompt"),
-    "partial_images": Neutral((0,), "pictures are not streamed; leave it out"),
+    "partial_images": Neutral((0,), "images are not streamed; leave it out"),
     "generator_device": Neutral(("cpu", "cuda"), "noise is drawn on the CPU; leave it out"),
     "enable_teacache": Neutral((False,), CACHING),
     "enable_cache_dit": Neutral((False,), CACHING),
@@ -314,7 +315,7 @@ FIELDS: Mapping[str, Wrapper | Synonym | Neutral | Ignored | ByValue | ByModel] 
     "output_path": Neutral((), "download the file from GET /v1/videos/{id}/content instead"),
     "video_path": Neutral((), "no request opens a path; upload the file as reference_video"),
     "start_time_seconds": Neutral((0,), "cut the video before you send it"),
-    "sound_duration": Neutral((), "the sound is as long as the video; leave it out"),
+    "sound_duration": Neutral((), "the audio is as long as the video; leave it out"),
     "characters": Neutral(([],), "describe them in the prompt, or use a LoRA"),
     "profile": Neutral((False,), PROFILING),
     "profile_all_stages": Ignored(),

@@ -57,6 +57,7 @@ from deployments.service.parsing.body import (
     Body,
     check_count,
     check_marks,
+    child_values,
     drop_blanks,
     drop_unknown_empty,
     parse_text,
@@ -211,7 +212,8 @@ def client_names(renamed: Mapping[str, str] = RENAMED) -> Iterator[None]:
 
 def body_model(family: Family, pipeline: str) -> type[VideoFields]:
     """Make the model that validates a pipeline's request bodies: its fields under the client's names, with the family's defaults."""
-    defaults, known = defaults_of(family, pipeline), fields_of(pipeline, family)
+    defaults = defaults_of(family, pipeline)
+    known = fields_of(pipeline, family)
     own = {name: info for name, info in known.items() if name not in (*PART_OF, *MEDIA, *INTERNAL)}
     fields = {RENAMED.get(name, name): _with_default(info, defaults.get(name, info.default)) for name, info in own.items()}
     for name in MEDIA:
@@ -250,7 +252,8 @@ class RequestReader:
         default: str | None = None,
         aliases: Mapping[str, str] | None = None,
     ) -> None:
-        self.families, self.faults = families, faults or {}
+        self.families = families
+        self.faults = faults or {}
         self._default = default or next(iter(families), "")
         self.names = ModelNames(
             families,
@@ -432,7 +435,8 @@ def _fit_to_media(
     """Give a request the length of its clip unless it has its own, and say what its media lose to its length, rate and size."""
     said: list[str] = []
     if "reference_video" in given:
-        clip, edits = given["reference_video"].footage, is_edit(body, given)
+        clip = given["reference_video"].footage
+        edits = is_edit(body, given)
         if "num_frames" not in given:
             request, said = at_clip_length(request, clip, family=family)
         if edits or "fps" not in validated_fields.model_fields_set:
@@ -458,7 +462,8 @@ def _check_seconds(seconds: float, request: VideoRequest, *, strict: bool) -> li
 
 def _schema(model: type[VideoFields], family: Family, *, pipeline: type[VideoRequest]) -> dict[str, Any]:
     """Return the model's JSON schema, with the pipeline's media marked as required. The model itself accepts them as files, too."""
-    schema, own = model.model_json_schema(), pipeline.model_fields
+    schema = model.model_json_schema()
+    own = pipeline.model_fields
     required = pipeline.required_fields(family) | {name for name, info in own.items() if info.is_required()}
     needed = [next(iter(fields)) for name, fields in MEDIA.items() if name in required]
     for name in needed:
@@ -494,7 +499,7 @@ def _json_texts(value: Any) -> Iterator[str]:
     """Find the texts in a form's value, however nested, that hold a JSON list or object."""
     if isinstance(value, str) and value[:1] in JSON_BEGINS:
         yield value
-    for inner in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
+    for inner in child_values(value):
         yield from _json_texts(inner)
 
 
@@ -511,7 +516,8 @@ def _parse_value(value: Any, schema: Mapping[str, Any], *, field: str) -> Any:
 
 def _request_fields(fields: BaseModel, body: Body, *, family: Family, pipeline: str) -> dict[str, Any]:
     """Convert the client's fields to the request's, without those that were not sent. Decodes the media."""
-    given = {name: value for name in fields.model_fields_set if (value := getattr(fields, name)) is not None}
+    sent = {name: getattr(fields, name) for name in fields.model_fields_set}
+    given = {name: value for name, value in sent.items() if value is not None}
     record = {name: value for name, value in given.items() if name not in (*VideoFields.model_fields, *MEDIA_NAMES, "size")}
     if "fps" in record:
         record["frame_rate"] = record.pop("fps")
@@ -532,7 +538,9 @@ def _fit(request: VideoRequest, validated_fields: VideoFields, *, family: Family
 
     Raises InvalidRequestError for seconds beyond the limit, and with `strict` for any change.
     """
-    rate, seconds, lengths = request.frame_rate, validated_fields.seconds, request.lengths(family)
+    rate = request.frame_rate
+    seconds = validated_fields.seconds
+    lengths = request.lengths(family)
     if seconds is not None and request.num_frames >= lengths.stop:
         longest = math.floor(100 * lengths[-1] / rate) / 100
         raise InvalidRequestError(f"seconds must be at most {longest:g} at {rate:g} fps, got {seconds:g}", field="seconds")

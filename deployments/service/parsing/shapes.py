@@ -56,7 +56,8 @@ def split_shape(body: Body) -> tuple[Shape | None, Body]:
     sent = {name: str(body.fields.get(name, "auto")).strip() for name in SHAPE_FIELDS}
     rest = {name: value for name, value in body.fields.items() if name not in SHAPE_FIELDS}
     shape = Shape(_read_aspect(sent["aspect_ratio"]), _read_lines(sent["resolution"]), sent)
-    return shape if shape.aspect or shape.lines else None, replace(body, fields=rest)
+    requested = shape if shape.aspect or shape.lines else None
+    return requested, replace(body, fields=rest)
 
 
 def _read_aspect(text: str) -> float | None:

@@ -101,11 +101,11 @@ def large_media(fields: Mapping[str, Any], *, key: str | None = None) -> dict[st
 
 def with_large_files(body: Body, files: Mapping[str, bytes]) -> Body:
     """Return the body with files at these paths. A list names each by its path. Raises InvalidRequestError."""
-    lists = {
-        name: [{"file": at} if (at := f"{name}.{index}") in files else each for index, each in enumerate(listed)]
-        for name in LIST_URL_KEYS
-        if isinstance(listed := body.fields.get(name), list)
-    }
+    lists: dict[str, Any] = {}
+    for name in LIST_URL_KEYS:
+        if isinstance(listed := body.fields.get(name), list):
+            by_path = {f"{name}.{index}": item for index, item in enumerate(listed)}
+            lists[name] = [{"file": path} if path in files else item for path, item in by_path.items()]
     return replace(body, fields=body.fields | lists).with_files(files)
 
 
@@ -201,7 +201,7 @@ MEDIA: dict[str, dict[str, Any]] = {
     "sound": {"sound": _medium(AudioReference, "audio/wav", "Audio to make the video for.")},
     "last_frame": {"last_frame": _medium(ImageReference, "image/png", "Picture to use as the last frame.")},
     "reference_images": _references("reference_images", SentImage, "Images of people or things that the video shows."),
-    "reference_videos": _references("reference_videos", SentFootage, "Videos whose subjects, motion or sound the video takes up."),
+    "reference_videos": _references("reference_videos", SentFootage, "Videos whose subjects, motion or audio the video takes up."),
     "reference_sounds": _references("reference_sounds", SentAudio, "Voices or music that the video's audio takes up."),
     "mask": {
         "mask": _medium(ImageReference, "image/png", "Where reference_video is made anew: white on black, strokes, or a transparent hole.")
@@ -226,7 +226,8 @@ class Uploads:
     """The media of one body. `given`: its validated fields; `files`: its files by name."""
 
     def __init__(self, given: Mapping[str, Any], files: Mapping[str, bytes]) -> None:
-        self._given, self._files = given, files
+        self._given = given
+        self._files = files
         self._unused = dict(files)
 
     def read(self) -> dict[str, Any]:
@@ -234,7 +235,7 @@ class Uploads:
 
         The sandbox decodes all media in one visit, after all checks that need no decoding.
         """
-        first = self._find("input_reference", strength="image_strength", what="a picture")
+        first = self._find("input_reference", strength="image_strength", what="an image")
         lists = {name: self._listed(name) for name in LIST_URL_KEYS}
         videos = self._find("reference_video", strength="reference_strength", what="a video") | self._find("mask_video")
         videos |= lists["reference_videos"]
@@ -261,7 +262,8 @@ class Uploads:
 
     def _find(self, name: str, *, strength: str = "", what: str = "") -> dict[str, bytes]:
         """Return the file or the decoded data URL of a field, if it has one."""
-        sent, url = self._given.get(name), URL_KEYS[name]
+        sent = self._given.get(name)
+        url = URL_KEYS[name]
         data = self._unused.pop(name, None) if sent is None else _decode(getattr(sent, url), field=f"{name}.{url}")
         if data is None and strength in self._given:
             raise InvalidRequestError(f"{strength} needs {what}; send {name} too", field=strength)

@@ -104,7 +104,7 @@ def test_an_image_adds_its_steps(tmp_path: Path) -> None:
         (["--lora", "canny", "--lora", "canny=0.5"], "--lora gives canny twice; give it once"),
         (["--set", "prompt=a cube"], "--set prompt ... --help"),
         (["--set", "sampler"], "--set ... FIELD=VALUE ... got 'sampler'"),
-        (["--image-strength", "0.5"], "--image-strength needs a picture; send --image too"),
+        (["--image-strength", "0.5"], "--image-strength needs an image; send --image too"),
         (["--output-format", "png", "--frames", "10"], "png ... got --frames 10 ... .mp4"),
     ],
 )

@@ -90,7 +90,7 @@ def test_a_family_and_its_shared_pool_divide_fixed_gpus(tmp_path):
         ([SHARING | {"deployments": [{"name": "text_encoder"}]}], "miniature.text_encoder ... shared_stages"),
         ([SHARING, process(families=[MINIATURE | {"cache": 0.1}], stages=["text_encoder"])], "but elsewhere"),
         (on_gpus(count=0), "cards.0.count"),
-        (on_gpus(count=1), "cards.0.count is 1 ... 2 cards"),
+        (on_gpus(count=1), "cards.0.count is 1 ... 2 GPUs"),
         (on_gpus(count=3, initial_replicas=3), "cards.0.count is 3 ... initial_replicas"),
         (on_gpus(named="miniature.denoizer"), "miniature.denoizer ... miniature.denoiser"),
         (on_gpus(downscale_delay_s=60), "denoiser.autoscaling_config.downscale_delay_s is 60"),

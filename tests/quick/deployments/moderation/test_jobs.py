@@ -75,7 +75,7 @@ def test_checks_are_steps_of_the_plan_and_change_neither_frames_nor_cost(tmp_pat
     [
         ({"prompt": "a fight"}, "the prompt"),
         ({"num_frames": 41, "next_prompts": ["a fight"]}, "a later prompt"),
-        ({"input_reference": image_url(picture())}, "an uploaded picture"),
+        ({"input_reference": image_url(picture())}, "an uploaded image"),
         (
             {"pipeline": "retake", "reference_video": video_url(footage()), "from_seconds": 0, "to_seconds": 0.1},
             "an uploaded video at 0.0 s",

@@ -50,7 +50,7 @@ def test_its_content_is_the_audio_and_there_is_no_image_of_it(kind: str, soundin
     for variant in ("thumbnail", "spritesheet"):
         absent = client.get(f"/v1/videos/{job['id']}/content", params={"variant": variant})
         assert absent.status_code == 404 and absent.json()["error"]["param"] == "variant"
-        assert mentions(absent.json()["detail"], f"sound file ... no {variant}")
+        assert mentions(absent.json()["detail"], f"audio file ... no {variant}")
 
 
 def test_it_is_neither_edited_nor_carried_on_but_made_anew_with_other_words(sounding: Api) -> None:
@@ -58,7 +58,7 @@ def test_it_is_neither_edited_nor_carried_on_but_made_anew_with_other_words(soun
     video = {"video": {"id": job["id"]}, "prompt": "thunder"}
     edited = client.post("/v1/videos/edits", json=video)
     assert (edited.status_code, edited.json()["error"]["param"]) == (400, "video")
-    assert mentions(edited.json()["detail"], "sound file ... download")
+    assert mentions(edited.json()["detail"], "audio file ... download")
     extended = client.post("/v1/videos/extensions", json={**video, "seconds": 2})
     assert (extended.status_code, extended.json()["error"]["param"]) == (400, "video")
     assert "cannot be extended" in extended.json()["detail"]

@@ -157,7 +157,7 @@ def test_a_video_made_from_one_with_an_image_is_read_in_the_same_line(api: Api, 
         remix = Body({"prompt": "a blue ball"}, is_json=True)
         async with begun(door, *(api.service.plan(with_picture(SLOW), caller=ADA) for _ in range(WAITING_PER_TENANT))):
             await door.has(MEDIA_PER_TENANT)
-            with pytest.raises(RateLimitedError, match="with pictures or videos"):
+            with pytest.raises(RateLimitedError, match="with images or videos"):
                 await api.service.remix(drawn, remix, caller=ADA)
             async with asyncio.timeout(20):
                 assert (await api.service.remix(told, remix, caller=ADA)).video["prompt"] == "a blue ball"

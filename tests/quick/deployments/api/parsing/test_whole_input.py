@@ -145,7 +145,7 @@ def test_an_audio_with_several_tracks_is_refused():
             frame = av.AudioFrame.from_ndarray(np.zeros((1, 8000), np.int16), format="s16", layout="mono")
             frame.sample_rate, frame.pts = 8000, 0
             container.mux([*track.encode(frame), *track.encode(None)])
-    with pytest.raises(InvalidRequestError, match="only one of its 2 sound tracks"):
+    with pytest.raises(InvalidRequestError, match="only one of its 2 audio tracks"):
         read(sound={"audio_url": f"data:audio/webm;base64,{base64.b64encode(file.getvalue()).decode()}"})
 
 
