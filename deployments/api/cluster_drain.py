@@ -31,8 +31,8 @@ class ClusterDrain:
             async with asyncio.timeout(SET_FLAG_TIMEOUT_SECONDS):
                 await asyncio.wrap_future(self._thread.submit(self._cluster.set_draining, is_draining))
         except NO_ANSWER_ERRORS as error:
-            fault = "Ray's head does not answer, and may or may not get the order"
-            raise UnavailableError(f"{fault}; try again, or pause the queue instead") from error
+            problem = "Ray's head does not answer, and may or may not get the order"
+            raise UnavailableError(f"{problem}; try again, or pause the queue instead") from error
 
     async def progress(self) -> DrainProgress:
         """Count the cluster's jobs, once every dispatcher has seen the flag."""

@@ -91,7 +91,7 @@ class ClusterReport:
         checks = () if self._args.moderation is None else (MODERATOR,)
         observed = Observed(
             stages={family: (*stages, *checks) for family, stages in self._stages.items()},
-            faults=self._loaded.faults,
+            load_errors=self._loaded.load_errors,
             survey=known.survey,
             weights=known.weights,
             activities=activities,

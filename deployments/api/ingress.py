@@ -55,7 +55,7 @@ class Ingress(UnhealthyAfterShutdown):
         self._loaded = call_with_retries(load_families, args)
         self._reader = RequestReader(
             self._loaded.families,
-            faults=self._loaded.faults,
+            load_errors=self._loaded.load_errors,
             default=self._loaded.default,
             aliases=args.aliases,
         ).prepare()

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.metrics_core import GaugeMetricFamily
-from prometheus_client.metrics_core import Metric as Family
+from prometheus_client.metrics_core import Metric as MetricFamily
 from prometheus_client.registry import Collector
 
 from deployments.config.settings import ApiArgs
@@ -30,15 +30,14 @@ def render_metrics(
     args: ApiArgs,
     applications: Mapping[str, str],
     graph: Graph,
-    counters: Sequence[Iterable[Family]],
+    counters: Sequence[Iterable[MetricFamily]],
     disks: Mapping[str, DiskSpace] | None = None,
-    requests: Sequence[Iterable[Family]] = (),
+    requests: Sequence[Iterable[MetricFamily]] = (),
 ) -> bytes:
     """Return the metrics page in Prometheus' text format.
 
     `measured` has the gauges read from the job database, and `applications` the status of each Serve application.
     `counters` has the metrics of each dispatcher, and `requests` the metrics of each ingress.
-    The type `Family` is a Prometheus metric family; everywhere else, a family is a model.
     """
     gauges = {
         **_database_gauges(measured, families=list(graph["families"])),
@@ -90,7 +89,7 @@ def _graph_gauges(graph: Graph) -> dict[Metric, Values]:
     }
 
 
-def _family(metric: Metric, values: Values) -> Family:
+def _family(metric: Metric, values: Values) -> MetricFamily:
     family = GaugeMetricFamily(metric.name, metric.help, labels=metric.labels)
     for labels, value in values.items():
         family.add_metric(labels, value)
@@ -100,8 +99,8 @@ def _family(metric: Metric, values: Values) -> Family:
 class _Page(Collector):
     """Stands in as a registry for `generate_latest`, which only calls `collect`."""
 
-    def __init__(self, families: Sequence[Family]) -> None:
+    def __init__(self, families: Sequence[MetricFamily]) -> None:
         self._families = families
 
-    def collect(self) -> Iterator[Family]:
+    def collect(self) -> Iterator[MetricFamily]:
         return iter(self._families)

@@ -23,8 +23,10 @@ LIMIT_ERRORS = (errors.RateLimitedError, errors.OverloadedError, errors.QueueFul
 
 _registry = Registry(INGRESS_METRICS, label=INGRESS)
 # Create the series of refusals with the value 0, so that Prometheus sees the first refusal as an increase.
-_registry.start((API_REFUSALS, {"reason": limit.code}) for limit in LIMIT_ERRORS)
-_registry.start((API_REQUESTS, {"protocol": protocol, "operation": OTHER_OPERATION, "status": "429"}) for protocol in ("http", "grpc"))
+_registry.create_series((API_REFUSALS, {"reason": limit.code}) for limit in LIMIT_ERRORS)
+_registry.create_series(
+    (API_REQUESTS, {"protocol": protocol, "operation": OTHER_OPERATION, "status": "429"}) for protocol in ("http", "grpc")
+)
 
 
 @dataclass

@@ -75,7 +75,7 @@ class LineSubmitter:
     @cached_property
     def _reader(self) -> RequestReader:
         loaded = self._loaded
-        return RequestReader(loaded.families, faults=loaded.faults, default=loaded.default, aliases=self._args.aliases)
+        return RequestReader(loaded.families, load_errors=loaded.load_errors, default=loaded.default, aliases=self._args.aliases)
 
     @cached_property
     def _intake(self) -> Intake:

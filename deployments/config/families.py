@@ -23,12 +23,12 @@ class LoadedFamilies:
     """Holds the outcome of `load_families`."""
 
     families: Mapping[str, Family]  # the families that were built, by name
-    faults: Mapping[str, str]  # for each other family, why it cannot be served
+    load_errors: Mapping[str, str]  # for each other family, why it cannot be served
     default: str  # the family for a request without `model`
 
     @property
     def names(self) -> tuple[str, ...]:
-        return (*self.families, *self.faults)
+        return (*self.families, *self.load_errors)
 
 
 def load_families(args: ApiArgs) -> LoadedFamilies:
@@ -54,8 +54,8 @@ def load_families(args: ApiArgs) -> LoadedFamilies:
             )
     if not families:
         raise next(iter(errors.values()))
-    faults = {family.name: redact_paths(errors[family.name].message, family) for family in args.families if family.name in errors}
-    return LoadedFamilies(families, faults, default=args.families[0].name)
+    load_errors = {family.name: redact_paths(errors[family.name].message, family) for family in args.families if family.name in errors}
+    return LoadedFamilies(families, load_errors, default=args.families[0].name)
 
 
 def redact_paths(message: str, family: FamilyArgs) -> str:

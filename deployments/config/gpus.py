@@ -37,14 +37,14 @@ def gpus_errors(config: ServeConfig) -> Iterator[str]:
                 yield from _count_errors(gpus, scaled, at=at)
 
 
-def _deployment_errors(deployment: Deployment, cards: int, *, at: str) -> Iterator[str]:
-    """Check one deployment of a pool. `cards` is the number of GPUs that the pool counts for each of its replicas."""
+def _deployment_errors(deployment: Deployment, gpus_per_replica: int, *, at: str) -> Iterator[str]:
+    """Check one deployment of a pool. `gpus_per_replica` is the number that the pool states for it."""
     for option in DELAYS:
         if delay := getattr(deployment.scaling, option):
             reason = "which holds up a GPU that the policy moves"
             yield f"{at}.autoscaling_config.{option} is {delay:g}, {reason}; set 0"
-    if (gpus := deployment.needs.get("GPU", 0)) > cards:
-        yield f"{at} takes {gpus:g} GPUs a replica, but its policy's cards count {cards}; raise that"
+    if (gpus := deployment.needs.get("GPU", 0)) > gpus_per_replica:
+        yield f"{at} takes {gpus:g} GPUs a replica, but its policy's cards count {gpus_per_replica}; raise that"
 
 
 def _count_errors(gpus: GPUsArgs, scaled: Mapping[str, Deployment], *, at: str) -> Iterator[str]:

@@ -27,13 +27,13 @@ class DispatcherTelemetry:
         for family in families:
             # Create all series with the value 0 (`first_series.py`), also for pipelines that only a later LoRA would enable.
             pipelines = family.architecture.pipelines
-            self._registry.start(list_series(family.name, pipelines, stages_of(family)))
+            self._registry.create_series(list_series(family.name, pipelines, stages_of(family)))
 
     def create_stranded_series(self, families: Iterable[str]) -> None:
         """Create the JOBS_ENDED series of families that are not served, so that Prometheus sees it when their queued jobs fail."""
         for family in families:
             series = list_series(family, PIPELINES, stages=())
-            self._registry.start(each for each in series if each[0] is metric_table.JOBS_ENDED)
+            self._registry.create_series(each for each in series if each[0] is metric_table.JOBS_ENDED)
 
     def figures(self) -> list[Collected]:
         """Return the current values of all metrics, for a scrape."""

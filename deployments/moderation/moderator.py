@@ -40,7 +40,7 @@ class Moderator(UnhealthyAfterShutdown):
         given = {"text": args.moderation.text, "pictures": args.moderation.pictures}
         self._scorers = {kind: make_scorer(each, kind) for kind, each in given.items() if each is not None}
         # A Gate is a semaphore that tenants share fairly. It limits the concurrent calls to a scorer.
-        self._gates = {kind: Gate(scorer.at_once) for kind, scorer in self._scorers.items()}
+        self._gates = {kind: Gate(scorer.max_concurrency) for kind, scorer in self._scorers.items()}
         self._score_cache: dict[Hashable, Scores] = {}
 
     async def check_health(self) -> None:

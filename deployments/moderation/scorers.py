@@ -46,9 +46,9 @@ class _Answer(BaseModel):
 
 
 class Scorer(Protocol):
-    """Scores texts or images, up to `at_once` at a time."""
+    """Scores texts or images, up to `max_concurrency` at a time."""
 
-    at_once: int
+    max_concurrency: int
 
     def check_health(self) -> None:
         """Raise ModeratorError if the scorer is stuck, so that the process must be replaced."""
@@ -67,7 +67,7 @@ def make_scorer(args: ScorerArgs, kind: str) -> Scorer:
 class ClassifierScorer:
     """Scores one item at a time, on the GPU if Ray has granted one."""
 
-    at_once = 1
+    max_concurrency = 1
 
     def __init__(self, args: ScorerArgs, kind: str) -> None:
         from aiprod_components.models.classifier import Classifier  # loads torch
@@ -115,7 +115,7 @@ class ClassifierScorer:
 class ServerScorer:
     """Sends each item in a request of its own: OpenAI's API has one result for all parts of an input."""
 
-    at_once = 16
+    max_concurrency = 16
 
     def __init__(self, args: ScorerArgs, kind: str) -> None:
         key = "" if args.key_variable is None else os.environ.get(args.key_variable, "").strip()

@@ -88,12 +88,15 @@ class Authenticator:
         key: str | None,
         *,
         scope: str,
-        count: bool = True,
+        is_counted: bool = True,
         is_poll: bool = False,
     ) -> Caller:
-        """Return the caller, and `count` a request towards its rate. Raises UnauthenticatedError, ForbiddenError or RateLimitedError."""
+        """Return the caller. With `is_counted`, the request counts towards the caller's rate limit.
+
+        Raises UnauthenticatedError, ForbiddenError or RateLimitedError.
+        """
         caller = await self._identify(key)
-        if count:
+        if is_counted:
             self.count(caller, scope, is_poll=is_poll)
         if scope not in caller.scopes:
             raise ForbiddenError(

@@ -34,7 +34,7 @@ def list_models(reader: RequestReader) -> dict[str, Any]:
     The extra field `unavailable` lists the configured families that cannot be served, each with the reason.
     """
     data = [describe_family(family, reader) for family in reader.families.values()]
-    return {"object": "list", "data": data, "unavailable": [{"id": name, "reason": error} for name, error in reader.faults.items()]}
+    return {"object": "list", "data": data, "unavailable": [{"id": name, "reason": error} for name, error in reader.load_errors.items()]}
 
 
 def describe_sole_model(reader: RequestReader) -> ModelInfo:
@@ -43,7 +43,7 @@ def describe_sole_model(reader: RequestReader) -> ModelInfo:
     With several models the name is None, since the benchmark would use any name in place of its own `--model`.
     """
     family, *others = reader.families.values()
-    if others or reader.faults:
+    if others or reader.load_errors:
         return {"model_path": None}
     # Prefer a Hugging Face name: the benchmark looks the model's task up there.
     on_the_hub = (name for name in reader.names.aliases_of(family.name) if "/" in name)

@@ -128,7 +128,7 @@ class VideoService:
         self.batches = BatchService(storage, dispatchers.wake, self.upload_budget)
         self.operator = OperatorService(storage, dispatchers, self._positions, reader.names)
         self.usage = UsageService(args.analytics, storage.database, reader.names)
-        self.names = NameService(storage, reader.names, served=[*reader.families, *reader.faults])
+        self.names = NameService(storage, reader.names, served=[*reader.families, *reader.load_errors])
 
     @property
     def content_origins(self) -> list[str]:
@@ -141,10 +141,10 @@ class VideoService:
         key: str | None,
         *,
         scope: str,
-        count: bool = True,
+        is_counted: bool = True,
         is_poll: bool = False,
     ) -> Caller:
-        return await self.authenticator.caller(key, scope=scope, count=count, is_poll=is_poll)
+        return await self.authenticator.caller(key, scope=scope, is_counted=is_counted, is_poll=is_poll)
 
     async def plan(self, body: Body, *, caller: Caller) -> PlannedRequest:
         with self.upload_budget.hold(caller.tenant) as charge:
@@ -156,7 +156,7 @@ class VideoService:
         self.authenticator.count(caller, WRITE)  # it reads uploads, as creating does
         planned = await self.plan(body, caller=caller)
         described = describe_plan(replace(planned, plan=add_moderation_steps(planned.plan, planned.request, args=self._args)))
-        return {**described, "sampling": sampling_of(planned.request), "expected": await self._estimator.expect(planned.plan)}
+        return {**described, "sampling": sampling_of(planned.request), "expected": await self._estimator.estimate_plan(planned.plan)}
 
     async def create(self, body: Body, *, caller: Caller, idempotency_key: str | None = None, with_position: bool = True) -> Created:
         async def plan(charge: ChargeBytes) -> Planned:

@@ -75,7 +75,7 @@ class Exporter:
         self._sampler = TracerProvider(resource=self._resource, shutdown_on_exit=False).sampler
         self._queue = BatchSpanProcessor(_connect())
 
-    def take(self, span: "Span") -> None:
+    def enqueue(self, span: "Span") -> None:
         self._queue.on_end(_translated(span, self._resource))
 
     def samples(self, trace_id: str, parent: "TraceContext | None", name: str) -> bool:

@@ -20,7 +20,7 @@ from deployments.telemetry.spans import Span, TraceContext
 def record(span: Span) -> None:
     """Queue a span for export, if its trace is sampled. Never blocks."""
     if span.context.sampled and (span_exporter := exporter()) is not None:
-        span_exporter.take(span)
+        span_exporter.enqueue(span)
 
 
 def is_recorded(context: TraceContext | None) -> bool:

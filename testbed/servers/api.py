@@ -142,7 +142,7 @@ def make_api(
     async def readiness() -> dict[str, Any]:
         return {**health_of(await applications()), "unplaced": {}} | await report.check_database()
 
-    loaded = LoadedFamilies(reader.families, reader.faults, default=args.families[0].name)
+    loaded = LoadedFamilies(reader.families, reader.load_errors, default=args.families[0].name)
     asked: Any = cluster or IdleCluster(reader)
     report = ClusterReport(args, loaded, storage, cluster=asked, dispatchers=asked)
     service = VideoService(args, reader, storage, dispatchers or Dispatchers(wake, cancel, DrainStandIn()))

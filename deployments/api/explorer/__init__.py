@@ -24,4 +24,4 @@ def mount(app: FastAPI, *, video_origins: Sequence[str] = ()) -> None:
         "form-action": "'none'",
         "frame-ancestors": "'none'",
     }
-    add_page(app, STATIC, at="/docs", files_at="/docs", policy=policy)
+    add_page(app, STATIC, page_path="/docs", files_path="/docs", policy=policy)

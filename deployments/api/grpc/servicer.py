@@ -90,7 +90,7 @@ class GrpcService:
         self, requests: AsyncIterator[pb.CreateVideosRequest], context: RayServegRPCContext
     ) -> AsyncGenerator[pb.CreateVideosResponse, None]:
         """Create a video for each request of a stream. Each request counts towards the rate limit; the stream itself does not."""
-        caller = await self._caller(context, scope=WRITE, count=False)
+        caller = await self._caller(context, scope=WRITE, is_counted=False)
 
         async def create(message: pb.CreateVideosRequest) -> pb.CreateVideoResponse:
             key = message.idempotency_key if message.HasField("idempotency_key") else None
@@ -156,7 +156,7 @@ class GrpcService:
     async def follow_videos(
         self, requests: AsyncIterator[pb.FollowVideosRequest], context: RayServegRPCContext
     ) -> AsyncGenerator[pb.FollowVideosResponse, None]:
-        caller = await self._caller(context, scope=READ, count=False)
+        caller = await self._caller(context, scope=READ, is_counted=False)
         with self._service.follow(caller) as followed:
             count_request = partial(self._caller, context, scope=READ, is_poll=True)
             answers = with_heartbeats(follow_each(requests, followed, count_request=count_request))
@@ -350,14 +350,14 @@ class GrpcService:
         context: RayServegRPCContext,
         *,
         scope: str,
-        count: bool = True,
+        is_counted: bool = True,
         is_poll: bool = False,
     ) -> Caller:
         key = bearer_key(read_metadata(context, "authorization"))
         if self._local_only and not await self._service.authenticator.needs_keys(key):
             check_local(is_local=is_local(context.peer()), headers=context.invocation_metadata())
             check_same_user(is_owner=_is_owners(context))
-        return await self._service.authenticate(key, scope=scope, count=count, is_poll=is_poll)
+        return await self._service.authenticate(key, scope=scope, is_counted=is_counted, is_poll=is_poll)
 
 
 def is_local(peer: str) -> bool:

@@ -38,10 +38,10 @@ def cache_headers(tag: str) -> dict[str, str]:
     return {"etag": tag, "cache-control": "private, max-age=0, must-revalidate"}
 
 
-def file_response(content: Content, wanted: str | None, *, tag: str, is_head: bool = False) -> Response:
-    """Respond with a file, or with a part of it. `wanted` is the request's Range header, and `tag` the file's ETag."""
+def file_response(content: Content, range_header: str | None, *, tag: str, is_head: bool = False) -> Response:
+    """Respond with a file, or with a part of it. `tag` is the file's ETag."""
     headers = {**cache_headers(tag), "accept-ranges": "bytes", "content-disposition": content_disposition(content.name)}
-    part = parse_range(wanted, size=content.size)
+    part = parse_range(range_header, size=content.size)
     start, end = part or (0, content.size)
     headers |= {"content-length": str(end - start)}
     if part is not None:

@@ -41,8 +41,8 @@ class _File:
     etag: str
 
 
-def add_page(app: FastAPI, folder: Path, *, at: str, files_at: str, policy: Mapping[str, str | Iterable[str]]) -> None:
-    """Serve a folder's index.html at the path `at`, and its files under `files_at`, with this content security policy."""
+def add_page(app: FastAPI, folder: Path, *, page_path: str, files_path: str, policy: Mapping[str, str | Iterable[str]]) -> None:
+    """Serve a folder's index.html at `page_path`, and its files under `files_path`, with this content security policy."""
     files = {path.relative_to(folder).as_posix(): _read_file(path) for path in sorted(folder.rglob("*")) if path.is_file()}
     sources = {directive: value if isinstance(value, str) else " ".join(value) for directive, value in policy.items()}
     rules = (f"{directive} {allowed}" for directive, allowed in sources.items())
@@ -53,11 +53,11 @@ def add_page(app: FastAPI, folder: Path, *, at: str, files_at: str, policy: Mapp
 
     async def part(request: Request, name: str) -> Response:
         if name not in files:
-            raise HTTPException(404, f"this page has no file {name!r}; open {at}")
+            raise HTTPException(404, f"this page has no file {name!r}; open {page_path}")
         return _answer(request, files[name], headers)
 
-    app.add_api_route(at, page, methods=["GET", "HEAD"], include_in_schema=False)
-    app.add_api_route(f"{files_at}/{{name:path}}", part, methods=["GET", "HEAD"], include_in_schema=False)
+    app.add_api_route(page_path, page, methods=["GET", "HEAD"], include_in_schema=False)
+    app.add_api_route(f"{files_path}/{{name:path}}", part, methods=["GET", "HEAD"], include_in_schema=False)
 
 
 def _read_file(path: Path) -> _File:

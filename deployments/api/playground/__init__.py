@@ -34,4 +34,4 @@ def mount(app: FastAPI, *, video_origins: Sequence[str] = ()) -> None:
         "require-trusted-types-for": "'script'",
         "trusted-types": "'none'",
     }
-    add_page(app, STATIC, at="/", files_at="/playground", policy=policy)
+    add_page(app, STATIC, page_path="/", files_path="/playground", policy=policy)

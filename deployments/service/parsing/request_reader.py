@@ -240,7 +240,8 @@ Offer = tuple[str, str]  # the names of a family and of one of its pipelines
 class RequestReader:
     """Reads request bodies for the served families.
 
-    `faults` has the reasons why other families cannot be served. `default` is the family of bodies that name none: the first, unless set.
+    `load_errors` has the reasons why other families cannot be served.
+    `default` is the family of bodies that name none: the first, unless set.
     `aliases` are the operator's further names of models.
     """
 
@@ -248,16 +249,16 @@ class RequestReader:
         self,
         families: Mapping[str, Family],
         *,
-        faults: Mapping[str, str] | None = None,
+        load_errors: Mapping[str, str] | None = None,
         default: str | None = None,
         aliases: Mapping[str, str] | None = None,
     ) -> None:
         self.families = families
-        self.faults = faults or {}
+        self.load_errors = load_errors or {}
         self._default = default or next(iter(families), "")
         self.names = ModelNames(
             families,
-            unavailable=self.faults,
+            unavailable=self.load_errors,
             default=self._default,
             aliases=aliases or {},
         )
@@ -379,8 +380,8 @@ class RequestReader:
 
     def check_error(self, name: str) -> None:
         """Raise UnavailableError for a configured family that could not be loaded."""
-        if name in self.faults:
-            raise UnavailableError(f"model {name} cannot be served now: {self.faults[name]}", field="model")
+        if name in self.load_errors:
+            raise UnavailableError(f"model {name} cannot be served now: {self.load_errors[name]}", field="model")
 
     def _validate(self, body: Body, key: Offer) -> VideoFields:
         model = self._model_of(key)

@@ -10,7 +10,7 @@ from deployments.service.parsing.body import Body
 
 SHAPE_FIELDS = ("aspect_ratio", "resolution")
 RATIO = re.compile(r"(\d{1,5}(?:\.\d{1,5})?) ?: ?(\d{1,5}(?:\.\d{1,5})?)", re.ASCII)  # an aspect ratio, such as 16:9
-RESOLUTION = re.compile(r"([1-9]\d{1,3})p", re.ASCII)  # a resolution such as 720p; "lines" are the pixels of the shorter side
+RESOLUTION = re.compile(r"([1-9]\d{1,3})p", re.ASCII)  # a resolution such as 720p, which gives the shorter side in pixels
 NAMED_RESOLUTIONS = {"1k": 1024, "2k": 1440, "4k": 2160}
 
 Change = tuple[str, str, str]  # a field, the value that was asked for, and the size that is used instead
@@ -21,16 +21,16 @@ class Shape:
     """Holds the shape that a body asks for. A part that it does not ask for is None."""
 
     aspect: float | None  # width divided by height
-    lines: int | None  # pixels of the shorter side
+    short_side: int | None  # in pixels
     sent: dict[str, str]  # both fields as the client wrote them, for messages
 
     def nearest_size(self, sizes: Sizes, *, default: Size) -> Size:
         """Return the nearest of the possible `sizes`. The `default` size supplies the aspect or area if the body gives none."""
         aspect = self.aspect or default[0] / default[1]
-        if self.lines is None:
+        if self.short_side is None:
             return sizes.shaped(aspect, area=math.prod(default))
-        width = round(self.lines * max(aspect, 1))
-        height = round(self.lines / min(aspect, 1))
+        width = round(self.short_side * max(aspect, 1))
+        height = round(self.short_side / min(aspect, 1))
         on_grid = nearest(width, sizes.widths), nearest(height, sizes.heights)
         is_possible = sizes.covers(width, height) and sizes.covers(*on_grid)
         return on_grid if is_possible else sizes.nearest(width, height)
@@ -41,7 +41,7 @@ class Shape:
         missed: list[str] = []
         if self.aspect and not math.isclose(width, self.aspect * height, rel_tol=SAME_SHAPE):
             missed.append("aspect_ratio")
-        if self.lines and not math.isclose(min(size), self.lines, rel_tol=slack):
+        if self.short_side and not math.isclose(min(size), self.short_side, rel_tol=slack):
             missed.append("resolution")
         return [(field, self.sent[field], f"{width}x{height}") for field in missed]
 
@@ -55,8 +55,8 @@ def split_shape(body: Body) -> tuple[Shape | None, Body]:
     """Return the shape that a body asks for, and the body without it. Raises InvalidRequestError."""
     sent = {name: str(body.fields.get(name, "auto")).strip() for name in SHAPE_FIELDS}
     rest = {name: value for name, value in body.fields.items() if name not in SHAPE_FIELDS}
-    shape = Shape(_read_aspect(sent["aspect_ratio"]), _read_lines(sent["resolution"]), sent)
-    requested = shape if shape.aspect or shape.lines else None
+    shape = Shape(_read_aspect(sent["aspect_ratio"]), _read_resolution(sent["resolution"]), sent)
+    requested = shape if shape.aspect or shape.short_side else None
     return requested, replace(body, fields=rest)
 
 
@@ -70,7 +70,7 @@ def _read_aspect(text: str) -> float | None:
     return float(sides[1]) / float(sides[2])
 
 
-def _read_lines(text: str) -> int | None:
+def _read_resolution(text: str) -> int | None:
     if text.lower() == "auto":
         return None
     if lines := RESOLUTION.fullmatch(text.lower()):

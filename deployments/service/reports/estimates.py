@@ -43,7 +43,7 @@ class Estimator:
         self._samples: dict[str, deque[Sample]] = defaultdict(lambda: deque(maxlen=MAX_SAMPLES))
         self._learned_at = 0.0  # the end time of the newest job that was read
 
-    async def expect(self, plan: Plan) -> Expected | None:
+    async def estimate_plan(self, plan: Plan) -> Expected | None:
         """Estimate a plan. Return None until the stages that take most of its time have been measured."""
         read = partial(self._jobs.completed_since, self._learned_at, limit=READ_JOBS)
         with suppress(DatabaseUnavailableError):  # planning works without the database

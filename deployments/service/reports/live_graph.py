@@ -131,11 +131,11 @@ class Stage:
 class Observed:
     """All that a graph is made from.
 
-    `stages`, `faults` and `weights` are by family, and `unclaimed` is by FAMILY.STAGE.
+    `stages`, `load_errors` and `weights` are by family, and `unclaimed` is by FAMILY.STAGE.
     """
 
     stages: Mapping[str, Sequence[str]]
-    faults: Mapping[str, str]
+    load_errors: Mapping[str, str]
     survey: Survey
     weights: Mapping[str, Mapping[str, StageWeights]]
     activities: Sequence[Activity]
@@ -156,7 +156,7 @@ def describe_graph(observed: Observed) -> Graph:
     pools = {name: Pool(name, stages, observed.survey) for name, stages in by_pool.items()}
     jobs = observed.flow.jobs
     awaited = [family for family, counts in jobs.items() if counts["queued"]]
-    families = dict.fromkeys([*observed.stages, *observed.faults, *awaited])
+    families = dict.fromkeys([*observed.stages, *observed.load_errors, *awaited])
     return Graph(
         families={name: _describe_model(name, by_family[name], pools, observed) for name in families},
         pools={name: pool.describe() for name, pool in pools.items()},
@@ -243,7 +243,7 @@ def _describe_model(
         jobs=observed.flow.jobs.get(family, zero_job_counts()),
     )
     if family not in observed.stages:
-        model["fault"] = observed.faults.get(family, UNSERVED_REASON)
+        model["fault"] = observed.load_errors.get(family, UNSERVED_REASON)
     return model
 
 

@@ -30,7 +30,7 @@ def args_of(*families, data):
 
 def reader_of(args):
     loaded = load_families(args)
-    return RequestReader(loaded.families, faults=loaded.faults, default=loaded.default)
+    return RequestReader(loaded.families, load_errors=loaded.load_errors, default=loaded.default)
 
 
 def asking(**fields):
@@ -40,7 +40,10 @@ def asking(**fields):
 def test_a_damaged_family_is_reported_without_its_path(damaged, tmp_path):
     loaded = load_families(args_of({"name": "miniature"}, damaged, data=tmp_path))
     assert loaded.names == ("miniature", "ltx2") and set(loaded.families) == {"miniature"}
-    assert loaded.faults["ltx2"].startswith("LTX-2.3 has no model_index.json") and "name the folder that holds it" in loaded.faults["ltx2"]
+    assert (
+        loaded.load_errors["ltx2"].startswith("LTX-2.3 has no model_index.json")
+        and "name the folder that holds it" in loaded.load_errors["ltx2"]
+    )
 
 
 @pytest.mark.parametrize("spelling", ["{at}", "{at}/", "{at}//", "{up}//./LTX-2.3", "./LTX-2.3"])
@@ -48,7 +51,9 @@ def test_no_spelling_of_the_path_is_shown(spelling, damaged, tmp_path, monkeypat
     folder = Path(damaged["weights"])
     monkeypatch.chdir(folder.parent)
     args = damaged | {"weights": spelling.format(at=folder, up=folder.parent)}
-    assert load_families(args_of({"name": "miniature"}, args, data=tmp_path)).faults["ltx2"].startswith("LTX-2.3 has no model_index.json")
+    assert (
+        load_families(args_of({"name": "miniature"}, args, data=tmp_path)).load_errors["ltx2"].startswith("LTX-2.3 has no model_index.json")
+    )
 
 
 def test_paths_of_loras_and_prompt_enhancer_are_not_shown():
@@ -63,7 +68,7 @@ def test_any_error_of_one_family_leaves_the_others_served(damaged, tmp_path, mon
     monkeypatch.setattr("aiprod_components.architectures.ltx2.family.make", break_down)
     loaded = load_families(args_of({"name": "miniature"}, damaged, data=tmp_path))
     assert set(loaded.families) == {"miniature"}
-    assert mentions(loaded.faults["ltx2"], "ltx2 ... ZeroDivisionError: division by zero ... log")
+    assert mentions(loaded.load_errors["ltx2"], "ltx2 ... ZeroDivisionError: division by zero ... log")
     with pytest.raises(CheckpointError, match="cannot be loaded"):
         load_families(args_of(damaged, data=tmp_path))
 

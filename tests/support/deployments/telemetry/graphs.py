@@ -39,7 +39,7 @@ def three_models(*activities, replicas=None, unplaced=None, **observed):
     )
     usual = {
         "stages": dict.fromkeys(MODELS, STAGES),
-        "faults": {},
+        "load_errors": {},
         "weights": {},
         "unclaimed": {},
         "flow": QueueSnapshot({}, is_paused=False),

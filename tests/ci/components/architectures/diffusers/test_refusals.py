@@ -98,7 +98,7 @@ def test_a_form_of_a_known_model_that_is_not_served_is_named(folder_of: FolderOf
 def test_a_folder_that_is_refused_leaves_the_others_serving(folder_of: FolderOf, tmp_path: Path) -> None:
     without("vae")(folder := shutil.copytree(folder_of("wan-2.1"), tmp_path / "Wan"))
     loaded = load_families(ApiArgs(families=[FamilyArgs(name="wan", weights=str(folder)), FamilyArgs(name="miniature")]))
-    assert list(loaded.families) == ["miniature"] and loaded.faults["wan"].startswith("Wan has no folder vae")
+    assert list(loaded.families) == ["miniature"] and loaded.load_errors["wan"].startswith("Wan has no folder vae")
 
 
 @pytest.mark.parametrize(
