@@ -40,11 +40,11 @@ class Work:
 class Call(Generic[T]):
     """A request to one stage; `T` is the type of its result. Subclasses are frozen dataclasses that name their stage.
 
-    `weight` is the cost of a token in the stage's network, relative to the denoiser's.
+    `token_cost` is the cost of a token in the stage's network, relative to the denoiser's.
     """
 
     stage: ClassVar[str]
-    weight: ClassVar[float] = 1.0
+    token_cost: ClassVar[float] = 1.0
 
     def work(self, grid: LatentGrid) -> Work:
         """Estimate the cost."""
@@ -231,7 +231,7 @@ def cost_of(plan: Plan) -> float:
 
 def call_cost(call: Call[Any], work: Work) -> float:
     """Return the cost of a call's work, in the unit of `cost_of`."""
-    return call.weight * work.network_calls * work.tokens / 1000
+    return call.token_cost * work.network_calls * work.tokens / 1000
 
 
 def describe(plan: Plan) -> dict[str, Any]:

@@ -7,7 +7,7 @@ from functools import cached_property
 
 from aiprod.capacity.timing.measured_gpu import MeasuredGPU, Precision, is_report, read_report
 from aiprod.capacity.timing.speeds import COPY_SPEED, DEFAULT_BACKEND, Generation, Speeds, speeds_of_sheet
-from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB, exchange_bytes
+from aiprod_components.devices.vae_memory import ALLOCATOR_OVERHEAD, CUDA_CONTEXT_GB, exchange_bytes
 from aiprod_components.errors import InvalidRequestError
 
 
@@ -53,7 +53,7 @@ class GPUKind:
 
     def fits(self, peak: float, *, processes: int = 1) -> bool:
         """Return whether this many processes fit on the GPU, if together they need `peak` bytes."""
-        return peak * MARGIN / 1e9 + processes * PROCESS_GB <= self.memory_gb
+        return peak * ALLOCATOR_OVERHEAD / 1e9 + processes * CUDA_CONTEXT_GB <= self.memory_gb
 
     def exchange_bytes(self, groups: Iterable[int]) -> float:
         """Return the bytes of NCCL's buffers on a rank that computes in groups of these sizes."""

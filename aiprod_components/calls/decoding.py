@@ -4,13 +4,13 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, ClassVar
 
 from aiprod_components.calls.costs import (
-    AUDIO_BYTES,
-    AUDIO_FILE_BYTES,
-    AUDIO_WEIGHT,
-    FLOAT,
-    PIXELS_PER_BYTE,
-    TINY_DECODER_WEIGHT,
-    VAE_WEIGHT,
+    AUDIO_FILE_BYTES_PER_SECOND,
+    AUDIO_TOKEN_COST,
+    FLOAT32_BYTES,
+    PIXELS_PER_MP4_BYTE,
+    TINY_DECODER_TOKEN_COST,
+    VAE_TOKEN_COST,
+    WAVEFORM_BYTES_PER_SECOND,
 )
 from aiprod_components.calls.preserved import PreservedAudio, PreservedFrames
 from aiprod_components.plan import Call, Input, Work
@@ -28,14 +28,16 @@ class DecodeAudio(Call["Waveform"]):
     """
 
     stage: ClassVar[str] = "audio_decoder"
-    weight: ClassVar[float] = AUDIO_WEIGHT
+    token_cost: ClassVar[float] = AUDIO_TOKEN_COST
     clips: tuple[Input["Latents"], ...]
     video: VideoShape
     heard: tuple[int, ...] = (0,)
 
     def work(self, grid: LatentGrid) -> Work:
         # One forward pass per clip, the audio tokens of an average clip, and the bytes of the waveform.
-        return Work(len(self.clips), grid.audio_tokens_of(self.video) // len(self.clips), int(self.video.seconds * AUDIO_BYTES))
+        return Work(
+            len(self.clips), grid.audio_tokens_of(self.video) // len(self.clips), int(self.video.seconds * WAVEFORM_BYTES_PER_SECOND)
+        )
 
 
 @dataclass(frozen=True)
@@ -43,13 +45,13 @@ class DecodeAudioFile(Call[Video]):
     """Decode audio latents into an audio file ("m4a" or "wav") that is exactly as long as `video`."""
 
     stage: ClassVar[str] = "audio_decoder"
-    weight: ClassVar[float] = AUDIO_WEIGHT
+    token_cost: ClassVar[float] = AUDIO_TOKEN_COST
     audio: Input["AudioLatents"]
     video: VideoShape
     container: str = "m4a"
 
     def work(self, grid: LatentGrid) -> Work:
-        return Work(1, grid.audio_tokens_of(self.video), int(self.video.seconds * AUDIO_FILE_BYTES[self.container]))
+        return Work(1, grid.audio_tokens_of(self.video), int(self.video.seconds * AUDIO_FILE_BYTES_PER_SECOND[self.container]))
 
 
 @dataclass(frozen=True)
@@ -61,7 +63,7 @@ class DecodeClip(Call["DecodedClip"]):
     """
 
     stage: ClassVar[str] = "vae_decoder"
-    weight: ClassVar[float] = VAE_WEIGHT
+    token_cost: ClassVar[float] = VAE_TOKEN_COST
     latents: Input["Latents"]
     video: VideoShape
     repeated: int
@@ -70,7 +72,7 @@ class DecodeClip(Call["DecodedClip"]):
     @property
     def output_bytes(self) -> int:
         # RGB frames: one byte per value for the frames that are shown, and FP32 for the tail.
-        return 3 * self.video.height * self.video.width * (self.video.num_frames - self.repeated + FLOAT * self.tail)
+        return 3 * self.video.height * self.video.width * (self.video.num_frames - self.repeated + FLOAT32_BYTES * self.tail)
 
     def work(self, grid: LatentGrid) -> Work:
         return Work(1, grid.tokens_of(self.video), self.output_bytes)
@@ -93,7 +95,7 @@ class DecodeVideo(Call[Video]):
     """
 
     stage: ClassVar[str] = "vae_decoder"
-    weight: ClassVar[float] = VAE_WEIGHT
+    token_cost: ClassVar[float] = VAE_TOKEN_COST
     clips: tuple[Input["Latents"], ...]
     video: VideoShape
     overlap: int = 0
@@ -110,14 +112,14 @@ class DecodeVideo(Call[Video]):
     def work(self, grid: LatentGrid) -> Work:
         clips = len(self.clips) - len(self.decoded)
         rest = replace(self.video, num_frames=self.video.num_frames - max(self.decoded_frames - self.overlap, 0))
-        return Work(clips, grid.tokens_of(rest) // clips, self.video.pixels // PIXELS_PER_BYTE)
+        return Work(clips, grid.tokens_of(rest) // clips, self.video.pixels // PIXELS_PER_MP4_BYTE)
 
 
 @dataclass(frozen=True)
 class DecodeTiny(DecodeVideo):
     """Decode all clips with the family's tiny decoder instead of its VAE."""
 
-    weight: ClassVar[float] = TINY_DECODER_WEIGHT
+    token_cost: ClassVar[float] = TINY_DECODER_TOKEN_COST
 
     @property
     def left_out(self) -> str:

@@ -3,9 +3,9 @@
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, ClassVar, cast
 
-from aiprod_components.calls.costs import AUDIO_LATENT_BYTES, JUDGING_LEVELS, UPSAMPLER_WEIGHT, VAE_WEIGHT, latent_work
+from aiprod_components.calls.costs import AUDIO_LATENT_BYTES, SCORING_NOISE_LEVELS, UPSAMPLER_TOKEN_COST, VAE_TOKEN_COST, latent_work
 from aiprod_components.calls.sampling import AudioPin, Guidance, Guide, LoraUse, Pin, Sampling, Schedule
-from aiprod_components.calls.skips import word_skipped
+from aiprod_components.calls.skips import describe_skipped_passes
 from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -33,7 +33,7 @@ class Denoise(Call["Latents"]):
     @property
     def left_out(self) -> str | None:
         """The skipped work as text for a receipt, such as "12 of 60 passes", or None."""
-        return word_skipped(self.skipped_in(self.steps), computed=self.sampling.network_calls)
+        return describe_skipped_passes(self.skipped_in(self.steps), computed=self.sampling.network_calls)
 
     def skipped_in(self, steps: int) -> int:
         """Count the forward passes that step skipping saves in the call's first `steps`."""
@@ -102,7 +102,7 @@ class Sample(Call["Latents"]):
 
     @property
     def left_out(self) -> str | None:
-        return word_skipped(self.skipped_in(self.steps), computed=self.passes_in(self.steps))
+        return describe_skipped_passes(self.skipped_in(self.steps), computed=self.passes_in(self.steps))
 
     def work(self, grid: LatentGrid) -> Work:
         video = replace(self.video, num_frames=self.video.num_frames + self.references * grid.time)
@@ -141,7 +141,7 @@ class Pause(Call["Latents"]):
 
     @property
     def left_out(self) -> str | None:
-        return word_skipped(self.call.skipped_in(self.steps), computed=self.call.passes_in(self.steps))
+        return describe_skipped_passes(self.call.skipped_in(self.steps), computed=self.call.passes_in(self.steps))
 
 
 @dataclass(frozen=True)
@@ -170,7 +170,7 @@ class ChooseDraft(Call["Latents"]):
     loras: tuple[LoraUse, ...] = ()
 
     def work(self, grid: LatentGrid) -> Work:
-        passes = Sampling((*JUDGING_LEVELS, 0.0), Guidance(), 0)
+        passes = Sampling((*SCORING_NOISE_LEVELS, 0.0), Guidance(), 0)
         work = _sampling_work(grid, self.video, sampling=passes, guides=self.guides)
         return replace(work, network_calls=work.network_calls * len(self.drafts))
 
@@ -180,7 +180,7 @@ class ChooseByReward(Call["Latents"]):
     """Decode drafts of a prompt, let the reward model score them, and return the best with its score."""
 
     stage: ClassVar[str] = "reward"
-    weight: ClassVar[float] = VAE_WEIGHT
+    token_cost: ClassVar[float] = VAE_TOKEN_COST
     prompt: Input[str]
     drafts: tuple[Input["Latents"], ...]
     video: VideoShape
@@ -211,7 +211,7 @@ class Upsample(Call["Latents"]):
     """Change the size or frame rate of latents with the upsampler `network`; `video` is the size of the result."""
 
     stage: ClassVar[str] = "upsampler"
-    weight: ClassVar[float] = UPSAMPLER_WEIGHT
+    token_cost: ClassVar[float] = UPSAMPLER_TOKEN_COST
     latents: Input["Latents"]
     video: VideoShape
     network: str = "upsampler"

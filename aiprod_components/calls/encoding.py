@@ -3,7 +3,14 @@
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, ClassVar
 
-from aiprod_components.calls.costs import AUDIO_BYTES, AUDIO_LATENT_BYTES, AUDIO_WEIGHT, FLOAT, VAE_WEIGHT, latent_work
+from aiprod_components.calls.costs import (
+    AUDIO_LATENT_BYTES,
+    AUDIO_TOKEN_COST,
+    FLOAT32_BYTES,
+    VAE_TOKEN_COST,
+    WAVEFORM_BYTES_PER_SECOND,
+    latent_work,
+)
 from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import Footage, InputAudio, InputImage, LatentGrid, Track, Video, VideoShape
 
@@ -15,7 +22,7 @@ class _Encoding(Call["Latents"]):
     """The base of calls that pass frames of the shape `video` through the VAE encoder once."""
 
     stage: ClassVar[str] = "vae_encoder"
-    weight: ClassVar[float] = VAE_WEIGHT
+    token_cost: ClassVar[float] = VAE_TOKEN_COST
     video: VideoShape
 
     def work(self, grid: LatentGrid) -> Work:
@@ -112,7 +119,7 @@ class EncodeTail(_Encoding):
     def work(self, grid: LatentGrid) -> Work:
         tail_tokens = grid.tokens_of(replace(self.video, num_frames=grid.frames_in(self.latent_frames)))
         # The decoder is causal, so the whole clip is decoded for its last frames.
-        return Work(2, grid.tokens_of(self.video), tail_tokens * grid.channels * FLOAT)
+        return Work(2, grid.tokens_of(self.video), tail_tokens * grid.channels * FLOAT32_BYTES)
 
 
 @dataclass(frozen=True)
@@ -148,7 +155,7 @@ class EncodeAudio(Call["AudioLatents"]):
     """Encode an uploaded audio file or a video's audio track, from second `start` on, for the duration of `video`."""
 
     stage: ClassVar[str] = "audio_encoder"
-    weight: ClassVar[float] = AUDIO_WEIGHT
+    token_cost: ClassVar[float] = AUDIO_TOKEN_COST
     sound: InputAudio | Footage
     start: float
     video: VideoShape
@@ -169,4 +176,4 @@ class ReadAudio(Call["Waveform"]):
     video: VideoShape
 
     def work(self, grid: LatentGrid) -> Work:
-        return Work(1, grid.audio_tokens_of(self.video), int(self.video.seconds * AUDIO_BYTES))
+        return Work(1, grid.audio_tokens_of(self.video), int(self.video.seconds * WAVEFORM_BYTES_PER_SECOND))

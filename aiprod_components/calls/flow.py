@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
 
-from aiprod_components.calls.costs import FLOW_BYTES, FLOW_WEIGHT, PIXELS_PER_BYTE
+from aiprod_components.calls.costs import FLOW_BYTES_PER_VALUE, FLOW_TOKEN_COST, PIXELS_PER_MP4_BYTE
 from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import Footage, LatentGrid, Video, VideoShape
 
@@ -20,7 +20,7 @@ class EstimateFlow(Call["OpticalFlow"]):
     """
 
     stage: ClassVar[str] = "optical_flow"
-    weight: ClassVar[float] = FLOW_WEIGHT
+    token_cost: ClassVar[float] = FLOW_TOKEN_COST
     footage: Footage | Input[Video]
     start: int
     video: VideoShape
@@ -31,7 +31,7 @@ class EstimateFlow(Call["OpticalFlow"]):
         # `both_ways`: forward flow, backward flow and an occlusion flag. Each direction takes one pass of the
         # network.
         numbers = (5 if self.both_ways else 2) * (self.video.num_frames - 1) * self.video.height * self.video.width
-        return Work(2 if self.both_ways else 1, grid.tokens_of(self.video), numbers * FLOW_BYTES)
+        return Work(2 if self.both_ways else 1, grid.tokens_of(self.video), numbers * FLOW_BYTES_PER_VALUE)
 
 
 @dataclass(frozen=True)
@@ -47,4 +47,4 @@ class DrawFlow(Call[Video]):
     video: VideoShape
 
     def work(self, grid: LatentGrid) -> Work:
-        return Work(1, grid.tokens_of(self.video), self.video.pixels // PIXELS_PER_BYTE)
+        return Work(1, grid.tokens_of(self.video), self.video.pixels // PIXELS_PER_MP4_BYTE)

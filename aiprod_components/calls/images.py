@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
 
-from aiprod_components.calls.costs import EMBED_BYTES, FLOAT, VAE_WEIGHT
+from aiprod_components.calls.costs import EMBEDDING_BYTES_PER_TOKEN, FLOAT32_BYTES, VAE_TOKEN_COST
 from aiprod_components.calls.prompts import EncodePrompt
 from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import Footage, InputAudio, InputImage, LatentGrid, Video, VideoShape
@@ -38,7 +38,7 @@ class EncodePromptWithImages(EncodePrompt):
 
     def work(self, grid: LatentGrid) -> Work:
         tokens = super().work(grid).tokens + self.tokens
-        return Work(1, tokens, tokens * EMBED_BYTES)
+        return Work(1, tokens, tokens * EMBEDDING_BYTES_PER_TOKEN)
 
 
 @dataclass(frozen=True)
@@ -46,9 +46,9 @@ class EncodeImages(Call["Latents"]):
     """Encode each image, video and audio clip separately. `tokens` estimates their total number of tokens."""
 
     stage: ClassVar[str] = "vae_encoder"
-    weight: ClassVar[float] = VAE_WEIGHT
+    token_cost: ClassVar[float] = VAE_TOKEN_COST
     pictures: Images
     tokens: int
 
     def work(self, grid: LatentGrid) -> Work:
-        return Work(1, self.tokens, self.tokens * grid.channels * FLOAT)
+        return Work(1, self.tokens, self.tokens * grid.channels * FLOAT32_BYTES)

@@ -7,7 +7,7 @@ from typing import Literal
 # How a step gets its guidance term: the difference between the conditional and the unconditional prediction.
 StepGuidance = Literal["computed", "reused", "none"]
 PASSES: dict[StepGuidance, int] = {"computed": 2, "reused": 1, "none": 1}  # forward passes in such a step
-ALL_LEVELS = (0.0, 1.0)  # the interval that contains every noise level
+ALL_NOISE_LEVELS = (0.0, 1.0)  # the interval that contains every noise level
 LEVEL_ROUNDING = 2e-6  # tolerance: schedulers store noise levels in float32, and UniPC starts 1e-6 below 1
 
 
@@ -21,7 +21,7 @@ class PartialGuidance:
       `by_step` decides from the scheduler's noise levels.
     """
 
-    interval: tuple[float, float] = ALL_LEVELS
+    interval: tuple[float, float] = ALL_NOISE_LEVELS
     reuse_after: float = 1.0
     passes: tuple[int, ...] = ()
 

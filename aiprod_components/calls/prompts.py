@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
 
-from aiprod_components.calls.costs import EMBED_BYTES, ENHANCED_BYTES, ENHANCED_TOKENS, INSTRUCTION_BYTES
+from aiprod_components.calls.costs import EMBEDDING_BYTES_PER_TOKEN, MAX_ENHANCED_BYTES, MAX_ENHANCED_TOKENS, MAX_INSTRUCTION_BYTES
 from aiprod_components.plan import Call, Input, Ref, Work
 from aiprod_components.values import LatentGrid
 
@@ -24,8 +24,8 @@ class EnhancePrompt(Call[str]):
 
     def work(self, grid: LatentGrid) -> Work:
         # The tokens that the model reads, at most one per byte: its instruction and all prompts.
-        read = INSTRUCTION_BYTES + sum(_bytes_of(text) for text in (self.prompt, *self.before))
-        return Work(1, read + ENHANCED_TOKENS, ENHANCED_BYTES)  # the model caches keys and values, so each token passes once
+        read = MAX_INSTRUCTION_BYTES + sum(_bytes_of(text) for text in (self.prompt, *self.before))
+        return Work(1, read + MAX_ENHANCED_TOKENS, MAX_ENHANCED_BYTES)  # the model caches keys and values, so each token passes once
 
 
 @dataclass(frozen=True)
@@ -39,9 +39,9 @@ class EncodePrompt(Call["PromptEmbeds"]):
     def work(self, grid: LatentGrid) -> Work:
         texts = [self.prompt] if self.negative_prompt is None else [self.prompt, self.negative_prompt]
         tokens = sum(_bytes_of(text) + 1 for text in texts)  # at most one token per byte, plus the end token
-        return Work(len(texts), tokens, tokens * EMBED_BYTES)
+        return Work(len(texts), tokens, tokens * EMBEDDING_BYTES_PER_TOKEN)
 
 
 def _bytes_of(text: Input[str]) -> int:
     """Return a prompt's length in bytes, or the upper limit if an earlier step has yet to produce the prompt."""
-    return ENHANCED_BYTES if isinstance(text, Ref) else len(text.encode())
+    return MAX_ENHANCED_BYTES if isinstance(text, Ref) else len(text.encode())

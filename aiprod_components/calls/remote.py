@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import ClassVar
 
-from aiprod_components.calls.costs import PIXELS_PER_BYTE, USUAL_STEPS, USUAL_TOKEN_PIXELS
+from aiprod_components.calls.costs import PIXELS_PER_MP4_BYTE, TYPICAL_PIXELS_PER_TOKEN, TYPICAL_SAMPLER_STEPS
 from aiprod_components.plan import Call, Input, Work
 from aiprod_components.values import InputImage, LatentGrid, Video, VideoShape
 
@@ -25,4 +25,6 @@ class RequestVideo(Call[Video]):
     def work(self, grid: LatentGrid) -> Work:
         pixels = self.video.pixels
         # The server reports no cost, so estimate passes, tokens and mp4 bytes as for a typical local model.
-        return Work(self.num_inference_steps or USUAL_STEPS, max(pixels // USUAL_TOKEN_PIXELS, 1), pixels // PIXELS_PER_BYTE)
+        return Work(
+            self.num_inference_steps or TYPICAL_SAMPLER_STEPS, max(pixels // TYPICAL_PIXELS_PER_TOKEN, 1), pixels // PIXELS_PER_MP4_BYTE
+        )

@@ -14,13 +14,13 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 # Directions of the cross-attention between audio and video.
 DIRECTIONS = ("both", "sound_to_pictures", "pictures_to_sound")
-OWN_SAMPLERS = ("unipc", "euler", "lcm")  # samplers that a model's own pipeline can use; see `Schedule`
+NATIVE_SAMPLERS = ("unipc", "euler", "lcm")  # samplers that a model's own pipeline can use; see `Schedule`
 # The forward passes of a guided step: with the prompt, with the negative prompt, with some self-attention skipped
 # ("perturbed"), and without cross-attention between audio and video ("isolated"). See `Guidance`.
 Pass = Literal["conditional", "unconditional", "perturbed", "isolated"]
 
 # Network evaluations per step, by sampler. The last step, to noise level 0, always takes one.
-EVALUATIONS: dict[str, int] = {
+EVALUATIONS_PER_STEP: dict[str, int] = {
     "euler": 1,
     "euler_ancestral": 1,
     "heun": 2,
@@ -109,7 +109,7 @@ class Sampling:
     @cached_property
     def network_calls(self) -> int:
         *starts, last = (len(self.passes_at(sigma)) for sigma in self.sigmas[:-1])
-        return sum(starts) * EVALUATIONS[self.sampler] + last - self.skipped_in(self.num_inference_steps)
+        return sum(starts) * EVALUATIONS_PER_STEP[self.sampler] + last - self.skipped_in(self.num_inference_steps)
 
     def skipped_in(self, steps: int) -> int:
         """Count the passes that the first `steps` skip. A pass that the previous step did not run cannot be skipped."""

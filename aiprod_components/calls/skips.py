@@ -33,6 +33,6 @@ class Skips:
         return sum(step in steps for step in (*self.conditional, *self.unconditional))
 
 
-def word_skipped(skipped: int, *, computed: int) -> str | None:
+def describe_skipped_passes(skipped: int, *, computed: int) -> str | None:
     """Return text for a receipt, such as "12 of 60 passes", or None if no pass was skipped."""
     return f"{skipped} of {skipped + computed} passes" if skipped else None

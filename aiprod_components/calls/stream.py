@@ -3,7 +3,7 @@
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
-from aiprod_components.calls import PIXELS_PER_BYTE, TINY_DECODER_WEIGHT, VAE_WEIGHT, DecodeVideo
+from aiprod_components.calls import PIXELS_PER_MP4_BYTE, TINY_DECODER_TOKEN_COST, VAE_TOKEN_COST, DecodeVideo
 from aiprod_components.plan import Call, Work
 from aiprod_components.values import LatentGrid
 
@@ -33,7 +33,7 @@ class EncodePart(Call[StreamPart]):
     """
 
     stage: ClassVar[str] = "vae_decoder"
-    weight: ClassVar[float] = VAE_WEIGHT
+    token_cost: ClassVar[float] = VAE_TOKEN_COST
     number: int
     chunk: DecodeVideo
     start: int
@@ -42,7 +42,7 @@ class EncodePart(Call[StreamPart]):
     is_last: bool
 
     def work(self, grid: LatentGrid) -> Work:
-        encoding = Work(0, 0, self.chunk.video.pixels // PIXELS_PER_BYTE)
+        encoding = Work(0, 0, self.chunk.video.pixels // PIXELS_PER_MP4_BYTE)
         # A chunk that is decoded already needs no pass through the VAE.
         return encoding if self.chunk.decoded else replace(encoding, network_calls=1, tokens=grid.tokens_of(self.chunk.video))
 
@@ -51,7 +51,7 @@ class EncodePart(Call[StreamPart]):
 class EncodeTinyPart(EncodePart):
     """Encode a part whose `chunk` is a `DecodeTiny`."""
 
-    weight: ClassVar[float] = TINY_DECODER_WEIGHT
+    token_cost: ClassVar[float] = TINY_DECODER_TOKEN_COST
 
     @property
     def left_out(self) -> str | None:

@@ -13,23 +13,25 @@ from torch.nn.attention import SDPBackend, sdpa_kernel
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 
 # The environment variables that configure torch's GPU memory allocator. torch reads only one of them.
-ALLOCATOR = ("PYTORCH_ALLOC_CONF", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF")
+ALLOCATOR_VARIABLES = ("PYTORCH_ALLOC_CONF", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF")
 CPU = torch.device("cpu")
-CHOICE = "AIPROD_DEVICE"  # environment variable that overrides the device type, such as "cpu"
-DRIVERS = {"11": 450, "12": 525, "13": 580}  # the oldest NVIDIA driver for each major version of CUDA
+DEVICE_VARIABLE = "AIPROD_DEVICE"  # environment variable that overrides the device type, such as "cpu"
+MIN_DRIVER_VERSIONS = {"11": 450, "12": 525, "13": 580}  # the oldest NVIDIA driver for each major version of CUDA
 DRIVER_FILE = Path("/proc/driver/nvidia/version")
-WITH_BFLOAT16 = (8, 0)  # min compute capability with native bfloat16
-BUILDS = "https://pytorch.org/get-started/locally/"  # where errors send users for another build of torch
+MIN_BFLOAT16_CAPABILITY = (8, 0)  # min compute capability with native bfloat16
+TORCH_BUILDS_URL = "https://pytorch.org/get-started/locally/"  # where errors send users for another build of torch
 
 
 def chosen_device() -> torch.device | None:
     """Return the device that AIPROD_DEVICE names, or None if it is not set. Raises ConfigError for an unknown device."""
-    if not (name := os.environ.get(CHOICE)):
+    if not (name := os.environ.get(DEVICE_VARIABLE)):
         return None
     built = torch.accelerator.current_accelerator()
     known = ["cpu", *([] if built is None else [built.type])]
     if name not in known:
-        raise ConfigError(f"{CHOICE} is {name!r}, and torch {torch.__version__} has {' and '.join(known)}; set one that it has, or none")
+        raise ConfigError(
+            f"{DEVICE_VARIABLE} is {name!r}, and torch {torch.__version__} has {' and '.join(known)}; set one that it has, or none"
+        )
     return torch.device(name)
 
 
@@ -37,7 +39,7 @@ def usable_gpu() -> torch.device:
     """Return the GPU, after a test computation on it. Raises ConfigError naming the driver or the torch build that is needed."""
     device = chosen_device() or torch.accelerator.current_accelerator()
     if device is None:
-        kind = "MPS; use a Python for arm64" if sys.platform == "darwin" else f"CUDA; install its build for CUDA ({BUILDS})"
+        kind = "MPS; use a Python for arm64" if sys.platform == "darwin" else f"CUDA; install its build for CUDA ({TORCH_BUILDS_URL})"
         raise ConfigError(f"torch {torch.__version__} is built without {kind}")
     try:
         # Counting the GPUs is not enough: this build of torch may have no kernels for them.
@@ -55,7 +57,7 @@ def lacks_bfloat16(device: str | torch.device) -> bool:
     float32 it has one from Maxwell on.
     """
     is_nvidia = torch.device(device).type == "cuda" and torch.version.hip is None  # ROCm numbers its GPUs differently
-    return is_nvidia and torch.cuda.is_available() and torch.cuda.get_device_capability(device) < WITH_BFLOAT16
+    return is_nvidia and torch.cuda.is_available() and torch.cuda.get_device_capability(device) < MIN_BFLOAT16_CAPABILITY
 
 
 def attention_for_any_length(device: torch.device) -> AbstractContextManager[object]:
@@ -69,7 +71,9 @@ def attention_for_any_length(device: torch.device) -> AbstractContextManager[obj
 def check_float8(precision: str, device: torch.device) -> None:
     """Raise UnsupportedOptionError where a device cannot store the weights of a precision in float8."""
     if device.type == "mps":
-        raise UnsupportedOptionError(f"precision {precision} does not exist on Apple's GPU (MPS); set precision: bfloat16, or {CHOICE}=cpu")
+        raise UnsupportedOptionError(
+            f"precision {precision} does not exist on Apple's GPU (MPS); set precision: bfloat16, or {DEVICE_VARIABLE}=cpu"
+        )
 
 
 def nvidia_driver() -> str | None:
@@ -85,18 +89,18 @@ def _way_out(device: torch.device) -> str:
         return "MPS needs Apple silicon and macOS 14 or later"
     cuda, driver = torch.version.cuda, nvidia_driver()
     if device.type != "cuda" or cuda is None:
-        return f"install the driver that this build of torch needs ({BUILDS})"
-    minimum = DRIVERS.get(cuda.partition(".")[0], max(DRIVERS.values()))
+        return f"install the driver that this build of torch needs ({TORCH_BUILDS_URL})"
+    minimum = MIN_DRIVER_VERSIONS.get(cuda.partition(".")[0], max(MIN_DRIVER_VERSIONS.values()))
     needs = f"its CUDA {cuda} needs NVIDIA's driver {minimum} or later"
     if driver is not None and int(driver.partition(".")[0]) < minimum:
-        return f"{needs}, and this is {driver}; update the driver, or install torch's build for an older CUDA ({BUILDS})"
+        return f"{needs}, and this is {driver}; update the driver, or install torch's build for an older CUDA ({TORCH_BUILDS_URL})"
     if not torch.cuda.is_initialized():
         return f"{needs} (here: {driver or 'none found'}), and a container needs the GPU passed in; see what nvidia-smi says in this place"
     (major, minor), built = torch.cuda.get_device_capability(), torch.cuda.get_arch_list()
     # Kernels also run on later GPUs of the same major version.
     if not any(re.fullmatch(rf"sm_{major}[0-{minor}][a-z]?", each) for each in built):
         gpu = f"{torch.cuda.get_device_name()} is sm_{major}{minor}"
-        return f"it has kernels for {', '.join(built)}, and {gpu}; install a build of torch for this card ({BUILDS})"
+        return f"it has kernels for {', '.join(built)}, and {gpu}; install a build of torch for this card ({TORCH_BUILDS_URL})"
     return "see with nvidia-smi whether another process has filled or locked the card"
 
 
@@ -105,5 +109,5 @@ def expand_segments() -> None:
     Under WSL some GPUs refuse them.
     """
     is_wsl = "microsoft" in platform.release().lower()
-    if not is_wsl and not any(name in os.environ for name in ALLOCATOR):
-        os.environ[ALLOCATOR[0]] = "expandable_segments:True"  # videos of changing sizes would leave unusable gaps
+    if not is_wsl and not any(name in os.environ for name in ALLOCATOR_VARIABLES):
+        os.environ[ALLOCATOR_VARIABLES[0]] = "expandable_segments:True"  # videos of changing sizes would leave unusable gaps

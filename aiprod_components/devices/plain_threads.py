@@ -10,7 +10,7 @@ import torch
 _starting = threading.Lock()  # one thread at a time changes and restores the process-wide default
 
 
-def take_one_core() -> None:
+def make_thread_use_one_core() -> None:
     """Set PyTorch's thread count to one, for the calling thread only.
 
     `set_num_threads` also sets the default for new threads, so a short-lived thread restores that default.

@@ -10,11 +10,11 @@ from dataclasses import dataclass
 
 from aiprod_components.devices.cores import memory_limits
 
-PROCESS_GB = 0.5  # GPU memory of each process's CUDA context
-MARGIN = 1.05  # bytes that the allocator reserves for each byte in use
+CUDA_CONTEXT_GB = 0.5  # GPU memory of each process's CUDA context
+ALLOCATOR_OVERHEAD = 1.05  # bytes that the allocator reserves for each byte in use
 # Bytes; a process of several stages that has less than this beside its weights must offload stages for any large
 # video.
-MIN_BUDGET = 2e9
+MIN_BUDGET_BYTES = 2e9
 CHANNEL_BYTES = 12 * 2**20  # GPU memory of NCCL's buffers for one channel to another rank
 
 
@@ -44,7 +44,7 @@ def budget_in_pool(memory: float, *, weights: float, fraction: float = 1.0, proc
 
     `weights` is the bytes of the weights of all `processes` on that GPU.
     """
-    left = max((memory - processes * PROCESS_GB * 1e9) / MARGIN - weights, 0.0)
+    left = max((memory - processes * CUDA_CONTEXT_GB * 1e9) / ALLOCATOR_OVERHEAD - weights, 0.0)
     return MemoryBudget(min(fraction, 1) * left, left)
 
 
@@ -55,7 +55,7 @@ def budget_in_shared_process(memory: float, *, weights: float, own: float) -> Me
     """
     beside = budget_in_pool(memory, weights=weights)
     alone = budget_in_pool(memory, weights=own)
-    return alone if beside.limit < MIN_BUDGET else MemoryBudget(beside.limit, alone.limit)
+    return alone if beside.limit < MIN_BUDGET_BYTES else MemoryBudget(beside.limit, alone.limit)
 
 
 def total_bytes() -> float:

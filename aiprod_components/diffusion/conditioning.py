@@ -43,8 +43,10 @@ def guide_tokens(
     no such group spans two rows.
     """
     _, _, frames, height, width = latents.shape
-    values = whole_patches(rearrange(latents, "b c t h w -> b (t h w) c"), width=width, patch=patch)
-    padded_positions = whole_patches(repeat(positions, "n c -> b n c", b=len(latents), n=frames * height * width), width=width, patch=patch)
+    values = pad_rows_to_patches(rearrange(latents, "b c t h w -> b (t h w) c"), width=width, patch=patch)
+    padded_positions = pad_rows_to_patches(
+        repeat(positions, "n c -> b n c", b=len(latents), n=frames * height * width), width=width, patch=patch
+    )
     return GuideTokens(values, padded_positions, torch.full(values.shape[:2], level, device=values.device))
 
 
@@ -57,7 +59,7 @@ def join_guides(guides: Sequence[GuideTokens]) -> GuideTokens:
     )
 
 
-def whole_patches(tokens: Float[Tensor, "B N C"], *, width: int, patch: int) -> Float[Tensor, "B M C"]:
+def pad_rows_to_patches(tokens: Float[Tensor, "B N C"], *, width: int, patch: int) -> Float[Tensor, "B M C"]:
     """Repeat the last token of each row of `width`, until the row is a multiple of `patch`."""
     if width % patch == 0:
         return tokens

@@ -16,12 +16,12 @@ from torch import Tensor
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.kernels.attention_backends import ATTENTIONS, NATIVE
 
-SHORT = 1024  # up to this many keys, two plain matmuls beat PyTorch's fused kernel on a CPU (by a quarter at 144 keys, in BF16)
+MAX_MATMUL_KEYS = 1024  # up to this many keys, two plain matmuls beat PyTorch's fused kernel on a CPU (by a quarter at 144 keys, in BF16)
 PACKAGES = tuple(name for name in ATTENTIONS if name != NATIVE)  # backends that need an extra package
 # The backends to time, by device type. The first one is PyTorch's own, and always works.
 BACKENDS = {"cpu": ("matmul",), "cuda": ("sdpa", *(name for name in PACKAGES if not ATTENTIONS[name].lossy))}
-PROBE = (1, 64, 2, 128)  # shape for testing whether a backend works: batch, tokens, heads, head width (as in LTX-2)
-TIMED = (1, 8192, 16, 128)  # shape for timing a backend; enough to fill a large GPU
+PROBE_SHAPE = (1, 64, 2, 128)  # shape for testing whether a backend works: batch, tokens, heads, head width (as in LTX-2)
+TIMING_SHAPE = (1, 8192, 16, 128)  # shape for timing a backend; enough to fill a large GPU
 ROUNDS = 5  # timed runs of each backend; the fastest one counts
 # A backend wins only if it takes less than this fraction of the best time so far. The margin keeps timing noise from
 # deciding. That matters because backends round differently, and each rank and replica makes its own choice, even for
@@ -32,7 +32,7 @@ Attend = Callable[[Tensor, Tensor, Tensor], Tensor]  # takes queries, keys and v
 
 
 @cache
-def backend_for(device: torch.device, dtype: torch.dtype, head_width: int = PROBE[-1]) -> str:
+def backend_for(device: torch.device, dtype: torch.dtype, head_width: int = PROBE_SHAPE[-1]) -> str:
     """Return the fastest backend for this device, dtype and head width: PyTorch's `matmul` or `sdpa`, or one of `PACKAGES`."""
     own, *others = _backends_of(device)
     packages = {name: partial(attend_with, name) for name in others}
@@ -77,7 +77,7 @@ def fastest(backends: Mapping[str, Attend], device: torch.device, *, dtype: torc
 @torch.inference_mode()
 def time_backends(backends: Mapping[str, Attend], device: torch.device, *, dtype: torch.dtype) -> dict[str, float]:
     """Return each backend's shortest time in seconds. Runs are interleaved, so that other work on the device slows all alike."""
-    q, k, v = torch.randn(3, *TIMED, generator=torch.Generator().manual_seed(0)).to(device, dtype)
+    q, k, v = torch.randn(3, *TIMING_SHAPE, generator=torch.Generator().manual_seed(0)).to(device, dtype)
 
     def seconds(attend: Attend) -> float:
         started = perf_counter()
@@ -88,9 +88,9 @@ def time_backends(backends: Mapping[str, Attend], device: torch.device, *, dtype
     return {name: min(each[name] for each in rounds) for name in backends}
 
 
-def attends(attend: Attend, device: torch.device, *, dtype: torch.dtype, head_width: int = PROBE[-1]) -> bool:
+def attends(attend: Attend, device: torch.device, *, dtype: torch.dtype, head_width: int = PROBE_SHAPE[-1]) -> bool:
     """Try a backend on a few tokens: a package that is installed may lack kernels for this GPU, dtype or version of CUDA."""
-    q, k, v = torch.randn(3, *PROBE[:-1], head_width, generator=torch.Generator().manual_seed(0)).to(device, dtype)
+    q, k, v = torch.randn(3, *PROBE_SHAPE[:-1], head_width, generator=torch.Generator().manual_seed(0)).to(device, dtype)
     try:
         with torch.inference_mode():
             attended = attend(q, k, v)
@@ -121,7 +121,9 @@ def attention(
         return attend(backend, q, k, v)
     q, k, v = (rearrange(part, "b s n d -> b n s d") for part in (q, k, v))
     seen = None if mask is None else rearrange(mask, "b k -> b 1 1 k")
-    attended = _matmul_attention(q, k, v, seen) if backend == "matmul" and k.shape[2] <= SHORT else _fused_attention(q, k, v, seen)
+    attended = (
+        _matmul_attention(q, k, v, seen) if backend == "matmul" and k.shape[2] <= MAX_MATMUL_KEYS else _fused_attention(q, k, v, seen)
+    )
     return rearrange(attended, "b n s d -> b s n d")
 
 

@@ -5,7 +5,9 @@ from dataclasses import dataclass
 from aiprod_components.errors import ConfigError
 
 # The description of the option `attention` in the config reference.
-ATTENTION = "native (PyTorch's), flash3, flash4, flash, xformers, sage (rounds to 8 bits), or auto, which times all but sage at start."
+ATTENTION_DESCRIPTION = (
+    "native (PyTorch's), flash3, flash4, flash, xformers, sage (rounds to 8 bits), or auto, which times all but sage at start."
+)
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,7 @@ from aiprod_components.kernels.fused import Noise, fused
 Heads = Float[Tensor, "B N H D"]  # batch x tokens x heads x head width
 
 KEYS = 64  # the size of a key block; a block with fewer keys is padded
-HEAD = 128  # head width of the trial inputs, as in Wan
+HEAD_WIDTH = 128  # head width of the trial inputs, as in Wan
 
 
 # The `_*_trial` functions build the arguments on which the Triton kernel is checked against `attend_blocks` (see
@@ -24,13 +24,13 @@ HEAD = 128  # head width of the trial inputs, as in Wan
 # compares samples along that dimension, and only batch rows are independent of each other.
 def _padded_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
     """Return a case with three padded key blocks of 64, 4 and 48 keys. Each query block attends to two of them."""
-    q, k, v = (noise(tokens, 3 * KEYS, 1, HEAD) for _ in range(3))
+    q, k, v = (noise(tokens, 3 * KEYS, 1, HEAD_WIDTH) for _ in range(3))
     return q, k, v, noise(tokens, 1, 3, 3).topk(2).indices, torch.tensor([KEYS, 4, 48], device=q.device), KEYS
 
 
 def _cut_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
     """Return a case whose token count is no multiple of the block size, so that the last blocks have only 9 tokens."""
-    q, k, v = (noise(tokens, 2 * KEYS + 9, 2, HEAD) for _ in range(3))
+    q, k, v = (noise(tokens, 2 * KEYS + 9, 2, HEAD_WIDTH) for _ in range(3))
     return q, k, v, noise(tokens, 2, 2, 3).topk(2).indices, torch.tensor([KEYS, KEYS, 9], device=q.device), 2 * KEYS
 
 

@@ -23,11 +23,11 @@ Rotation = tuple[Tensor, Tensor]  # cosines and sines, B x 1 x tokens x half a h
 Hidden = Float[Tensor, "B N W"]  # batch x tokens x width
 ByGroup = Float[Tensor, "B _ W"]  # batch x groups x width
 
-TRITON = "triton_blocks"  # the module that has the Triton kernels
+TRITON_MODULE = "triton_blocks"  # the module that has the Triton kernels
 # The head count, head width and token width of the trial inputs, as in the full-size model.
 HEADS = 12
-HEAD = 64
-WIDTH = HEADS * HEAD
+HEAD_WIDTH = 64
+WIDTH = HEADS * HEAD_WIDTH
 
 
 def _modulated_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
@@ -51,13 +51,13 @@ def _ended_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
 
 
 def _heads_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
-    return noise(2, tokens, HEADS, HEAD), noise(HEAD).float()
+    return noise(2, tokens, HEADS, HEAD_WIDTH), noise(HEAD_WIDTH).float()
 
 
 def _rotated_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
-    qkv = rearrange(noise(2, tokens, 3, HEADS, HEAD), "b n three h d -> three b h n d")
-    angles = noise(2, 1, tokens, HEAD // 2).float()
-    return qkv[:2], noise(2, HEAD).float(), (angles.cos(), angles.sin())
+    qkv = rearrange(noise(2, tokens, 3, HEADS, HEAD_WIDTH), "b n three h d -> three b h n d")
+    angles = noise(2, 1, tokens, HEAD_WIDTH // 2).float()
+    return qkv[:2], noise(2, HEAD_WIDTH).float(), (angles.cos(), angles.sin())
 
 
 def plain_norm(x: Tensor) -> Tensor:
@@ -71,13 +71,13 @@ def rms_norm(x: Tensor, weight: Tensor) -> Tensor:
     return x * torch.rsqrt(length.square() / x.shape[-1] + torch.finfo(x.dtype).eps) * weight
 
 
-@fused(TRITON, _modulated_trial)
+@fused(TRITON_MODULE, _modulated_trial)
 def modulated(x: Hidden, shift: ByGroup, scale: ByGroup, dtype: torch.dtype | None = None) -> Hidden:
     """Normalize each token, then scale and shift it."""
     return torch.addcmul(_spread(shift, x), plain_norm(x), _spread(1 + scale, x)).to(dtype=dtype)
 
 
-@fused(TRITON, _added_and_normed_trial)
+@fused(TRITON_MODULE, _added_and_normed_trial)
 def added_and_normed(
     x: Hidden, gate: ByGroup, update: Hidden, weight: Tensor, bias: Tensor, dtype: torch.dtype | None = None
 ) -> tuple[Hidden, Hidden]:
@@ -86,7 +86,7 @@ def added_and_normed(
     return total, F.layer_norm(total, x.shape[-1:], weight, bias).to(dtype=dtype)
 
 
-@fused(TRITON, _added_and_modulated_trial)
+@fused(TRITON_MODULE, _added_and_modulated_trial)
 def added_and_modulated(
     x: Hidden, gate: ByGroup | None, update: Hidden, shift: ByGroup, scale: ByGroup, dtype: torch.dtype | None = None
 ) -> tuple[Hidden, Hidden]:
@@ -95,19 +95,19 @@ def added_and_modulated(
     return total, modulated.plain(total, shift, scale, dtype)
 
 
-@fused(TRITON, _ended_trial)
+@fused(TRITON_MODULE, _ended_trial)
 def ended(x: Hidden, h: Hidden, gate: ByGroup, update: Hidden, skip: float) -> Hidden:
     """Finish a block: return `h + gate * update`, with the block's input `x`, which is part of `h`, weighted by `skip`."""
     return torch.add(_added(h, gate, update), x, alpha=skip - 1)
 
 
-@fused(TRITON, _heads_trial)
+@fused(TRITON_MODULE, _heads_trial)
 def normed_heads(x: Float[Tensor, "B N H D"], weight: Float[Tensor, " D"]) -> Float[Tensor, "B N H D"]:
     """Normalize each head of queries or keys."""
     return rms_norm(x, weight).to(x.dtype)
 
 
-@fused(TRITON, _rotated_trial)
+@fused(TRITON_MODULE, _rotated_trial)
 def rotated(x: Float[Tensor, "P B H N D"], weights: Float[Tensor, "P D"], rotation: Rotation) -> Float[Tensor, "P B H N D"]:
     """Normalize queries and keys, each with weights of its own, and rotate them by their positions."""
     a, b = rms_norm(x, weights[:, None, None, None]).chunk(2, dim=-1)

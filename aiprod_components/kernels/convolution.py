@@ -8,7 +8,7 @@ import torch
 from torch import Tensor, nn
 
 # The device types on which oneDNN is used. It has fast 3D kernels on x86 only.
-WITH_ONEDNN = ["cpu"] if torch.backends.mkldnn.is_available() and torch.backends.cpu.get_cpu_capability().startswith("AVX") else []
+ONEDNN_DEVICE_TYPES = ["cpu"] if torch.backends.mkldnn.is_available() and torch.backends.cpu.get_cpu_capability().startswith("AVX") else []
 
 
 class Conv3d(nn.Conv3d):
@@ -19,6 +19,6 @@ class Conv3d(nn.Conv3d):
 
     def forward(self, input: Tensor) -> Tensor:
         is_plain = not (torch.is_grad_enabled() or torch.is_autocast_enabled("cpu") or torch.compiler.is_compiling())
-        if is_plain and input.device.type in WITH_ONEDNN and input.dtype == torch.float32 and not isinstance(self.padding, str):
+        if is_plain and input.device.type in ONEDNN_DEVICE_TYPES and input.dtype == torch.float32 and not isinstance(self.padding, str):
             return torch.mkldnn_convolution(input, self.weight, self.bias, self.padding, self.stride, self.dilation, self.groups)
         return super().forward(input)

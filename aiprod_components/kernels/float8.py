@@ -13,13 +13,13 @@ from torch import Tensor, nn
 
 from aiprod_components.kernels.fused import fused
 
-NARROW = torch.float8_e4m3fn  # the FP8 dtype
-MULTIPLY: Any = torch.ops.aten._scaled_mm  # PyTorch's FP8 matmul
-LARGEST = torch.finfo(NARROW).max  # the largest FP8 value, 448
-MIN_SIZE = 1e-12  # lower bound on a row's largest magnitude, so that a row of zeros has a scale too
-MULTIPLE = 16  # FP8 matmuls on a GPU need both dimensions of a weight to be multiples of this
-SPACING = torch.finfo(NARROW).eps  # distance between neighbouring FP8 values from 1 to 2
-SMALLEST_NORMAL = torch.finfo(NARROW).smallest_normal  # below this value, FP8 values are evenly spaced
+FP8_DTYPE = torch.float8_e4m3fn  # the FP8 dtype
+SCALED_MATMUL: Any = torch.ops.aten._scaled_mm  # PyTorch's FP8 matmul
+FP8_MAX = torch.finfo(FP8_DTYPE).max  # the largest FP8 value, 448
+MIN_ROW_MAGNITUDE = 1e-12  # lower bound on a row's largest magnitude, so that a row of zeros has a scale too
+FP8_DIM_MULTIPLE = 16  # FP8 matmuls on a GPU need both dimensions of a weight to be multiples of this
+SPACING = torch.finfo(FP8_DTYPE).eps  # distance between neighbouring FP8 values from 1 to 2
+SMALLEST_NORMAL = torch.finfo(FP8_DTYPE).smallest_normal  # below this value, FP8 values are evenly spaced
 # A weight that was dequantized from an FP8 file should get its original FP8 values back. `find_scales` therefore
 # tries to scale each row's maximum to each of these values: the largest FP8 value for each of the eight mantissas.
 PEAKS = (448.0, 416.0, 384.0, 352.0, 320.0, 288.0, 256.0, 240.0)
@@ -27,22 +27,22 @@ SAMPLE = 32  # values of each row on which such a scale is tested
 # A scaled value counts as an FP8 value if it is within this relative distance of one. It is not exact, because the
 # value and its row's maximum were both rounded to BF16.
 ON_GRID = 0.01
-AT_ONCE = 2**20  # values quantized at a time, so that no whole weight is held in FP32
+VALUES_AT_ONCE = 2**20  # values quantized at a time, so that no whole weight is held in FP32
 
 
-def narrow_weight(weight: Tensor) -> tuple[Tensor, Tensor]:
+def quantize_weight(weight: Tensor) -> tuple[Tensor, Tensor]:
     """Quantize a weight to FP8. Return it with one scale per output channel, shaped to broadcast over it."""
     rows = weight.detach().flatten(start_dim=1)
-    narrowed = rows.new_empty(rows.shape, dtype=NARROW)
+    narrowed = rows.new_empty(rows.shape, dtype=FP8_DTYPE)
     scale = rows.new_empty((len(rows), 1), dtype=torch.float32)
     if not weight.is_meta:
-        for part in split_rows(rows, numbers=AT_ONCE):
+        for part in split_rows(rows, numbers=VALUES_AT_ONCE):
             scale[part], _ = find_scales(rows[part])
             narrowed[part] = rows[part] / scale[part]
     return narrowed.view(weight.shape), scale.view(-1, *[1] * (weight.ndim - 1))
 
 
-def widen_weight(weight: Tensor, scale: Tensor, dtype: torch.dtype) -> Tensor:
+def dequantize_weight(weight: Tensor, scale: Tensor, dtype: torch.dtype) -> Tensor:
     """Dequantize an FP8 weight to `dtype`."""
     return weight.to(dtype, copy=True).mul_(scale)
 
@@ -53,10 +53,10 @@ def find_scales(rows: Float[Tensor, "M K"]) -> tuple[Float[Tensor, "M 1"], Bool[
     A row from an FP8 file, scaled or not, gets a scale that restores the file's values. Any other scale would round it a second time. Other
     rows use the whole range of FP8.
     """
-    largest = rows.abs().amax(dim=1, keepdim=True).float().clamp(min=MIN_SIZE)
+    largest = rows.abs().amax(dim=1, keepdim=True).float().clamp(min=MIN_ROW_MAGNITUDE)
     candidates = largest / torch.tensor(PEAKS, dtype=torch.float32, device=rows.device)
     scaled = rows[:, None, :SAMPLE] / candidates[:, :, None]
-    distance = (scaled.to(NARROW).float() - scaled).abs()
+    distance = (scaled.to(FP8_DTYPE).float() - scaled).abs()
     fits = (distance <= ON_GRID * scaled.abs()).all(dim=2)
     first = fits.int().argmax(dim=1, keepdim=True)  # 0 where none fits
     return candidates.gather(1, first), fits.any(dim=1)
@@ -73,39 +73,39 @@ def round_stochastically(x: Tensor, *, seed: int) -> Tensor:
 
     The draws are made on the CPU, so a seed gives the same bits on every device.
     """
-    x = x.float().clamp(-LARGEST, LARGEST)
+    x = x.float().clamp(-FP8_MAX, FP8_MAX)
     spacing = torch.exp2(torch.frexp(x.abs().clamp(min=SMALLEST_NORMAL)).exponent - 1.0) * SPACING
     steps = x / spacing
     below = steps.floor()
     draws = torch.rand(x.shape, generator=torch.Generator().manual_seed(seed)).to(x.device)
-    return ((below + (draws < steps - below)) * spacing).to(NARROW)
+    return ((below + (draws < steps - below)) * spacing).to(FP8_DTYPE)
 
 
 @fused("triton_tokens", lambda noise, tokens: (noise(tokens, 5120),))
 def narrow(x: Float[Tensor, "M K"]) -> tuple[Tensor, Float[Tensor, "M 1"]]:
     """Quantize each row to FP8. Return the rows, and the scales that dequantize them."""
-    scale = x.abs().amax(dim=1, keepdim=True).float().clamp(min=MIN_SIZE) / LARGEST
-    return (x.float() / scale).to(NARROW), scale
+    scale = x.abs().amax(dim=1, keepdim=True).float().clamp(min=MIN_ROW_MAGNITUDE) / FP8_MAX
+    return (x.float() / scale).to(FP8_DTYPE), scale
 
 
 def scaled_product(
     x: Tensor, x_scale: Tensor, weight: Tensor, weight_scale: Tensor, *, dtype: torch.dtype, bias: Tensor | None = None
 ) -> Float[Tensor, "M N"]:
     """Multiply rows of `x` by rows of `weight`, both in float8."""
-    if x.is_cuda if torch.compiler.is_compiling() else multiplies(x.device):  # the compiler would trace the probe in every layer
-        return MULTIPLY(x, weight.T, scale_a=x_scale, scale_b=weight_scale.T, bias=bias, out_dtype=dtype)
+    if x.is_cuda if torch.compiler.is_compiling() else supports_fp8_matmul(x.device):  # the compiler would trace the probe in every layer
+        return SCALED_MATMUL(x, weight.T, scale_a=x_scale, scale_b=weight_scale.T, bias=bias, out_dtype=dtype)
     made = ((x.float() * x_scale) @ (weight.float() * weight_scale).T).to(dtype)
     return made if bias is None else made + bias
 
 
 @cache
-def multiplies(device: torch.device) -> bool:
+def supports_fp8_matmul(device: torch.device) -> bool:
     """Try whether the device multiplies float8 with a scale for each row. An H100 does, an A100 does not."""
     if device.type != "cuda":
         return device.type == "meta"  # meta stands for a GPU; on a CPU, FP8 matmuls are slower than wider ones
-    x, scale = narrow(torch.randn(MULTIPLE, MULTIPLE, generator=torch.Generator().manual_seed(0)))
+    x, scale = narrow(torch.randn(FP8_DIM_MULTIPLE, FP8_DIM_MULTIPLE, generator=torch.Generator().manual_seed(0)))
     try:
-        made = MULTIPLY(
+        made = SCALED_MATMUL(
             x.to(device), x.to(device).T, scale_a=scale.to(device), scale_b=scale.T.contiguous().to(device), out_dtype=torch.bfloat16
         )
     except RuntimeError:
@@ -136,7 +136,7 @@ class WidenedLinear(Float8Linear):
     """A linear layer whose weight is stored in FP8, and dequantized for each call."""
 
     def forward(self, input: Tensor) -> Tensor:
-        return F.linear(input, widen_weight(self.weight, self.scale, self._dtype), self.bias)
+        return F.linear(input, dequantize_weight(self.weight, self.scale, self._dtype), self.bias)
 
 
 class WidenedConv3d(nn.Conv3d):
@@ -151,13 +151,13 @@ class WidenedConv3d(nn.Conv3d):
         _take_weights(self, layer)
 
     def forward(self, input: Tensor) -> Tensor:
-        weight = widen_weight(self.weight, self.scale, self._dtype)
+        weight = dequantize_weight(self.weight, self.scale, self._dtype)
         return F.conv3d(input, weight, self.bias, self.stride, self.padding, self.dilation, self.groups)
 
 
 def _take_weights(own: nn.Module, layer: Any) -> None:
     """Give a layer the weight of another one in float8, and its bias as it is."""
-    weight, scale = narrow_weight(layer.weight)
+    weight, scale = quantize_weight(layer.weight)
     # The bias comes first: diffusers takes a module's first parameter in floating point for its dtype, and casts inputs to that.
     own.register_parameter("bias", layer.bias)
     own.register_parameter("weight", nn.Parameter(weight, requires_grad=False))

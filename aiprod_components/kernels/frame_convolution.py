@@ -5,7 +5,7 @@ import torch.nn.functional as F
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.kernels.convolution import WITH_ONEDNN
+from aiprod_components.kernels.convolution import ONEDNN_DEVICE_TYPES
 
 
 def convolve_frames(x: Float[Tensor, "T H W C"], weight: Float[Tensor, "D C k h w"], *, stride: int = 1) -> Float[Tensor, "t H W D"]:
@@ -16,7 +16,7 @@ def convolve_frames(x: Float[Tensor, "T H W C"], weight: Float[Tensor, "D C k h 
     if depth == 1:
         return convolve_planes(x[::stride], weight[:, :, 0], padding=padding[1:])
     volume = x[None].movedim(-1, 1)
-    if x.dtype == torch.float32 and x.device.type in WITH_ONEDNN:
+    if x.dtype == torch.float32 and x.device.type in ONEDNN_DEVICE_TYPES:
         made = torch.mkldnn_convolution(volume, weight, None, padding, (stride, 1, 1), (1, 1, 1), 1)
     else:
         made = F.conv3d(volume, weight, None, (stride, 1, 1), padding)

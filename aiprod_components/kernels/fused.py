@@ -26,15 +26,15 @@ R = TypeVar("R")
 Noise = Callable[..., Tensor]  # returns random numbers of the given sizes, on the device and in the dtype being checked
 Trial = Callable[[Noise, int], tuple[Any, ...]]  # builds a kernel's test arguments from a `Noise` and a number of tokens
 
-WITH_TRITON = ("cuda",)  # device types on which Triton is used
-OLDEST_GPU = 7  # minimum compute capability, as in PyTorch's compiler; a GTX 1070 has 6.1
+TRITON_DEVICE_TYPES = ("cuda",)  # device types on which Triton is used
+MIN_COMPUTE_CAPABILITY = 7  # minimum compute capability, as in PyTorch's compiler; a GTX 1070 has 6.1
 TRIAL_TOKENS = 6  # tokens in the inputs of a check
 ROUNDINGS = 4  # tolerance of the check, in rounding errors of the dtype; the plain form also rounds between its operations
 MIN_TOLERANCE = 1e-5  # FP32 sums differ by about this much with the order of their terms
 
 # Set by a rehearsal, which counts work on the meta device. The hook receives a call of a plain form, runs it, and
 # counts it as one GPU kernel, as the Triton form would be.
-count_as_one: ContextVar[Callable[[partial[Any]], Any] | None] = ContextVar("count_as_one", default=None)
+kernel_count_hook: ContextVar[Callable[[partial[Any]], Any] | None] = ContextVar("kernel_count_hook", default=None)
 _is_plain = ContextVar("is_plain", default=False)  # True inside `plain_forms`, which turns the Triton kernels off
 
 
@@ -52,9 +52,9 @@ class Kernel(Generic[P, R]):
         if torch.compiler.is_compiling() or torch.is_grad_enabled() or _is_plain.get():  # the compiler fuses the plain form itself
             return self.plain(*args, **kwargs)
         x: Any = args[0]
-        if x.is_meta and (count := count_as_one.get()) is not None:
+        if x.is_meta and (count := kernel_count_hook.get()) is not None:
             return count(partial(self.plain, *args, **kwargs))
-        if x.device.type in WITH_TRITON and self.works(x.device, x.dtype):
+        if x.device.type in TRITON_DEVICE_TYPES and self.works(x.device, x.dtype):
             return self.triton(*args, **kwargs)
         return self.plain(*args, **kwargs)
 
@@ -91,7 +91,7 @@ class Kernel(Generic[P, R]):
         """Try the kernel beside its plain form, and return what is wrong with it."""
         try:
             if _is_too_old(device):
-                return f"Triton needs a card of compute capability {OLDEST_GPU}.0 or later"
+                return f"Triton needs a card of compute capability {MIN_COMPUTE_CAPABILITY}.0 or later"
             made = self._results(self.triton, device, dtype)
         except Exception as error:  # a compiler that fails raises whatever it likes
             if is_out_of_memory(error):
@@ -140,7 +140,7 @@ def plain_forms(is_wanted: bool = True) -> Iterator[None]:
 
 
 def _is_too_old(device: torch.device) -> bool:
-    return device.type == "cuda" and torch.cuda.is_available() and torch.cuda.get_device_capability(device)[0] < OLDEST_GPU
+    return device.type == "cuda" and torch.cuda.is_available() and torch.cuda.get_device_capability(device)[0] < MIN_COMPUTE_CAPABILITY
 
 
 def _tensors(made: Any) -> tuple[Tensor, ...]:

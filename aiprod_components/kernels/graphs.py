@@ -32,10 +32,10 @@ R = TypeVar("R")
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]  # positional and keyword arguments
 Replay = Callable[[], None]  # replays a captured graph
 
-SHAPES = 16  # a network keeps graphs for at most this many shapes of block arguments
+MAX_SHAPES = 16  # a network keeps graphs for at most this many shapes of block arguments
 # When a new shape is added, at most this many idle shapes are kept. Each holds buffers, and with MiniMax-H3 every new
 # prompt length adds two shapes.
-IDLE_SHAPES = 4
+MAX_IDLE_SHAPES = 4
 # A shape counts as idle, and can be evicted, once it has been unused for this long. Otherwise, requests that take
 # turns would evict each other's graphs and capture them again in every pass.
 IDLE_SECONDS = 60.0
@@ -276,7 +276,7 @@ class BlockGraphs:
             return None
         if key not in self._shapes:
             self._drop_idle_shapes(now)
-            if len(self._shapes) >= SHAPES:
+            if len(self._shapes) >= MAX_SHAPES:
                 return None
         shape = self._shapes.setdefault(key, _Shape())
         shape.used_at = now
@@ -284,7 +284,7 @@ class BlockGraphs:
 
     def _drop_idle_shapes(self, now: float) -> None:
         oldest_first = sorted(self._shapes, key=lambda key: self._shapes[key].used_at)
-        for key in oldest_first[:-IDLE_SHAPES]:
+        for key in oldest_first[:-MAX_IDLE_SHAPES]:
             if now - self._shapes[key].used_at >= IDLE_SECONDS:
                 del self._shapes[key]
 

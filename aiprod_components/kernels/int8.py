@@ -13,7 +13,9 @@ from torch import Tensor, nn
 from aiprod_components.kernels.quantized import QuantizedLinear
 
 
-def widen_int8(codes: Int8[Tensor, "M K"], scale: Float[Tensor, "M 1"], *, group: int | None, dtype: torch.dtype) -> Float[Tensor, "M K"]:
+def dequantize_int8(
+    codes: Int8[Tensor, "M K"], scale: Float[Tensor, "M 1"], *, group: int | None, dtype: torch.dtype
+) -> Float[Tensor, "M K"]:
     """Dequantize the INT8 values `codes` to `dtype`. `group` is ConvRot's group size, or None without ConvRot."""
     weight = codes.to(dtype)
     if group is not None:
@@ -45,4 +47,4 @@ class Int8Linear(QuantizedLinear):
         self._group = group
 
     def widen(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
-        return widen_int8(self.weight, self.scale.to(self.weight.device), group=self._group, dtype=dtype)
+        return dequantize_int8(self.weight, self.scale.to(self.weight.device), group=self._group, dtype=dtype)

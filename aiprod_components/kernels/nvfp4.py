@@ -17,7 +17,7 @@ BLOCK = 16  # values that share one FP8 scale
 MAGNITUDES = (0.0, 0.5, 1.0, 1.5, 2.0, 3.0, 4.0, 6.0)  # indexed by a code's lower three bits; the fourth is the sign
 
 
-def widen_nvfp4(
+def dequantize_nvfp4(
     codes: UInt8[Tensor, "M K/2"],
     scale: Float[Tensor, "M 1"],
     block_scale: UInt8[Tensor, "M K/16"],
@@ -60,4 +60,4 @@ class Nvfp4Linear(QuantizedLinear):
     def widen(self, dtype: torch.dtype) -> Float[Tensor, "M K"]:
         device = self.weight.device
         column_scale = None if self.column_scale is None else self.column_scale.to(device)
-        return widen_nvfp4(self.weight, self.scale.to(device), self.block_scale, column_scale, dtype=dtype)
+        return dequantize_nvfp4(self.weight, self.scale.to(device), self.block_scale, column_scale, dtype=dtype)

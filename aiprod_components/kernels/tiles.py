@@ -11,7 +11,7 @@ import torch
 from jaxtyping import Float, Int
 from torch import Tensor
 
-from aiprod_components.kernels.block_attention import HEAD, KEYS, Heads
+from aiprod_components.kernels.block_attention import HEAD_WIDTH, KEYS, Heads
 from aiprod_components.kernels.fused import Noise, fused
 
 Tiled = Float[Tensor, "B P H D"]  # tokens in tile order, with `KEYS` slots for each tile
@@ -23,15 +23,15 @@ TRIAL_SIZES = (KEYS, 4, 9)  # tokens in each tile of the trial inputs
 # The `_*_trial` functions build the arguments on which the Triton kernels are checked (see `fused.py`). They have 3
 # heads, and shuffle the tokens by taking every fifth index. As in `block_attention`, `tokens` sets the batch size.
 def _gathering_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
-    x = noise(tokens, sum(TRIAL_SIZES), 3, HEAD)
+    x = noise(tokens, sum(TRIAL_SIZES), 3, HEAD_WIDTH)
     members = 5 * torch.arange(KEYS * len(TRIAL_SIZES), device=x.device) % x.shape[1]
     return x, members, torch.tensor(TRIAL_SIZES, device=x.device)
 
 
 def _ungathering_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
-    exact = noise(tokens, KEYS * len(TRIAL_SIZES), 3, HEAD)
+    exact = noise(tokens, KEYS * len(TRIAL_SIZES), 3, HEAD_WIDTH)
     slots = 5 * torch.arange(sum(TRIAL_SIZES), device=exact.device) % exact.shape[1]
-    return exact, noise(tokens, 3, len(TRIAL_SIZES), HEAD), noise(tokens, len(slots), 3, HEAD), slots
+    return exact, noise(tokens, 3, len(TRIAL_SIZES), HEAD_WIDTH), noise(tokens, len(slots), 3, HEAD_WIDTH), slots
 
 
 @fused("triton_tiles", _gathering_trial)

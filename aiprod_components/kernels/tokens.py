@@ -22,11 +22,11 @@ Tokens = Float[Tensor, "B N W"]  # batch x tokens x width
 ByGroup = Float[Tensor, "#B _ W"]  # batch (or 1) x groups x width
 Groups = Int[Tensor, " N"]  # each token's group index
 
-TRITON = "triton_tokens"  # the module that has the Triton kernels
+TRITON_MODULE = "triton_tokens"  # the module that has the Triton kernels
 # The head count, head width and token width of the trial inputs, as in Wan 1.3B.
 HEADS = 12
-HEAD = 128
-WIDTH = HEADS * HEAD
+HEAD_WIDTH = 128
+WIDTH = HEADS * HEAD_WIDTH
 
 
 class Norm(NamedTuple):
@@ -70,13 +70,13 @@ def _numbered_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
 
 def _rotation_trial(noise: Noise, tokens: int, *, is_interleaved: bool) -> tuple[Any, ...]:
     sizes = (1, tokens, 1) if is_interleaved else (2, tokens, HEADS)
-    angles = noise(*sizes, HEAD // 2).float()
+    angles = noise(*sizes, HEAD_WIDTH // 2).float()
     return noise(2, tokens, WIDTH), noise(WIDTH), 1e-6, Angles(angles.cos(), angles.sin(), is_interleaved)
 
 
 def _heads_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
-    angles = noise(tokens, 3 * HEAD // 8).float()
-    return noise(2, tokens, HEADS, HEAD), noise(HEAD), 1e-6, angles.cos(), angles.sin()
+    angles = noise(tokens, 3 * HEAD_WIDTH // 8).float()
+    return noise(2, tokens, HEADS, HEAD_WIDTH), noise(HEAD_WIDTH), 1e-6, angles.cos(), angles.sin()
 
 
 def _swiglu_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
@@ -84,10 +84,10 @@ def _swiglu_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
 
 
 def _gate_trial(noise: Noise, tokens: int) -> tuple[Any, ...]:
-    return noise(2, tokens, HEADS, HEAD), noise(2, tokens, HEADS)
+    return noise(2, tokens, HEADS, HEAD_WIDTH), noise(2, tokens, HEADS)
 
 
-@fused(TRITON, *(partial(_norm_trial, kind) for kind in ("layer", "rms", "none")))
+@fused(TRITON_MODULE, *(partial(_norm_trial, kind) for kind in ("layer", "rms", "none")))
 def normalize(x: Tokens, norm: Norm, groups: Groups | None = None) -> Tokens:
     """Normalize each token, then scale and shift it."""
     made = x.float()
@@ -105,7 +105,7 @@ def normalize(x: Tokens, norm: Norm, groups: Groups | None = None) -> Tokens:
     return made.reshape(x.shape).to(x.dtype)
 
 
-@fused(TRITON, _add_trial)
+@fused(TRITON_MODULE, _add_trial)
 def add_gated(x: Tokens, update: Tokens, gate: ByGroup | None, groups: Groups | None = None) -> Tokens:
     """Return `x + gate * update`."""
     if gate is None:
@@ -116,14 +116,14 @@ def add_gated(x: Tokens, update: Tokens, gate: ByGroup | None, groups: Groups | 
     return made.flatten(1, 2).to(x.dtype)
 
 
-@fused(TRITON, *(partial(_add_norm_trial, kind) for kind in ("layer", "rms")), _numbered_trial)
+@fused(TRITON_MODULE, *(partial(_add_norm_trial, kind) for kind in ("layer", "rms")), _numbered_trial)
 def add_and_normalize(x: Tokens, update: Tokens, gate: ByGroup | None, norm: Norm, groups: Groups | None = None) -> tuple[Tokens, Tokens]:
     """Return `x + gate * update`, and its normalized form."""
     total = add_gated.plain(x, update, gate, groups)
     return total, normalize.plain(total, norm, groups)
 
 
-@fused(TRITON, *(partial(_rotation_trial, is_interleaved=each) for each in (True, False)))
+@fused(TRITON_MODULE, *(partial(_rotation_trial, is_interleaved=each) for each in (True, False)))
 def normalize_and_rotate(x: Tokens, weight: Tensor, epsilon: float, angles: Angles) -> Tokens:
     """Normalize queries or keys across all heads, and rotate each head by the token's position."""
     cos = angles.cos.float()
@@ -135,7 +135,7 @@ def normalize_and_rotate(x: Tokens, weight: Tensor, epsilon: float, angles: Angl
     return torch.stack(turned, dim=pair).flatten(2).to(x.dtype)
 
 
-@fused(TRITON, _heads_trial)
+@fused(TRITON_MODULE, _heads_trial)
 def normalize_heads_and_rotate(
     x: Float[Tensor, "B N H D"], weight: Float[Tensor, " D"], epsilon: float, cos: Float[Tensor, "N A"], sin: Float[Tensor, "N A"]
 ) -> Float[Tensor, "B N H D"]:
@@ -148,14 +148,14 @@ def normalize_heads_and_rotate(
     return torch.cat([*turned, rest], dim=-1).to(x.dtype)
 
 
-@fused(TRITON, _swiglu_trial)
+@fused(TRITON_MODULE, _swiglu_trial)
 def swiglu(x: Float[Tensor, "B N W"]) -> Float[Tensor, "B N W//2"]:
     """Multiply the first half of each token by the SiLU of its second half."""
     values, gates = x.chunk(2, dim=-1)
     return values * F.silu(gates)
 
 
-@fused(TRITON, _gate_trial)
+@fused(TRITON_MODULE, _gate_trial)
 def gate_heads(x: Float[Tensor, "B N H D"], logits: Float[Tensor, "B N H"]) -> Float[Tensor, "B N H D"]:
     """Weight each head of each token by a factor between 0 and 2."""
     return x * (2 * torch.sigmoid(logits))[..., None]

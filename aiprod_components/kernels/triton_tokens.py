@@ -14,7 +14,7 @@ import triton  # pyright: ignore[reportMissingImports]  # optional
 import triton.language as tl  # pyright: ignore[reportMissingImports]
 from torch import Tensor
 
-from aiprod_components.kernels.float8 import LARGEST, MIN_SIZE, NARROW
+from aiprod_components.kernels.float8 import FP8_DTYPE, FP8_MAX, MIN_ROW_MAGNITUDE
 from aiprod_components.kernels.tokens import Angles, Norm
 
 PER_WARP = 1024  # values that one warp handles, so that a token stays in registers
@@ -301,10 +301,10 @@ def gate_heads(x: Tensor, logits: Tensor) -> Tensor:
 
 def narrow(x: Tensor) -> tuple[Tensor, Tensor]:
     tokens, width = x.shape
-    out = x.new_empty(x.shape, dtype=NARROW)
+    out = x.new_empty(x.shape, dtype=FP8_DTYPE)
     scales = x.new_empty((tokens, 1), dtype=torch.float32)
     block = triton.next_power_of_2(width)
-    _launch(_narrow, (x.contiguous(), out, scales), (MIN_SIZE, LARGEST, width, block), tokens=tokens, numbers=block)
+    _launch(_narrow, (x.contiguous(), out, scales), (MIN_ROW_MAGNITUDE, FP8_MAX, width, block), tokens=tokens, numbers=block)
     return out, scales
 
 

@@ -14,7 +14,7 @@ from typing import Annotated, Any
 
 from pydantic import BaseModel, Field, ValidationError
 
-from aiprod_components.calls.sampling import EVALUATIONS, OWN_SAMPLERS, LoraUse
+from aiprod_components.calls.sampling import EVALUATIONS_PER_STEP, NATIVE_SAMPLERS, LoraUse
 from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import CheckpointError, FileChangingError, InvalidRequestError, LoraChangingError
 from aiprod_components.families.cameras import MOVES, move_in_name, searchable, usual_phrases
@@ -38,7 +38,7 @@ NOISES = ("high", "low", BOTH)  # which transformer a LoRA is for, in models wit
 ANSWERS = {"yes": True, "true": True, "no": False, "false": False}  # values of `refines`, which says if stage 2 applies the LoRA
 DIGITS = 12  # hex digits of a LoRA's digest
 
-SAMPLERS = tuple(dict.fromkeys((*OWN_SAMPLERS, *EVALUATIONS)))
+SAMPLERS = tuple(dict.fromkeys((*NATIVE_SAMPLERS, *EVALUATIONS_PER_STEP)))
 MOTION_TRACK = "motion-track"  # in the file name of LTX-2's in-context LoRA that follows point tracks
 SEVERAL = "+"  # separates several controls, or several required LoRAs, in one field
 

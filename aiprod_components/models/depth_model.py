@@ -14,10 +14,10 @@ from aiprod_components.models.pretrained import load_pretrained
 
 # Model types that predict distance. The others predict inverse distance ("nearness"), unless their config says that
 # they are metric.
-METRIC = ("depth_pro", "glpn", "prompt_depth_anything", "zoedepth")
+METRIC_MODEL_TYPES = ("depth_pro", "glpn", "prompt_depth_anything", "zoedepth")
 # A part of the names of weights that may be missing. DPT's first fusion layer has no residual input, so published
 # checkpoints lack them.
-UNUSED = "fusion_stage.layers.0.residual_layer1."
+OPTIONAL_WEIGHTS = "fusion_stage.layers.0.residual_layer1."
 
 
 class DepthModel:
@@ -26,7 +26,7 @@ class DepthModel:
     def __init__(self, network: Any, processor: Any) -> None:
         self._network, self._processor = network, processor
         kind = getattr(network.config, "depth_estimation_type", None)
-        self._says_distance = kind == "metric" or (kind is None and network.config.model_type in METRIC)
+        self._says_distance = kind == "metric" or (kind is None and network.config.model_type in METRIC_MODEL_TYPES)
 
     @torch.inference_mode()
     def nearness(self, frames: UInt8[Tensor, "1 T H W 3"], *, watch: Callable[[], None]) -> Float[Tensor, "1 T H W"]:
@@ -56,6 +56,6 @@ def load_depth_model(folder: Path, device: torch.device) -> DepthModel:
         network=AutoModelForDepthEstimation,
         what="a depth estimation model with its image processor",
         option="depth_estimator",
-        unused=UNUSED,
+        unused=OPTIONAL_WEIGHTS,
     )
     return DepthModel(network.to(device), processor)

@@ -52,7 +52,7 @@ def fit_tiling(height: int, width: int, *, largest: int = SMALL_TILE) -> Tiling:
     return Tiling(tile, OVERLAP, max(POSITIONS_AT_ONCE // (min(height, tile) * min(width, tile)), 1))
 
 
-def tiling_in(budget: MemoryBudget, vae: VideoVAE, height: int, width: int) -> Tiling:
+def choose_tiling(budget: MemoryBudget, vae: VideoVAE, height: int, width: int) -> Tiling:
     """Choose the largest tiles that fit the memory budget, or else small ones."""
     sides = range(max(height, width), SMALL_TILE, -1)
     fitting = (side for side in sides if _count_bytes(vae, height, width, side=side) <= budget.planned)
@@ -62,7 +62,7 @@ def tiling_in(budget: MemoryBudget, vae: VideoVAE, height: int, width: int) -> T
 def working_bytes(budget: MemoryBudget, vae: VideoVAE, size: Size) -> float:
     """Estimate the memory for a video of this latent `size`, in the tiles that it gets."""
     frames, height, width = size
-    tiling = tiling_in(budget, vae, height, width)
+    tiling = choose_tiling(budget, vae, height, width)
     return min(tiling.chunk, frames) * _count_bytes(vae, height, width, side=tiling.tile)
 
 

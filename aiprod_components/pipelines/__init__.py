@@ -24,7 +24,7 @@ from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.optical_flow import OpticalFlow
 from aiprod_components.pipelines.remote import Remote
 from aiprod_components.pipelines.request.field_errors import explain as explain
-from aiprod_components.pipelines.request.field_errors import missing_fields, no_field, validated
+from aiprod_components.pipelines.request.field_errors import missing_fields, unknown_field_error, validated
 from aiprod_components.pipelines.request.field_types import AudioGuidance, LoraChoice, SkipGuidance
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.pipelines.retake import Retake
@@ -57,14 +57,14 @@ PIPELINE_BY_FIELD: dict[str, str] = {
     "keyframes": "keyframe_interpolation",
 }
 # The pipelines that need media besides a prompt, with the words by which error messages name that media.
-WITH_MEDIA = {
+REQUIRED_MEDIA = {
     "keyframe_interpolation": "pictures",
     "audio_to_video": "a sound",
     **dict.fromkeys(("ic_lora", "retake", "optical_flow"), "a video"),
 }
-SCHEDULE = {"num_inference_steps", "scheduler", "flow_shift"}  # the fields that `sigmas` replaces
+SCHEDULE_FIELDS = {"num_inference_steps", "scheduler", "flow_shift"}  # the fields that `sigmas` replaces
 # A default for one of these keys is dropped if a LoRA or the request sets any of the fields listed for that key.
-YIELDS_TO: dict[str, set[str]] = {"sigmas": SCHEDULE, "guidance_scale_2": {"guidance_scale"}}
+DEFAULT_OVERRIDDEN_BY: dict[str, set[str]] = {"sigmas": SCHEDULE_FIELDS, "guidance_scale_2": {"guidance_scale"}}
 
 
 def pipelines_of(family: Family) -> dict[str, type[VideoRequest]]:
@@ -160,7 +160,7 @@ def warn_of_guessed_settings(request: VideoRequest, given: Mapping[str, Any], fa
 
 def _yields(name: str, default: Any, settings: Mapping[str, Any]) -> bool:
     """Return whether later settings displace a default. Trained noise levels stay beside their own number of steps."""
-    displacing = YIELDS_TO.get(name, set()) & settings.keys()
+    displacing = DEFAULT_OVERRIDDEN_BY.get(name, set()) & settings.keys()
     if name == "sigmas" and default and settings.get("num_inference_steps") == len(default) - 1:
         displacing.discard("num_inference_steps")
     return bool(displacing)
@@ -201,11 +201,11 @@ def parse_request(record: dict[str, Any], *, family: Family) -> VideoRequest:
     _, pipeline = choose_pipeline(family.name, named=record.get("pipeline"), fields=record.keys(), families={family.name: family})
     known = fields_of(pipeline, family)
     if unknown := [name for name in record if name not in known]:
-        raise no_field(unknown[0], known=list(known), absent=PIPELINES[pipeline].absent_fields(family))
+        raise unknown_field_error(unknown[0], known=list(known), absent=PIPELINES[pipeline].absent_fields(family))
     made = ["image"] if record.get("first_frame_model") else []
     if missing := PIPELINES[pipeline].required_fields(family).difference(record, made):
         raise missing_fields(sorted(missing))
-    if record.get("sigmas") is not None and (schedule := record.keys() & SCHEDULE):
+    if record.get("sigmas") is not None and (schedule := record.keys() & SCHEDULE_FIELDS):
         raise InvalidRequestError(f"sigmas are the steps, so {min(schedule)} says nothing; leave one of them out", field="sigmas")
     if family.has_two_transformers and isinstance(loras := record.get("loras"), list | tuple):
         record = record | {"loras": [half for lora in loras for half in _halves_of(lora, family)]}

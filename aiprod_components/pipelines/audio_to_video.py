@@ -58,10 +58,10 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         """
         return self.extends[0] if self.extends else self.num_frames
 
-    def timed_media(self) -> dict[str, Footage | InputAudio]:
+    def trimmed_uploads(self) -> dict[str, Footage | InputAudio]:
         return {"sound": self.sound.sound}
 
-    def given_frames(self, family: Family) -> tuple[int, float]:
+    def frame_count_limits(self, family: Family) -> tuple[int, float]:
         # The video may last until one frame after the audio's end, or until the next length that the latent grid
         # allows.
         seconds = probe_audio(self.sound.sound)
@@ -69,7 +69,7 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
 
     def check(self, family: Family) -> None:
         super().check(family)
-        seconds, (_, maximum) = probe_audio(self.sound.sound), self.given_frames(family)
+        seconds, (_, maximum) = probe_audio(self.sound.sound), self.frame_count_limits(family)
         if self.source_frames > maximum:
             fitting = family.grid.frames_in((int(maximum) - 1) // family.grid.time + 1)
             raise InvalidMediaError(

@@ -20,10 +20,10 @@ from aiprod_components.pipelines.features.chunks import Chunk, ChunkRecorder, Co
 from aiprod_components.pipelines.optical_flow import estimate_flow
 from aiprod_components.pipelines.request.field_types import UPSCALES, Reference
 from aiprod_components.pipelines.request.flow_field import FlowField, check_flow, guide_by_flow
-from aiprod_components.pipelines.request.lora_warnings import skipped_layers
+from aiprod_components.pipelines.request.lora_warnings import warn_of_skipped_layers
 from aiprod_components.pipelines.request.mixins import Upscaled
 from aiprod_components.pipelines.request.nearest_sizes import Size
-from aiprod_components.pipelines.request.source_clip import audio_warnings, check_covers, has_readable_audio, longest_for
+from aiprod_components.pipelines.request.source_clip import audio_warnings, check_clip_length, has_readable_audio, max_frames_from_clip
 from aiprod_components.pipelines.request.tracks import MAX_TRACKS, Points, check_tracks, guide_by_images, guide_by_lines
 from aiprod_components.pipelines.request.video_request import MediaByField
 from aiprod_components.pipelines.retake import defaults_of_reference
@@ -33,8 +33,8 @@ from aiprod_components.values import Footage, FootageShape, InputAudio, VideoSha
 if TYPE_CHECKING:
     from aiprod_components.tensors import Latents
 
-HAVE_EDGES = ("flow", "depth")  # controls whose images show the outlines of objects, so that a LoRA for edges can follow them
-SMALLEST_FLOW = 128  # min side in pixels at which optical flow is estimated
+CONTROLS_WITH_EDGES = ("flow", "depth")  # controls whose images show the outlines of objects, so that a LoRA for edges can follow them
+MIN_FLOW_SIDE = 128  # min side in pixels at which optical flow is estimated
 
 
 class ICLora(Upscaled, frozen=True):
@@ -91,10 +91,10 @@ class ICLora(Upscaled, frozen=True):
         multiple = math.lcm(possible.step, family.grid.space * control.downscale * numerator // denominator)
         return range(-(-possible.start // multiple) * multiple, possible.stop, multiple)
 
-    def framed_media(self) -> MediaByField:
+    def cropped_uploads(self) -> MediaByField:
         if self.reference_video is None:
-            return super().framed_media()
-        return {"reference_video": self.reference_video.footage, **super().framed_media()}
+            return super().cropped_uploads()
+        return {"reference_video": self.reference_video.footage, **super().cropped_uploads()}
 
     def size_for_media(self, family: Family) -> Size | None:
         """Keep the size of a control video, and the size in whose pixels tracks or a flow are given."""
@@ -102,13 +102,13 @@ class ICLora(Upscaled, frozen=True):
             return None
         return super().size_for_media(family)
 
-    def timed_media(self) -> dict[str, Footage | InputAudio]:
+    def trimmed_uploads(self) -> dict[str, Footage | InputAudio]:
         return {} if self.reference_video is None else {"reference_video": self.reference_video.footage}
 
-    def given_frames(self, family: Family) -> tuple[int, float]:
+    def frame_count_limits(self, family: Family) -> tuple[int, float]:
         if self.reference_video is None:
             return 1, math.inf
-        return 1, longest_for(self.reference_video.footage, frame_rate=self.frame_rate, grid=family.grid)
+        return 1, max_frames_from_clip(self.reference_video.footage, frame_rate=self.frame_rate, grid=family.grid)
 
     def check(self, family: Family) -> None:
         super().check(family)
@@ -140,12 +140,12 @@ class ICLora(Upscaled, frozen=True):
 
     def _find_lora(self, family: Family) -> LoraFile | None:
         """Return the LoRA that `control` names, by its name or else by its control. One for edges also serves the
-        controls in `HAVE_EDGES`.
+        controls in `CONTROLS_WITH_EDGES`.
         """
         controls = {name: lora for name, lora in family.loras.items() if lora.control is not None}
-        if lora := controls.get(self.control) or _following(self.control, controls):
+        if lora := controls.get(self.control) or _find_control_lora(self.control, controls):
             return lora
-        edges = _following("canny", controls) if self.control in HAVE_EDGES else None
+        edges = _find_control_lora("canny", controls) if self.control in CONTROLS_WITH_EDGES else None
         return None if edges is None else replace(edges, control=f"{self.control}{SEVERAL}canny")
 
     def _lora(self, family: Family) -> LoraFile:
@@ -173,7 +173,7 @@ class ICLora(Upscaled, frozen=True):
             missing = "tracks" if lora.control == "tracks" else "reference_video"
             raise InvalidRequestError(f"{missing} is required for control {self.control}", field=missing)
         footage = self.reference_video.footage
-        check_covers(footage, num_frames=self.num_frames, frame_rate=self.frame_rate, grid=family.grid, field="reference_video")
+        check_clip_length(footage, num_frames=self.num_frames, frame_rate=self.frame_rate, grid=family.grid, field="reference_video")
         follows = (lora.control or "").partition(SEVERAL)[0]
         if self.reference_shows == "control":
             self._check_shown(probe_footage(footage), family)
@@ -200,10 +200,10 @@ class ICLora(Upscaled, frozen=True):
         if self.reference_video is not None and self.keep_sound and self.has_audio_track:
             said += audio_warnings(self.reference_video.footage)
         lora = self._find_lora(family)
-        return said if lora is None else [*said, *skipped_layers(lora, field="control")]
+        return said if lora is None else [*said, *warn_of_skipped_layers(lora, field="control")]
 
-    def idle_fields(self, family: Family) -> dict[str, str]:
-        idle = super().idle_fields(family)
+    def ineffective_fields(self, family: Family) -> dict[str, str]:
+        idle = super().ineffective_fields(family)
         if self.reference_video is None and self.reference_shows != "scene":
             idle["reference_shows"] = "there is no reference_video"
         if self.control_scale != 1 and (self._moves_images(family) or not self.control_strength):
@@ -254,7 +254,7 @@ class ICLora(Upscaled, frozen=True):
             return steps.add(name, EncodeFootage(footage, chunk.start, size, SEVERAL.join(edges) or None))
         if is_shown or follows != "flow":
             return steps.add(name, EncodeFootage(footage, chunk.start, size, control))
-        larger = -(-SMALLEST_FLOW // min(size.height, size.width))
+        larger = -(-MIN_FLOW_SIDE // min(size.height, size.width))
         seen = replace(size, height=size.height * larger, width=size.width * larger)
         flows = estimate_flow(steps, footage, chunk.start, seen, name=f"{name}_flow")
         return steps.add(name, EncodeFootage(steps.add(f"{name}_motion", DrawFlow(flows, seen)), 0, size, control))
@@ -265,8 +265,8 @@ def controls_of(family: Family) -> list[str]:
     if ICLora.family_error(family) is not None:
         return []
     loras = {name: lora for name, lora in family.loras.items() if lora.control is not None and lora.fault is None}
-    return list(dict.fromkeys([*loras, *(HAVE_EDGES if _following("canny", loras) else ()), "tracks"]))
+    return list(dict.fromkeys([*loras, *(CONTROLS_WITH_EDGES if _find_control_lora("canny", loras) else ()), "tracks"]))
 
 
-def _following(control: str, loras: Mapping[str, LoraFile]) -> LoraFile | None:
+def _find_control_lora(control: str, loras: Mapping[str, LoraFile]) -> LoraFile | None:
     return next((lora for lora in loras.values() if lora.control == control and lora.fault is None), None)

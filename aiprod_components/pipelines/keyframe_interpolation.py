@@ -35,13 +35,13 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
         min_length=1, max_length=MAX_KEYFRAMES, description="Images for single frames, each with the frame's number."
     )
 
-    def framed_media(self) -> MediaByField:
+    def cropped_uploads(self) -> MediaByField:
         """Return the images that are cropped to the video's frame: the first frame, then the keyframes in order."""
         in_order = sorted(enumerate(self.keyframes), key=lambda each: each[1].frame)
         keyframes = {f"keyframes.{index}": keyframe.picture for index, keyframe in in_order}
-        return {**super().framed_media(), **keyframes}
+        return {**super().cropped_uploads(), **keyframes}
 
-    def given_frames(self, family: Family) -> tuple[int, float]:
+    def frame_count_limits(self, family: Family) -> tuple[int, float]:
         """Return the min and max number of frames: the video must reach its last keyframe."""
         return max(keyframe.frame for keyframe in self.keyframes) + 1, math.inf
 

@@ -13,9 +13,9 @@ from pydantic import Field
 
 from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeFirstFrame, EncodePrompt, Sample, SampleRest, Schedule
 from aiprod_components.calls.images import EncodeImages, EncodePromptWithImages, Images
-from aiprod_components.calls.partial_guidance import ALL_LEVELS, PartialGuidance
+from aiprod_components.calls.partial_guidance import ALL_NOISE_LEVELS, PartialGuidance
 from aiprod_components.calls.preserved import PreservedFrames
-from aiprod_components.calls.sampling import OWN_SAMPLERS
+from aiprod_components.calls.sampling import NATIVE_SAMPLERS
 from aiprod_components.diffusion.schedulers import check_sigmas
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
@@ -24,7 +24,7 @@ from aiprod_components.media.footage import probe_footage
 from aiprod_components.media.masks import validate_mask
 from aiprod_components.pipelines.request.field_types import AudioField, FootageField, ImageField, OneOf, Reference
 from aiprod_components.pipelines.request.mixins import FromImage, Prompted, WithCamera, WithDraft, WithFormat
-from aiprod_components.pipelines.request.source_clip import audio_warnings, check_covers, has_readable_audio, longest_for
+from aiprod_components.pipelines.request.source_clip import audio_warnings, check_clip_length, has_readable_audio, max_frames_from_clip
 from aiprod_components.pipelines.request.video_request import (
     MediaByField,
     check_interval,
@@ -35,10 +35,10 @@ from aiprod_components.pipelines.request.video_request import (
 from aiprod_components.plan import PlanBuilder, Ref
 from aiprod_components.values import Footage, InputAudio, Loss
 
-SMALLEST_STEP = 1e-5  # min difference between two sigmas: diffusers' samplers divide by it in float32
+MIN_SIGMA_GAP = 1e-5  # min difference between two sigmas: diffusers' samplers divide by it in float32
 MAX_REFERENCES = {"reference_images": 9, "reference_videos": 3, "reference_sounds": 3}  # upper limits for all models
 # The fields that have no effect without guidance.
-NEED_GUIDANCE = ("negative_prompt", "guidance_interval", "guidance_reuse_after")
+GUIDANCE_ONLY_FIELDS = ("negative_prompt", "guidance_interval", "guidance_reuse_after")
 
 
 class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True):
@@ -55,7 +55,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         description="Guidance of the second transformer. Beside guidance_scale by default that.",
     )
     guidance_interval: tuple[float, float] = Field(
-        default=ALL_LEVELS, description="Noise levels (lowest, highest) between which guidance applies."
+        default=ALL_NOISE_LEVELS, description="Noise levels (lowest, highest) between which guidance applies."
     )
     guidance_reuse_after: float = Field(
         default=1.0,
@@ -66,7 +66,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
     )
     boundary_ratio: NoiseLevel | None = Field(default=None, description="Noise level below which the second transformer denoises.")
     flow_shift: FlowShift | None = Field(default=None, description="How far the steps crowd towards high noise; 1 spaces them evenly.")
-    sampler: Annotated[str, OneOf(OWN_SAMPLERS)] | None = Field(
+    sampler: Annotated[str, OneOf(NATIVE_SAMPLERS)] | None = Field(
         default=None, description="Sampling method. lcm draws new noise in each step."
     )
     sigmas: tuple[float, ...] | None = Field(
@@ -98,7 +98,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         return max(self.guidance_scale, self.guidance_scale_2 or 0) > 1
 
     @property
-    def negative(self) -> str | None:
+    def effective_negative_prompt(self) -> str | None:
         return self.negative_prompt if self._is_guided else None
 
     def drop_unused_defaults(self, given: Collection[str]) -> Self:
@@ -108,18 +108,18 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         given = {"reference_video": self.reference_video and self.reference_video.footage, "mask_video": self.mask_video}
         return {field: footage for field, footage in given.items() if footage is not None}
 
-    def framed_media(self) -> MediaByField:
+    def cropped_uploads(self) -> MediaByField:
         images = {"last_frame": self.last_frame, "mask": self.mask}
         given = {field: image for field, image in images.items() if image is not None}
-        return {**self._footage(), **super().framed_media(), **given}
+        return {**self._footage(), **super().cropped_uploads(), **given}
 
-    def timed_media(self) -> dict[str, Footage | InputAudio]:
+    def trimmed_uploads(self) -> dict[str, Footage | InputAudio]:
         videos = {f"reference_videos.{index}": footage for index, footage in enumerate(self.reference_videos)}
         audios = {f"reference_sounds.{index}": audio for index, audio in enumerate(self.reference_sounds)}
         return {**self._footage(), **videos, **audios}
 
-    def given_frames(self, family: Family) -> tuple[int, float]:
-        lengths = (longest_for(footage, frame_rate=self.frame_rate, grid=family.grid) for footage in self._footage().values())
+    def frame_count_limits(self, family: Family) -> tuple[int, float]:
+        lengths = (max_frames_from_clip(footage, frame_rate=self.frame_rate, grid=family.grid) for footage in self._footage().values())
         maximum = min(lengths, default=math.inf)
         return 1 if self.last_frame is None else 2, maximum
 
@@ -131,8 +131,8 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         else:
             published = family.published_settings(self.height * self.width).get("sigmas", (1.0,))
             check_steps(len(check_sigmas(self.sigmas, min_first=published[0])) - 1, family=family, field="sigmas")
-            if close := [pair for pair in pairwise(self.sigmas) if round(pair[0] - pair[1], 12) < SMALLEST_STEP]:
-                message = f"sigmas must lie at least {SMALLEST_STEP:g} apart, got {close[0][0]} and {close[0][1]}; leave one of them out"
+            if close := [pair for pair in pairwise(self.sigmas) if round(pair[0] - pair[1], 12) < MIN_SIGMA_GAP]:
+                message = f"sigmas must lie at least {MIN_SIGMA_GAP:g} apart, got {close[0][0]} and {close[0][1]}; leave one of them out"
                 raise InvalidRequestError(message, field="sigmas")
         check_interval(self.guidance_interval)
         self._check_guidance_is_used()
@@ -154,11 +154,11 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         if self.show_masked and self.mask is None and self.mask_video is None:
             raise InvalidRequestError("show_masked needs a mask; send mask or mask_video too, or leave it out", field="show_masked")
         for field, footage in self._footage().items():
-            check_covers(footage, num_frames=self.num_frames, frame_rate=self.frame_rate, grid=family.grid, field=field)
+            check_clip_length(footage, num_frames=self.num_frames, frame_rate=self.frame_rate, grid=family.grid, field=field)
 
     def _check_guidance_is_used(self) -> None:
         """Raise InvalidRequestError for fields that have no effect without guidance."""
-        for field in NEED_GUIDANCE:
+        for field in GUIDANCE_ONLY_FIELDS:
             if not self._is_guided and getattr(self, field) != Native.model_fields[field].default:
                 message = f"{field} needs guidance, and guidance_scale is {self.guidance_scale:g}; raise it or leave {field} out"
                 raise InvalidRequestError(message, field=field)
@@ -181,7 +181,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         footage = self.reference_video.footage
         return warnings + self._mask_rate_warnings(footage) + (audio_warnings(footage) if self.has_audio_track else [])
 
-    def effect_of_rate(self, trained: float) -> str:
+    def describe_frame_rate_effect(self, trained: float) -> str:
         """The model does not know the frame rate, so another rate only plays its frames faster or slower."""
         if self.reference_video is not None:
             return "it still follows reference_video, but what it adds moves at another speed"
@@ -228,7 +228,7 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         return prompt, steps.add("first_frame", encode)
 
     def record(self, steps: PlanBuilder, family: Family) -> None:
-        negative = None if family.embeds_guidance else self.negative
+        negative = None if family.embeds_guidance else self.effective_negative_prompt
         prompt, given = self._record_encoders(steps, family, negative)
         second = None if self.guidance_scale_2 is None else max(self.guidance_scale_2, 1.0)
         call = Sample(

@@ -59,10 +59,10 @@ class OpticalFlow(AsMp4, frozen=True):
         sides = self.sides(family)
         return Sizes(sides, sides, family.limits.max_pixels)
 
-    def timed_media(self) -> dict[str, Footage | InputAudio]:
+    def trimmed_uploads(self) -> dict[str, Footage | InputAudio]:
         return {"reference_video": self.reference_video.footage}
 
-    def given_frames(self, family: Family) -> tuple[int, float]:
+    def frame_count_limits(self, family: Family) -> tuple[int, float]:
         return 2, probe_footage(self.reference_video.footage).frames_at(self.frame_rate)
 
     def check_shape(self, family: Family) -> None:

@@ -41,7 +41,7 @@ class Remote(AsMp4, FromImage, Prompted, frozen=True):
         return self.model_copy(update={"negative_prompt": BLANK if is_emptied else self.negative_prompt or ""})
 
     @property
-    def negative(self) -> str | None:
+    def effective_negative_prompt(self) -> str | None:
         return self.negative_prompt
 
     def check_shape(self, family: Family) -> None:

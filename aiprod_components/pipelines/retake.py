@@ -20,7 +20,13 @@ from aiprod_components.pipelines.features.chunks import AudioSource, Chunk, Chun
 from aiprod_components.pipelines.request.field_types import Reference
 from aiprod_components.pipelines.request.guided_request import GuidedVideo
 from aiprod_components.pipelines.request.nearest_sizes import Size
-from aiprod_components.pipelines.request.source_clip import audio_warnings, check_covers, covering_length, has_readable_audio, longest_for
+from aiprod_components.pipelines.request.source_clip import (
+    audio_warnings,
+    check_clip_length,
+    covering_length,
+    has_readable_audio,
+    max_frames_from_clip,
+)
 from aiprod_components.pipelines.request.video_request import MediaByField, frame_rate_of
 from aiprod_components.plan import PlanBuilder
 from aiprod_components.values import Footage, FootageShape, InputAudio, LatentGrid, VideoShape
@@ -52,27 +58,27 @@ class Retake(GuidedVideo, frozen=True):
         begin, end = self.from_seconds * self.frame_rate, self.to_seconds * self.frame_rate
         return math.floor(begin + 1e-6), min(math.ceil(end - 1e-6), self.source_frames)
 
-    def framed_media(self) -> MediaByField:
+    def cropped_uploads(self) -> MediaByField:
         """Return the uploads that are cropped to the video's frame, with the source video first."""
-        return {"reference_video": self.reference_video.footage, **super().framed_media()}
+        return {"reference_video": self.reference_video.footage, **super().cropped_uploads()}
 
     def size_for_media(self, family: Family) -> Size | None:
         """Keep the source's own size."""
         return None
 
-    def timed_media(self) -> dict[str, Footage | InputAudio]:
+    def trimmed_uploads(self) -> dict[str, Footage | InputAudio]:
         """Return the uploads that are read only as far as the video lasts."""
         return {"reference_video": self.reference_video.footage}
 
-    def given_frames(self, family: Family) -> tuple[int, float]:
+    def frame_count_limits(self, family: Family) -> tuple[int, float]:
         """Return the min and max number of frames: the video can be no longer than its source."""
-        return 1, longest_for(self.reference_video.footage, frame_rate=self.frame_rate, grid=family.grid)
+        return 1, max_frames_from_clip(self.reference_video.footage, frame_rate=self.frame_rate, grid=family.grid)
 
     def check(self, family: Family) -> None:
         super().check(family)
         footage = self.reference_video.footage
         shape = probe_footage(footage)
-        check_covers(footage, num_frames=self.source_frames, frame_rate=self.frame_rate, grid=family.grid, field="reference_video")
+        check_clip_length(footage, num_frames=self.source_frames, frame_rate=self.frame_rate, grid=family.grid, field="reference_video")
         length, (begin, end) = self.source_frames / self.frame_rate, self.span
         if self.to_seconds > max(length, shape.seconds) + 1e-6:
             raise InvalidRequestError(

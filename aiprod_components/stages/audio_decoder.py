@@ -10,7 +10,7 @@ from torch import Tensor
 from aiprod_components.calls import DecodeAudio, DecodeAudioFile
 from aiprod_components.families.base import Family
 from aiprod_components.media.output.encode import encode_audio
-from aiprod_components.stages.base import Progress, Unfinished, finish_here
+from aiprod_components.stages.base import Progress, Unfinished, finish_in_this_thread
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import AudioLatents, Latents, Waveform
 from aiprod_components.values import AUDIO_TYPES, Video
@@ -25,7 +25,7 @@ class BaseAudioDecoder:
         self._device = device
 
     def run(self, call: DecodeAudio | DecodeAudioFile, progress: Progress) -> Waveform | Video:
-        return finish_here(self.compute(call, progress))
+        return finish_in_this_thread(self.compute(call, progress))
 
     @torch.inference_mode()
     def compute(self, call: DecodeAudio | DecodeAudioFile, progress: Progress) -> Waveform | Unfinished[Video]:

@@ -8,7 +8,7 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.calls import AUDIO_BYTES, EncodeAudio, ReadAudio
+from aiprod_components.calls import WAVEFORM_BYTES_PER_SECOND, EncodeAudio, ReadAudio
 from aiprod_components.families.base import Family
 from aiprod_components.media.audio import OUTPUT_SAMPLE_RATE, read_audio
 from aiprod_components.stages.base import Progress
@@ -35,7 +35,7 @@ class BaseAudioEncoder:
 
     def prepared_bytes(self, call: EncodeAudio | ReadAudio) -> int:
         """Estimate the RAM that a prepared call needs: for its samples, and for the uploaded file, which the sandbox copies."""
-        return int(call.video.seconds * AUDIO_BYTES) + len(call.sound.data)
+        return int(call.video.seconds * WAVEFORM_BYTES_PER_SECOND) + len(call.sound.data)
 
     def prepare(self, call: EncodeAudio | ReadAudio, progress: Progress) -> PreparedAudio:
         """Decode the upload on the CPU, and pad it with silence if it is too short. Cancellation is checked after each block."""

@@ -90,14 +90,14 @@ class Unfinished(Generic[R]):
 
 @runtime_checkable
 class FinishingStage(Protocol):
-    """A stage whose `run` is `finish_here(self.compute(call, progress))`."""
+    """A stage whose `run` is `finish_in_this_thread(self.compute(call, progress))`."""
 
     def compute(self, call: Any, progress: Progress) -> Any:
         """Return the answer, or an `Unfinished` one."""
         ...
 
 
-def finish_here(made: R | Unfinished[R]) -> R:
+def finish_in_this_thread(made: R | Unfinished[R]) -> R:
     """Return the answer, finished in this thread if it is not yet."""
     if not isinstance(made, Unfinished):
         return made
@@ -159,7 +159,7 @@ class SteppedStage(Protocol[C, S, R]):
 class PausingStage(SteppedStage[C, S, R], Protocol[C, S, R]):
     """A stepped stage that answers `Pause`."""
 
-    def foresee(self, before: S, after: S) -> R:
+    def predict_result(self, before: S, after: S) -> R:
         """Return the result that the network predicted in the step between these states."""
         ...
 
@@ -230,4 +230,4 @@ def last_step(call: object, state: StepState) -> int:
 
 def end_steps(stage: SteppedStage[Any, S, R], call: object, before: S, after: S) -> R:
     """Return the answer to a call, from the states before and after its last step."""
-    return cast(PausingStage[Any, S, R], stage).foresee(before, after) if isinstance(call, Pause) else stage.finish(after)
+    return cast(PausingStage[Any, S, R], stage).predict_result(before, after) if isinstance(call, Pause) else stage.finish(after)

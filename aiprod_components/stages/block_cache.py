@@ -19,7 +19,7 @@ Streams = tuple[Tensor, ...]  # the hidden states between blocks: one tensor for
 
 
 @dataclass(frozen=True)
-class Computed:
+class BlockResiduals:
     """The residuals of a row's last full pass: that of the first block (`changed`), and that of all other blocks (`added`).
 
     With MagCache, `added` covers all blocks.
@@ -51,7 +51,7 @@ class BlockRunner:
     """
 
     def __init__(
-        self, computed: Sequence[Computed | None], *, threshold: float, remembers: bool, shares: TokenShards | None = None
+        self, computed: Sequence[BlockResiduals | None], *, threshold: float, remembers: bool, shares: TokenShards | None = None
     ) -> None:
         self.computed = list(computed)
         self.threshold = threshold
@@ -82,7 +82,7 @@ class BlockRunner:
         if rows:
             added = _differences(made, start if is_full else tuple(stream[rows] for stream in start), len(rows))
             for row, own in zip(rows, added, strict=True):
-                self.computed[row] = Computed(self._changed[row], self._gathered(own))
+                self.computed[row] = BlockResiduals(self._changed[row], self._gathered(own))
         if is_full:
             return made
         by_stream = zip(*(self._own_shard(each.added) for each in self.computed if each), strict=True)

@@ -13,22 +13,22 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod_components.calls import JUDGING_LEVELS, ChooseDraft, Guidance, Refine, Sampling
+from aiprod_components.calls import SCORING_NOISE_LEVELS, ChooseDraft, Guidance, Refine, Sampling
 from aiprod_components.stages.base import Progress, S, SteppedStage
 from aiprod_components.tensors import AudioLatents, Latents
 
-WORST = 20  # only the worst 1/20 of the latent positions count, since an artifact fills a small part of the video
+WORST_PART_DIVISOR = 20  # only the worst 1/20 of the latent positions count, since an artifact fills a small part of the video
 
 
 def choose_draft(stage: SteppedStage[Refine, S, Latents | AudioLatents], call: ChooseDraft, progress: Progress) -> Latents:
     """Return the draft with the highest score. Drafts that already have a score keep it."""
     drafts = cast(tuple[Latents, ...], call.drafts)
     judged, new = ([draft for draft in drafts if (draft.score is None) == is_new] for is_new in (False, True))
-    passes, total = count(1), len(new) * len(JUDGING_LEVELS)
+    passes, total = count(1), len(new) * len(SCORING_NOISE_LEVELS)
     # Average the error over several noise levels.
     for draft in new:
         errors = list[Tensor]()
-        for level in JUDGING_LEVELS:
+        for level in SCORING_NOISE_LEVELS:
             errors.append(_error_at(level, stage, draft, call))
             progress.advance(next(passes), total)
         judged.append(replace(draft, score=_score_of(torch.stack(errors).mean(dim=0))))
@@ -48,5 +48,5 @@ def _error_at(
 
 def _score_of(error: Float[Tensor, "1 T H W"]) -> float:
     """Return a number from 0 to 1, which is 1 for a draft without any error."""
-    worst = error.flatten().topk(error.numel() // WORST + 1).values
+    worst = error.flatten().topk(error.numel() // WORST_PART_DIVISOR + 1).values
     return math.exp(-worst.mean().item())

@@ -15,17 +15,17 @@ from aiprod_components.calls import Guidance, Pass, Sampling
 from aiprod_components.calls.skips import Skips
 from aiprod_components.diffusion.guiders import combine
 from aiprod_components.diffusion.samplers import Point, Query, Step
-from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.block_cache import BlockResiduals
 
 Velocities = Mapping[Pass, Tensor]  # the network's prediction for each guidance pass
 
 
-class Predicted(NamedTuple):
+class RowPrediction(NamedTuple):
     """The network's output for one batch row."""
 
     pictures: Tensor | None  # the velocity of the video
     sound: Tensor | None  # the velocity of the audio
-    computed: Computed | None = None  # the blocks' residuals, if step skipping caches them
+    computed: BlockResiduals | None = None  # the blocks' residuals, if step skipping caches them
 
 
 class StreamStep:
@@ -77,7 +77,13 @@ class GuidedStep(ABC):
     """
 
     def __init__(
-        self, streams: Sequence[StreamStep | None], sampling: Sampling, step: int, block_cache: Mapping[Pass, Computed], *, is_cached: bool
+        self,
+        streams: Sequence[StreamStep | None],
+        sampling: Sampling,
+        step: int,
+        block_cache: Mapping[Pass, BlockResiduals],
+        *,
+        is_cached: bool,
     ) -> None:
         self._streams = streams
         self._step = step
@@ -98,14 +104,14 @@ class GuidedStep(ABC):
     def is_waiting(self) -> bool:
         return any(stream and stream.point is None for stream in self._streams)
 
-    def known(self, kind: Pass) -> Computed | None:
+    def known(self, kind: Pass) -> BlockResiduals | None:
         """Return the last full pass of a kind, if it may replace this one."""
         return self.block_cache.get(kind) if self._is_cached or self._skips.has(self._step, kind) else None
 
     def remembers(self, kind: Pass) -> bool:
         return self._skips.remembers(self._step, kind)
 
-    def answer(self, predicted: Mapping[Pass, Predicted]) -> None:
+    def answer(self, predicted: Mapping[Pass, RowPrediction]) -> None:
         """Take a prediction for each pass, and continue to the next question or the end of the step."""
         self.block_cache |= {kind: each.computed for kind, each in predicted.items() if each.computed}
         if not self._is_cached:
@@ -116,7 +122,7 @@ class GuidedStep(ABC):
                 stream.answer(dict(zip(predicted, velocities, strict=True)))
 
 
-def take_steps(steps: Sequence[GuidedStep], predict: Callable[[list[Any]], Iterable[Predicted]]) -> list[Any]:
+def take_steps(steps: Sequence[GuidedStep], predict: Callable[[list[Any]], Iterable[RowPrediction]]) -> list[Any]:
     """Take the steps of several requests together: what their samplers ask goes through the network as rows of one batch."""
     while waiting := [step for step in steps if step.is_waiting]:
         predicted = iter(predict([row for step in waiting for row in step.rows()]))

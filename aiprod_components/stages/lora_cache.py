@@ -11,7 +11,7 @@ from aiprod_components.families.base import Family
 from aiprod_components.lora.description import DISTILLED, LoraFile, lora_errors
 from aiprod_components.lora.files import Lora
 
-USUAL_BYTES = 300_000_000  # assumed size of a LoRA until one has been read: rank 32 for Wan 14B
+TYPICAL_LORA_BYTES = 300_000_000  # assumed size of a LoRA until one has been read: rank 32 for Wan 14B
 Key = tuple[str, str]  # name and digest
 
 
@@ -27,14 +27,14 @@ class LoraCache:
         self._cached = ByteCache[Key, Lora](family.lora_host_bytes)
         self._distilled = ByteCache[Key, Lora](math.inf)
         self._alive = WeakValueDictionary[Key, Lora]()  # every LoRA that is still in RAM, cached or not
-        self._latest_bytes = USUAL_BYTES  # size of the last LoRA read, as an estimate for unread ones
+        self._latest_bytes = TYPICAL_LORA_BYTES  # size of the last LoRA read, as an estimate for unread ones
 
     def unread_bytes(self, uses: Sequence[LoraUse]) -> int:
         """Estimate the bytes of the LoRAs that are not cached, without looking at a file."""
         unread = {_key_of(use) for use in uses if self._cache_for(use).get(_key_of(use)) is None}
         return len(unread) * self._latest_bytes
 
-    def placed_bytes(self, uses: Sequence[LoraUse]) -> int:
+    def gpu_bytes_of(self, uses: Sequence[LoraUse]) -> int:
         """Estimate the device memory that LoRAs take, without looking at a file."""
         loras = (self._alive.get(key) for key in {_key_of(use) for use in uses})
         return sum(self._latest_bytes if lora is None else lora.nbytes for lora in loras)

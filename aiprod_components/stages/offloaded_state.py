@@ -32,7 +32,7 @@ class OffloadedState:
         return _with_tensors(self.state, lambda tensor: tensor.to(next(devices)))
 
     @contextmanager
-    def restored_aside(self) -> Iterator[Any]:
+    def restored_on_side_stream(self) -> Iterator[Any]:
         """Restore the state for a short computation whose result goes to the host.
 
         On a GPU this uses a separate CUDA stream, so its copies do not wait for another video's step.

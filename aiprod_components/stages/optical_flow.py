@@ -19,17 +19,17 @@ from einops import rearrange
 from jaxtyping import Bool, Float, UInt8
 from torch import Tensor
 
-from aiprod_components.calls import FLOAT, DrawFlow, EstimateFlow
+from aiprod_components.calls import FLOAT32_BYTES, DrawFlow, EstimateFlow
 from aiprod_components.families.base import Family
 from aiprod_components.media.flow_images import draw_flow
 from aiprod_components.media.frames import to_unit
 from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.models.flow.raft import RAFT, STRIDE, UPDATES
 from aiprod_components.models.flow.raft_convert import read_raft
-from aiprod_components.models.flow.raft_published import SIZES
+from aiprod_components.models.flow.raft_published import RAFT_CONFIGS
 from aiprod_components.models.flow.variational import refine_flow
 from aiprod_components.models.tiling import blend_weights, tiles_along
-from aiprod_components.stages.base import Progress, Unfinished, finish_here
+from aiprod_components.stages.base import Progress, Unfinished, finish_in_this_thread
 from aiprod_components.stages.reference import count_frame_bytes, read_reference
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.tensors import OpticalFlow
@@ -42,11 +42,11 @@ OWN_UPDATES = 6  # RAFT iterations of AIPROD's own network; more gain nothing ov
 HALVINGS = 3  # refinement begins at frames that are halved this many times
 PAIRS_AT_ONCE = 16  # max pairs of frames in one batch
 # The slices of a clip that are the source and the target frames: for forward flow, then for backward flow.
-WAYS = ((slice(None, -1), slice(1, None)), (slice(1, None), slice(None, -1)))
+FRAME_PAIR_SLICES = ((slice(None, -1), slice(1, None)), (slice(1, None), slice(None, -1)))
 DRAWN_AT_ONCE = 16  # frames that are rendered at a time
 # A pixel is occluded if forward plus backward flow misses its starting point by more than an absolute and a relative
 # tolerance (Sundaram et al. 2010).
-SLACK, RELATIVE_SLACK = 0.5, 0.01
+OCCLUSION_TOLERANCE, RELATIVE_OCCLUSION_TOLERANCE = 0.5, 0.01
 
 
 @dataclass(frozen=True)
@@ -74,7 +74,7 @@ class FlowEstimator:
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._raft = _load(family, device).to(device)
-        self._is_published = self._raft.config in SIZES.values()
+        self._is_published = self._raft.config in RAFT_CONFIGS.values()
         self._device = device
 
     def prepared_bytes(self, call: EstimateFlow | DrawFlow) -> int:
@@ -89,14 +89,14 @@ class FlowEstimator:
         prepared = self.prepare(call, progress)
         if isinstance(prepared, PreparedClip):
             return self._estimate(prepared, progress)
-        return Unfinished((), lambda _: _draw(prepared, progress), FLOAT * prepared.video.pixels)
+        return Unfinished((), lambda _: _draw(prepared, progress), FLOAT32_BYTES * prepared.video.pixels)
 
     def run(self, call: _Call, progress: Progress) -> OpticalFlow | Video:
-        return finish_here(self.compute(call, progress))
+        return finish_in_this_thread(self.compute(call, progress))
 
     def flow_of(self, frames: UInt8[Tensor, "1 T H W 3"], *, both_ways: bool, progress: Progress) -> OpticalFlow:
         """Return the flow between neighbouring frames, whose sides are multiples of `STRIDE`. A cancelled call ends after a few pairs."""
-        return finish_here(self._estimate(PreparedClip(frames, both_ways), progress))
+        return finish_in_this_thread(self._estimate(PreparedClip(frames, both_ways), progress))
 
     def _estimate(self, clip: PreparedClip, progress: Progress) -> Unfinished[OpticalFlow]:
         """Estimate tiles on the device, and leave their blending to the host."""
@@ -117,12 +117,12 @@ class FlowEstimator:
 
         shape = (2 if clip.both_ways else 1, count - 1, 2, height, width)
         blend = partial(_blend_tiles, shape=shape, moments=moments, tiles=tiles)
-        return Unfinished(estimate_tiles(), blend, FLOAT * math.prod(shape))
+        return Unfinished(estimate_tiles(), blend, FLOAT32_BYTES * math.prod(shape))
 
     @torch.inference_mode()
     def _flow_of_tile(self, frames: Float[Tensor, "T 3 H W"], *, both_ways: bool) -> Float[Tensor, "D T-1 2 H W"]:
         """Return the flow from each frame to the next; `both_ways`: then that from the next one back."""
-        ways = WAYS[: 2 if both_ways else 1]
+        ways = FRAME_PAIR_SLICES[: 2 if both_ways else 1]
         if self._is_published:
             return torch.stack(self._match(frames, ways, updates=UPDATES))
         sizes = _halved(frames)
@@ -211,7 +211,7 @@ def find_hidden(forward: Float[Tensor, "T 2 H W"], backward: Float[Tensor, "T 2 
     grid = (2 * rearrange(there, "t xy h w -> t h w xy") + 1) / sides - 1
     back = F.grid_sample(backward, grid, padding_mode="border", align_corners=False)
     missed = (forward + back).square().sum(dim=1)
-    allowed = SLACK + RELATIVE_SLACK * (forward.square() + back.square()).sum(dim=1)
+    allowed = OCCLUSION_TOLERANCE + RELATIVE_OCCLUSION_TOLERANCE * (forward.square() + back.square()).sum(dim=1)
     return (missed > allowed) | (grid.abs() > 1).any(dim=3)
 
 

@@ -14,8 +14,8 @@ from aiprod_components.lora.files import Lora
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.lora_cache import lora_cache_of
 
-FLOAT = 4  # bytes of a float32
-WIDEST_AT_ONCE = 4  # a block's peak memory, in multiples of its widest tensor: two copies of that, and several narrower tensors
+FLOAT32_BYTES = 4  # bytes of a float32
+BLOCK_PEAK_FACTOR = 4  # a block's peak memory, in multiples of its widest tensor: two copies of that, and several narrower tensors
 
 
 @dataclass(frozen=True)
@@ -40,14 +40,14 @@ class PreparesSampling:
 
     _family: Any
     _token_bytes: int  # GPU memory that one token needs in a forward pass, from `count_token_bytes`
-    _arriving_bytes = 0.0  # GPU memory for offloaded weights while they are copied in
+    _incoming_weight_bytes = 0.0  # GPU memory for offloaded weights while they are copied in
 
     def working_bytes(self, call: Any) -> float:
         """Estimate a call's peak GPU memory in addition to the weights: activations, LoRAs, and weights being copied in."""
         sampled = call.call if isinstance(call, Pause) else call
         family: Family = self._family
-        loras = lora_cache_of(family).placed_bytes(sampled.loras) if sampled.loras else 0
-        return self._token_bytes * sampled.work(family.grid).tokens * self._rows_at_once(sampled) + loras + self._arriving_bytes
+        loras = lora_cache_of(family).gpu_bytes_of(sampled.loras) if sampled.loras else 0
+        return self._token_bytes * sampled.work(family.grid).tokens * self._rows_at_once(sampled) + loras + self._incoming_weight_bytes
 
     def _rows_at_once(self, call: Any) -> int:
         """Return the max number of guidance passes that go through the network in one batch."""
@@ -58,7 +58,7 @@ class PreparesSampling:
     def prepared_bytes(self, call: Any) -> int:
         """Estimate the RAM of a prepared call: its noise, and the LoRAs that are not cached yet."""
         family: Family = self._family
-        noise = FLOAT * math.prod(family.grid.shape_of(call.video)) if _starts_video(call) else 0
+        noise = FLOAT32_BYTES * math.prod(family.grid.shape_of(call.video)) if _starts_video(call) else 0
         return noise + (lora_cache_of(family).unread_bytes(call.loras) if call.loras else 0)
 
     def prepare(self, call: Any, progress: Progress) -> PreparedSampling:
@@ -66,9 +66,9 @@ class PreparesSampling:
         for use in call.loras:
             loras += lora_cache_of(self._family).read_ahead([use])
             progress.advance(0, 1)
-        return PreparedSampling(call, self._draw(call) if _starts_video(call) else None, tuple(loras))
+        return PreparedSampling(call, self._draw_noise(call) if _starts_video(call) else None, tuple(loras))
 
-    def _draw(self, call: Any) -> Any:
+    def _draw_noise(self, call: Any) -> Any:
         """Return what `start` would draw on the CPU, where noise is the same for every device."""
         raise NotImplementedError
 
@@ -79,7 +79,7 @@ def count_token_bytes(networks: Iterable[nn.Module]) -> int:
     weights = (weight for layer in layers for weight in layer.parameters(recurse=False) if weight.ndim == 2)
     by_weights = [weight.shape[1] * max(weight.element_size(), 2) for weight in weights]
     packed = [2 * layer.in_features for layer in layers if isinstance(layer, Nvfp4Linear)]  # whose weight has half as many columns
-    return WIDEST_AT_ONCE * max(by_weights + packed)
+    return BLOCK_PEAK_FACTOR * max(by_weights + packed)
 
 
 def _starts_video(call: Any) -> bool:

@@ -7,12 +7,19 @@ import torch
 from jaxtyping import Int
 from torch import Tensor
 
-from aiprod_components.calls import ENHANCED_TOKENS, EnhancePrompt
+from aiprod_components.calls import MAX_ENHANCED_TOKENS, EnhancePrompt
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.families.base import Family
 from aiprod_components.models.text.language_model import load_language_model
 from aiprod_components.models.text.prompt_sections import FORMS
-from aiprod_components.models.text.prompt_style import as_plain_text, error_in, make_instruction, read_answer, repair_answer, shorter_forms
+from aiprod_components.models.text.prompt_style import (
+    as_plain_text,
+    find_answer_error,
+    make_instruction,
+    read_answer,
+    repair_answer,
+    shorter_forms,
+)
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.shared_networks import HelperModel, load_once
 from aiprod_components.values import UnenhancedPrompt
@@ -43,7 +50,7 @@ class PromptEnhancer:
             if not is_out_of_memory(error):
                 raise
             enhanced, problem = prompt, "the device is out of memory"
-        progress.advance(ENHANCED_TOKENS, ENHANCED_TOKENS)
+        progress.advance(MAX_ENHANCED_TOKENS, MAX_ENHANCED_TOKENS)
         if problem is None:
             return enhanced
         log.warning("prompt not enhanced: %s", problem)
@@ -58,7 +65,7 @@ class PromptEnhancer:
         tokens, max_tokens = self._instruction(prompt, before)
         if max_tokens == 0:
             return prompt, f"the instruction of {tokens.shape[1]} tokens leaves no room for an answer"
-        answer = self._model.answer(tokens, max_tokens=max_tokens, watch=lambda written: progress.advance(written, ENHANCED_TOKENS))
+        answer = self._model.answer(tokens, max_tokens=max_tokens, watch=lambda written: progress.advance(written, MAX_ENHANCED_TOKENS))
         if not answer.ended:
             return prompt, "the answer repeats itself" if answer.loops else f"the answer did not end within {max_tokens} tokens"
         if self._form is not None:
@@ -67,7 +74,7 @@ class PromptEnhancer:
         whole = read_answer(answer.text, prompt=prompt) or repair_answer(answer.text, prompt=prompt)
         fitting = (text for text in shorter_forms(whole) if len(text.encode()) <= self._max_bytes and not self._family.truncation(text))
         enhanced = next(fitting, whole)
-        return enhanced, error_in(enhanced, prompt=prompt, max_bytes=self._max_bytes) or self._family.truncation(enhanced)
+        return enhanced, find_answer_error(enhanced, prompt=prompt, max_bytes=self._max_bytes) or self._family.truncation(enhanced)
 
     def _instruction(self, prompt: str, before: tuple[str, ...]) -> tuple[Int[Tensor, "1 S"], int]:
         """Return the instruction's tokens and how many the answer can have. The oldest earlier prompts are dropped to make room."""
@@ -78,7 +85,7 @@ class PromptEnhancer:
                 instruction = self._form.make_instruction(prompt)
             tokens = self._model.encode(instruction if self._model.chats else as_plain_text(instruction))
             context = self._model.tokens_left_after(tokens)
-            max_tokens = ENHANCED_TOKENS if context is None else min(context, ENHANCED_TOKENS)
-            if max_tokens == ENHANCED_TOKENS or not before:
+            max_tokens = MAX_ENHANCED_TOKENS if context is None else min(context, MAX_ENHANCED_TOKENS)
+            if max_tokens == MAX_ENHANCED_TOKENS or not before:
                 return tokens, max_tokens
             before = before[1:]

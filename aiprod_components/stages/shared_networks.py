@@ -37,7 +37,7 @@ class HelperModel:
 Source = StageNetwork | HelperModel  # what identifies a network that is to be loaded
 
 
-class Holder(Protocol):
+class DeviceMemoryManager(Protocol):
     """Manages the memory of the device on which a stage is being loaded, by offloading other stages' weights if needed."""
 
     def expect(self, source: Source) -> None:
@@ -49,8 +49,8 @@ class Holder(Protocol):
         ...
 
 
-class Resident:
-    """A `Holder` for a device that never offloads weights, and so has nothing to do."""
+class NoOffloading:
+    """A `DeviceMemoryManager` for a device that never offloads weights, and so has nothing to do."""
 
     def expect(self, source: Source) -> None:
         pass
@@ -66,7 +66,7 @@ class SharedNetworks:
         self._loaded: list[tuple[Source, weakref.ref[Any]]] = []
 
     @contextmanager
-    def loading(self, holder: Holder) -> Iterator[None]:
+    def loading(self, holder: DeviceMemoryManager) -> Iterator[None]:
         """Share the networks of a stage that the calling thread builds inside this `with` block."""
         token = _loading.set((self, holder))
         try:
@@ -74,7 +74,7 @@ class SharedNetworks:
         finally:
             _loading.reset(token)
 
-    def get(self, source: Source, make: Callable[[], T], holder: Holder) -> T:
+    def get(self, source: Source, make: Callable[[], T], holder: DeviceMemoryManager) -> T:
         """Return an equal network if one is loaded already, or else call `make` to load it."""
         equal = (network() for known, network in self._loaded if source.equals(known, is_exact=True))
         network = next((each for each in equal if each is not None), None)
@@ -86,7 +86,7 @@ class SharedNetworks:
         return network
 
 
-_loading = ContextVar[tuple[SharedNetworks, Holder] | None]("loading", default=None)
+_loading = ContextVar[tuple[SharedNetworks, DeviceMemoryManager] | None]("loading", default=None)
 
 
 def load_once(source: Source, make: Callable[[], T], *, device: torch.device) -> T:

@@ -13,7 +13,7 @@ from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.media.output.encoders import Encoder
-from aiprod_components.stages.base import Progress, Unfinished, finish_here
+from aiprod_components.stages.base import Progress, Unfinished, finish_in_this_thread
 from aiprod_components.stages.tiny_decoder import load_tiny_decoder
 from aiprod_components.stages.video_file import Pixels, make_part, make_video
 from aiprod_components.tensors import Latents
@@ -44,7 +44,7 @@ class VideoDecoder:
 
         A long video can be cancelled after every chunk.
         """
-        return finish_here(self.compute(call, progress))
+        return finish_in_this_thread(self.compute(call, progress))
 
     def compute(self, call: DecodeVideo | EncodePart, progress: Progress) -> Unfinished[Video | StreamPart]:
         """Return a lazy iterator of decoded frames, and the function that encodes them as a file."""

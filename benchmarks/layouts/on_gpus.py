@@ -13,7 +13,7 @@ import torch
 from aiprod_components.plan import Call
 from aiprod_components.stages.activity import Activity
 from aiprod_components.stages.base import Progress, Unfinished
-from aiprod_components.stages.distributed.subgroup_steps import Stepped
+from aiprod_components.stages.distributed.subgroup_steps import SteppedState
 from aiprod_components.stages.offloaded_state import OffloadedState
 from benchmarks.layouts.seats import Timing
 from benchmarks.scaling.simulated_gpus import State, Waiting, WaitingInSteps
@@ -49,11 +49,11 @@ class Sampler(OnGPU, WaitingInSteps):
         self.rank_group = self
         self._held: dict[range, State] = {}
 
-    def step_on(self, ranks: range, state: OffloadedState | None, *, needs_values: bool) -> Stepped:
+    def step_on(self, ranks: range, state: OffloadedState | None, *, needs_values: bool) -> SteppedState:
         before: State = self._held[ranks] if state is None else state.restore()
         self._wait_on(ranks, share=1 / before.total)
         after = self._held[ranks] = replace(before, done=before.done + 1)
-        return Stepped(OffloadedState(after), is_whole=True)
+        return SteppedState(OffloadedState(after), is_whole=True)
 
     def activity_of(self, rank: int) -> Activity:
         return Activity()

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor, nn
 
 from aiprod_components.architectures.hf.fusion import Fusion, preserved_fraction
-from aiprod_components.kernels.float8 import NARROW, narrow_weight, widen_weight
+from aiprod_components.kernels.float8 import FP8_DTYPE, dequantize_weight, quantize_weight
 from aiprod_components.lora.weight_changes import LowRank
 from benchmarks.measuring import medians
 
@@ -31,8 +31,8 @@ def table_rows() -> Iterator[list[str]]:
     down = torch.randn(RANK, WIDTH, generator=generator)
     kinds = {
         "bfloat16": drawn,
-        "float8": drawn.to(NARROW).bfloat16(),
-        "float8 with a scale for each row": widen_weight(*narrow_weight(drawn), torch.bfloat16),
+        "float8": drawn.to(FP8_DTYPE).bfloat16(),
+        "float8 with a scale for each row": dequantize_weight(*quantize_weight(drawn), torch.bfloat16),
     }
     yield ["file", "rounding", *(f"change of {100 * size:g} %" for size in SIZES)]
     yield ["---"] * (2 + len(SIZES))
@@ -42,7 +42,7 @@ def table_rows() -> Iterator[list[str]]:
             pair = LowRank(down, up, size * float(weight.float().norm() / (up @ down).norm()))
             change = pair.delta()
             for rounding, fuse in roundings(weight, pair).items():
-                fused = widen_weight(*fuse(), torch.float32)
+                fused = dequantize_weight(*fuse(), torch.float32)
                 error = float((fused - weight - change).norm() / weight.float().norm())
                 cells.setdefault(rounding, []).append(f"{preserved_fraction(weight, change, fused):.2f}, {100 * error:.1f} %")
         yield from ([kind, rounding, *row] for rounding, row in cells.items())
@@ -52,14 +52,14 @@ def roundings(weight: Tensor, pair: LowRank) -> dict[str, Callable[[], tuple[Ten
     """Return the ways to fuse a layer into float8. The refiner's is stochastic where the nearest number would erase the change."""
     fusion = Fusion(["0"], lambda _: pair, weight.device, lora="random")
     return {
-        "nearest": lambda: narrow_weight(fusion.fuse("0", weight)),
+        "nearest": lambda: quantize_weight(fusion.fuse("0", weight)),
         "the refiner's": lambda: fusion.fuse_in_float8("0", weight),
     }
 
 
 def fusion_seconds() -> list[float]:
     """Return the seconds that a layer on the grid takes to fuse, rounded to the nearest and stochastically."""
-    weight = widen_weight(*narrow_weight(nn.Linear(TRUE_WIDTH, TRUE_WIDTH).weight), torch.bfloat16)
+    weight = dequantize_weight(*quantize_weight(nn.Linear(TRUE_WIDTH, TRUE_WIDTH).weight), torch.bfloat16)
     pair = LowRank(torch.randn(TRUE_RANK, TRUE_WIDTH) / TRUE_WIDTH**0.5, torch.randn(TRUE_WIDTH, TRUE_RANK) * 2e-4, 1.0)
     return [seconds for seconds, _ in medians(*roundings(weight, pair).values(), repeats=5)]
 

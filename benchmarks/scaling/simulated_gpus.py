@@ -79,7 +79,7 @@ class Waiting:
 
     def _units(self, call: Call[Any]) -> float:
         work = call.work(self._grid)
-        return call.weight * work.network_calls * work.tokens
+        return call.token_cost * work.network_calls * work.tokens
 
     @cached_property
     def _file(self) -> bytes:
@@ -135,7 +135,7 @@ class WaitingRank(WaitingInSteps):
         ranks = 1 if (subgroup := computing_subgroup()) is None else subgroup.group.size()
         super()._wait(call, share=share * (UNSHARED + (1 - UNSHARED) / ranks))
 
-    def lighten(self, state: State) -> State:
+    def without_step_inputs(self, state: State) -> State:
         return state
 
 
@@ -144,7 +144,7 @@ class WaitingOnRanks(WaitingInSteps, SamplerOnRanks):
 
     def __init__(self, family: Family, *, device: torch.device, ranks: Ranks | None = None) -> None:
         super().__init__(family, device=device)
-        self._hold(partial(WaitingRank, family), ranks, device=device)
+        self._build_on_ranks(partial(WaitingRank, family), ranks, device=device)
 
     def start(self, call: Call[Any]) -> State:
         state = super().start(call)

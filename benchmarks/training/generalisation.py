@@ -32,7 +32,7 @@ from aiprod.training.pretrain.quality import Examiner
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.miniature.palette import COLOURS
-from aiprod_components.models.aiprod_v2.published_encoder import ALIGNED
+from aiprod_components.models.aiprod_v2.published_encoder import SUGGESTED_MODEL
 from aiprod_components.models.text.languages import languages
 from benchmarks.measuring import ROOT, read_options, save
 from benchmarks.training.new_model import train_tiny
@@ -67,7 +67,7 @@ def main() -> None:
     folder = Path(options.folder)
     clips = training_clips()
     write_clips(clips, folder / "clips")
-    own = [f"text_encoder={ALIGNED}", f"size.width={SIDE}", f"size.height={SIDE}", f"size.num_frames={NUM_FRAMES}"]
+    own = [f"text_encoder={SUGGESTED_MODEL}", f"size.width={SIDE}", f"size.height={SIDE}", f"size.num_frames={NUM_FRAMES}"]
     model = train_tiny(folder, [*own, *shlex.split(options.settings)])
     figures, strip = measure(model, clips, withheld=options.withheld, count=options.prompts)
     sys.stdout.write(json.dumps(figures, indent=2) + "\n")

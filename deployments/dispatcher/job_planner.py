@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from aiprod_components.families.base import Family
 from aiprod_components.pipelines.features.first_frame import plan_video
-from aiprod_components.pipelines.features.streams import with_parts
+from aiprod_components.pipelines.features.streams import with_stream_parts
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import Job
 from deployments.messages.weights import Weights
@@ -27,7 +27,7 @@ def plan_job(
     request = load_job_request(job, family=family, storage=storage, charge=count)
     plan = plan_video(request, family=family, families=families)
     # Add the steps that encode a stream's parts, and the moderator's checks.
-    plan = add_moderation_steps(with_parts(plan) if job.is_streamed else plan, request, args=args)
+    plan = add_moderation_steps(with_stream_parts(plan) if job.is_streamed else plan, request, args=args)
     # If the job extends an earlier video: the steps that yield the frames and audio of that video.
     seen = source_chunks(plan, request, family) if job.extended_from else ()
     return JobResults(job, plan, weights, args=args, storage=storage, source_chunks=seen)

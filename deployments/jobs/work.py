@@ -44,7 +44,7 @@ def graph_of(plan: Plan) -> Graph:
         size = sum(works[index].output_bytes for index in inputs)
         return Task(step.name, *split_stage_id(step.stage_id, family=plan.family), units, inputs, size)
 
-    units = [step.call.weight * work.network_calls * work.tokens for step, work in zip(plan.steps, works, strict=True)]
+    units = [step.call.token_cost * work.network_calls * work.tokens for step, work in zip(plan.steps, works, strict=True)]
     return Graph(plan.family, plan.pipeline, tuple(task(step, amount) for step, amount in zip(plan.steps, units, strict=True)))
 
 

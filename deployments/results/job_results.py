@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from aiprod_components.calls import Pause, RequestVideo
 from aiprod_components.calls.stream import EncodePart, StreamPart
-from aiprod_components.pipelines.features.drafts import lasting_steps, sampled_step, without_pause
+from aiprod_components.pipelines.features.drafts import sampled_step, steps_shared_with_video, without_pause
 from aiprod_components.plan import Plan, Step, identify, uses_uploads
 from deployments.config.settings import ApiArgs
 from deployments.jobs.records import STREAM_BROKEN, Claim, Job
@@ -49,7 +49,7 @@ class JobResults:
         self._index = ResultIndex(storage.database)
         self._source_chunks = source_chunks
         # A draft keeps the results of these steps, which are needed to finish it later.
-        self._lasting = {step.name for step in lasting_steps(plan)} if job.is_draft else set[str]()
+        self._lasting = {step.name for step in steps_shared_with_video(plan)} if job.is_draft else set[str]()
         # A streamed video is stored in numbered parts. Their storage keys depend on the job and not on the attempt, so that a
         # client can resume at the same byte after a crash.
         numbers = {step.name: step.call.number for step in plan.steps if isinstance(step.call, EncodePart)}

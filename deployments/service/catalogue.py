@@ -12,7 +12,7 @@ from aiprod_components.pipelines import default_pipeline, defaults_of, pipelines
 from aiprod_components.pipelines.features.camera import cameras_of
 from aiprod_components.pipelines.ic_lora import controls_of
 from aiprod_components.pipelines.request.field_types import UPSCALES
-from aiprod_components.pipelines.request.mixins import TEMPORAL
+from aiprod_components.pipelines.request.mixins import TEMPORAL_UPSAMPLER
 from aiprod_components.plan import describe
 from deployments.service.documents.catalogue import Abilities, Model, ModelGrid, ModelInfo, ModelLimits, ModelLora
 from deployments.service.documents.videos import describe_request
@@ -92,7 +92,7 @@ def _abilities(family: Family) -> Abilities:
         "upscale": [scale for scale, (_, _, network) in UPSCALES.items() if family.has(network)],
         "control": controls_of(family),
         "camera": list(cameras_of(family)),
-        "double_frame_rate": family.has(TEMPORAL),
+        "double_frame_rate": family.has(TEMPORAL_UPSAMPLER),
         "keep_sound": family.makes_audio,
         "enhance_prompt": family.prompt_enhancer is not None,
     }

@@ -1,7 +1,7 @@
 """Load a stored job's request, and add the operator's moderation checks to a request's plan."""
 
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines.features.moderation import with_checks
+from aiprod_components.pipelines.features.moderation import with_moderation_checks
 from aiprod_components.pipelines.request.storage import load_request
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan
@@ -16,7 +16,7 @@ def add_moderation_steps(plan: Plan, request: VideoRequest, *, args: ApiArgs) ->
     """Return the plan with the moderation steps that the config asks for, if any."""
     if args.moderation is None:
         return plan
-    return with_checks(plan, request, of_text=args.moderation.text is not None, of_images=args.checks_frames)
+    return with_moderation_checks(plan, request, of_text=args.moderation.text is not None, of_images=args.checks_frames)
 
 
 def load_job_request(job: Job, *, family: Family, storage: Storage, charge: ChargeBytes | None = None) -> VideoRequest:

@@ -3,7 +3,7 @@
 import secrets
 from dataclasses import replace
 
-from aiprod_components.pipelines.features.drafts import lasting_steps
+from aiprod_components.pipelines.features.drafts import steps_shared_with_video
 from aiprod_components.pipelines.request.storage import dump_request
 from aiprod_components.plan import Plan, cost_of
 from deployments.jobs.records import DEADLINE_SECONDS, EXTENDED_FROM, FINISHED_FROM, IS_PARTIAL, METADATA, NewJob
@@ -51,7 +51,7 @@ def _as_draft_finish(job: NewJob, plan: Plan, draft_id: str, draft: Plan) -> New
     """Return `job` as the job that finishes a draft: its work and cost leave out what the draft has already computed."""
     # `lasting` names the steps whose results the draft has stored, and `done` has their units of work.
     whole = graph_of(plan)
-    lasting = {step.name for step in lasting_steps(draft)}
+    lasting = {step.name for step in steps_shared_with_video(draft)}
     done = {task.step: task.units for task in graph_of(draft).tasks if task.step in lasting}
     remaining_tasks = (replace(task, units=task.units - done.get(task.step, 0.0)) for task in whole.tasks)
     left = replace(whole, tasks=tuple(remaining_tasks))

@@ -10,7 +10,7 @@ from typing_extensions import TypedDict
 
 from aiprod_components.errors import ConflictError, InvalidRequestError, ModerationError, NotFoundError, shown
 from aiprod_components.families.base import Family, listing_loras_once
-from aiprod_components.pipelines import SCHEDULE, with_defaults
+from aiprod_components.pipelines import SCHEDULE_FIELDS, with_defaults
 from aiprod_components.pipelines.features.first_frame import plan_video
 from aiprod_components.pipelines.request.derived import extend_request
 from aiprod_components.pipelines.request.storage import MEDIA, dump_request, load_request
@@ -88,7 +88,7 @@ def sampling_of(request: VideoRequest) -> dict[str, float | str]:
     """Return the sampler settings of a request, whether the client gave them or they are defaults."""
     fields = dict(request)
     if sigmas := fields.get("sigmas"):  # they replace the schedule
-        fields |= dict.fromkeys(SCHEDULE) | {"num_inference_steps": len(sigmas) - 1}
+        fields |= dict.fromkeys(SCHEDULE_FIELDS) | {"num_inference_steps": len(sigmas) - 1}
     return {name: fields[name] for name in SAMPLER_FIELDS if fields.get(name) is not None}
 
 

@@ -33,7 +33,7 @@ def compare(family: Family, plan: Plan) -> Iterator[dict[str, Any]]:
 def as_on_a_cpu() -> Iterator[None]:
     """Let a rehearsal take the ways that the product chooses on a CPU."""
     attention.BACKENDS["meta"] = attention.BACKENDS["cpu"]
-    choices = [devices for devices in (backbone.READ_AT_ONCE, convolution.WITH_ONEDNN) if "cpu" in devices]
+    choices = [devices for devices in (backbone.SYNCHRONOUS_DEVICE_TYPES, convolution.ONEDNN_DEVICE_TYPES) if "cpu" in devices]
     for devices in choices:
         devices.append("meta")
     attention.backend_for.cache_clear()

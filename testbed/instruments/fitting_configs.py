@@ -4,7 +4,7 @@ from dataclasses import replace
 from functools import cache
 from pathlib import Path
 
-from aiprod.capacity.gpus import MARGIN, GPUKind, find_gpu
+from aiprod.capacity.gpus import ALLOCATOR_OVERHEAD, GPUKind, find_gpu
 from aiprod.capacity.layouts.costs import DATA_SHEET_SOURCE, Costs
 from aiprod.capacity.layouts.rehearsed_costs import RehearsedRequest, work_of
 from aiprod.capacity.layouts.variants import costs_of
@@ -65,7 +65,7 @@ def _cell(plain: Family, rehearsal: Rehearsal, costs: Costs, gpu: GPUKind) -> st
             peak = max(peak, memory_of(family, stage, changed)[0])
     if not gpu.fits(peak):
         raise ServerError(f"{weights} gets {options} on {gpu.name}, and needs {peak / 1e9:.1f} GB with them")
-    left = replace(gpu, memory_gb=gpu.memory_gb - MARGIN * max(each.working for each in stages.values()) / 1e9)
+    left = replace(gpu, memory_gb=gpu.memory_gb - ALLOCATOR_OVERHEAD * max(each.working for each in stages.values()) / 1e9)
     beside = ram_of(find_placed_stages(config, [family]), left).waiting
     said = [f"`{name}={str(value).lower()}`" for name, value in options.items()]
     return " ".join([*said, f"{peak / 1e9:.1f}", *([f"({beside / 1e9:.0f})"] if beside else [])])

@@ -18,7 +18,7 @@ from torch.nn.modules.module import register_module_module_registration_hook
 
 from aiprod.capacity.gpus import find_gpu
 from aiprod.capacity.rehearsal.meter import COMPARING_OPS, CPU, META, VALUE_READING_OPS, Meter
-from aiprod_components.kernels.fused import count_as_one
+from aiprod_components.kernels.fused import kernel_count_hook
 from testbed.simulated_gpu.timeline import Timeline
 
 CARD = find_gpu("H100")
@@ -83,7 +83,7 @@ class SimulatedDevice(Meter):
 
         @wraps(forward)
         def simulated(*args: Any, **kwargs: Any) -> Any:
-            count_as_one.set(self._count_as_one)  # a replica runs each call in a context of its own
+            kernel_count_hook.set(self._count_as_one)  # a replica runs each call in a context of its own
             given = list(_leaves((args, kwargs)))
             if not all(_is_on_gpu(each) or isinstance(each, PLAIN) for each in given):
                 return forward(*args, **kwargs)

@@ -17,7 +17,7 @@ from aiprod.capacity.pools import Pool, with_gpus
 from aiprod.capacity.rehearsal.runner import Rehearsal
 from aiprod.capacity.timing.exchanges import Parallelism, sharing_of
 from aiprod_components.calls import DecodeTiny, DecodeVideo
-from aiprod_components.devices.vae_memory import MIN_BUDGET, MemoryBudget
+from aiprod_components.devices.vae_memory import MIN_BUDGET_BYTES, MemoryBudget
 from aiprod_components.families.base import Family
 from aiprod_components.families.weight_sizes import stored_fractions
 from aiprod_components.models.tile_choice import WORKSPACE
@@ -100,7 +100,7 @@ def work_of(
         )
     if (encoder := stages.get("vae_encoder")) and not encoder.ways[0].working:
         # Other requests may bring an image.
-        working = min(stages["vae_decoder"].ways[-1].working, MIN_BUDGET)
+        working = min(stages["vae_decoder"].ways[-1].working, MIN_BUDGET_BYTES)
         way = RunMode(working=working, seconds=encoder.ways[0].seconds)
         stages["vae_encoder"] = replace(encoder, ways=(way,))
     largest = max((each.request.video for each in requests), key=lambda video: video.pixels)

@@ -13,7 +13,7 @@ from aiprod.capacity.layouts.processes import JOBS_PER_GPU, Process
 from aiprod.capacity.layouts.throughput import Assignment, GPUSupply, SteadyState
 from aiprod.capacity.memory.host_memory import node_bytes
 from aiprod.capacity.pools import Pool
-from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB
+from aiprod_components.devices.vae_memory import ALLOCATOR_OVERHEAD, CUDA_CONTEXT_GB
 from deployments.config.defaults import MAX_BATCH_SIZE
 
 RAY_UNITS = 10_000  # Ray counts a GPU in this many units
@@ -128,7 +128,7 @@ def _memory_limit(flow: SteadyState, supplies: Sequence[GPUSupply], machine: Mac
         effect = f"so not every card can help {flow.bottleneck.name}"
         roomy = (each.weights + max(cost.ways[0].working for cost in each.stages.values()) for each in processes)
         peaks = list(roomy)
-    needed = MARGIN * (sum(peaks) + offloaded) + len(processes) * PROCESS_GB * 1e9
+    needed = ALLOCATOR_OVERHEAD * (sum(peaks) + offloaded) + len(processes) * CUDA_CONTEXT_GB * 1e9
     sizes = f"all stages together need {format_bytes(needed)}, and a card has {gpu.memory_gb:.4g} GB"
     return f"GPU memory: {sizes}, {effect}"
 

@@ -15,7 +15,7 @@ from aiprod.capacity.timing.times import Times
 from aiprod.capacity.traffic import Traffic
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.pipelines import WITH_MEDIA
+from aiprod_components.pipelines import REQUIRED_MEDIA
 from aiprod_components.plan import split_stage_id
 from deployments.jobs.work import graph_of
 from deployments.service.parsing.body import Body
@@ -91,7 +91,7 @@ def requests_of_jobs(jobs: Sequence[Job]) -> list[TypicalRequest]:
     """Return a request like each model's costliest job, which sizes its memory."""
     requests: list[TypicalRequest] = []
     for model, count in Counter(map(_model_of, jobs)).items():
-        own = [job for job in jobs if _model_of(job) == model and job.get("pipeline") not in WITH_MEDIA]
+        own = [job for job in jobs if _model_of(job) == model and job.get("pipeline") not in REQUIRED_MEDIA]
         costliest: Job = max(own, key=lambda job: job.get("cost") or 0, default={})
         body = {name: costliest[name] for name in ("pipeline", "size", "num_frames") if costliest.get(name)}
         requests.append(({"model": model, **body}, count))

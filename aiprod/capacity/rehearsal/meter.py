@@ -34,7 +34,7 @@ from aiprod.capacity.rehearsal.operations import (
     numbers_of,
 )
 from aiprod_components.devices.matmul_precision import allows_tf32
-from aiprod_components.kernels.fused import count_as_one
+from aiprod_components.kernels.fused import kernel_count_hook
 from aiprod_components.kernels.graphs import count_as_replay
 
 shapes.meta_nonzero_assume_all_nonzero = True  # assume that a boolean mask selects every element
@@ -81,7 +81,7 @@ class Meter(TorchDispatchMode):
 
     def __enter__(self) -> Self:
         # These hooks make fused kernels and CUDA graphs report to this meter, so that each counts as a single launch.
-        self._entered.append((count_as_one.set(self._count_as_one), count_as_replay.set(self._count_as_replay)))
+        self._entered.append((kernel_count_hook.set(self._count_as_one), count_as_replay.set(self._count_as_replay)))
         return super().__enter__()
 
     def __exit__(self, exc_type: Any, exc_val: Any, exc_tb: Any) -> None:

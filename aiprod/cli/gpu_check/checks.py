@@ -36,7 +36,7 @@ from aiprod.cli.gpu_check.small_models import small_model
 from aiprod.cli.gpu_check.vae_checks import VAE_OPTIMIZATIONS, VAEOptimization
 from aiprod_components.architectures import ARCHITECTURES, make_family
 from aiprod_components.calls import DecodeVideo
-from aiprod_components.devices.detection import ALLOCATOR, CHOICE, CPU, nvidia_driver, usable_gpu
+from aiprod_components.devices.detection import ALLOCATOR_VARIABLES, CPU, DEVICE_VARIABLE, nvidia_driver, usable_gpu
 from aiprod_components.errors import ConfigError, UnsupportedOptionError
 from aiprod_components.extras import install_command
 from aiprod_components.families.base import Family
@@ -44,7 +44,7 @@ from aiprod_components.families.options import AUTO, FLOAT8, GROUP, PRODUCTS
 from aiprod_components.kernels import fused
 from aiprod_components.kernels.attention import attention
 from aiprod_components.kernels.attention_backends import ATTENTIONS
-from aiprod_components.kernels.float8 import Float8Linear, multiplies
+from aiprod_components.kernels.float8 import Float8Linear, supports_fp8_matmul
 from aiprod_components.kernels.graphs import all_graphs
 from aiprod_components.local import NoProgress
 from aiprod_components.lora.hooks import LayerHooks
@@ -61,7 +61,7 @@ from deployments.version import find_version
 # The packages whose versions the report lists, in addition to those of `aiprod doctor`.
 KERNEL_PACKAGES = ("diffusers", "triton", "flash-attn", "flash-attn-3", "flash-attn-4", "sageattention")
 VISIBLE_DEVICES = "CUDA_VISIBLE_DEVICES"
-REPORTED_VARIABLES = (VISIBLE_DEVICES, CHOICE, *ALLOCATOR)  # the only environment variables that the report includes
+REPORTED_VARIABLES = (VISIBLE_DEVICES, DEVICE_VARIABLE, *ALLOCATOR_VARIABLES)  # the only environment variables that the report includes
 COMPILABLE_DEVICES = ("cpu", "cuda", "mps", "xpu")  # the device types that torch.compile supports
 LOUDNESS_WINDOW = 2048  # audio samples that are averaged before two waveforms are compared
 # The largest relative error that passes, for each precision.
@@ -117,7 +117,7 @@ def _fused(kernel: fused.Kernel[..., Any], context: CheckContext) -> tuple[Calla
 
 
 def _product(context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
-    if not multiplies(context.device):
+    if not supports_fp8_matmul(context.device):
         raise CannotRunError(NO_FLOAT8_REASON)
     layer = nn.Linear(4096, 4 * 4096).to(context.device, torch.bfloat16)
     tokens = context.random(4096, 4096)
@@ -216,7 +216,9 @@ class RequestCheck:
         if self.shared and context.num_gpus < 2:
             raise CannotRunError("this needs two cards")
         if self.own.get("compile") and context.device.type not in COMPILABLE_DEVICES:
-            raise CannotRunError(f"PyTorch does not compile for {context.device.type}; with {CHOICE}=cpu this is checked on the CPU")
+            raise CannotRunError(
+                f"PyTorch does not compile for {context.device.type}; with {DEVICE_VARIABLE}=cpu this is checked on the CPU"
+            )
         if self.model != "miniature":
             _need_diffusers()
         weights = {} if self.model == "miniature" else {"weights": str(small_model(self.folder or self.model, context.folder, heads=heads))}

@@ -20,7 +20,7 @@ from aiprod.cli.gpu_check.context import CheckContext
 from aiprod.cli.gpu_check.measurements import Measured, half_precision_dtype, require_cuda, require_free_memory, rounded, time_call
 from aiprod_components.devices.matmul_precision import FULL, TF32, matmul_precision
 from aiprod_components.devices.out_of_memory import is_out_of_memory
-from aiprod_components.kernels.float8 import multiplies, narrow, scaled_product
+from aiprod_components.kernels.float8 import narrow, scaled_product, supports_fp8_matmul
 from aiprod_components.kernels.frame_convolution import convolve_frames
 
 # The sizes of the model's transformer: sequence length, attention heads, and layer widths.
@@ -85,7 +85,7 @@ def _time_matmuls(device: torch.device, dtype: torch.dtype) -> dict[Precision, f
     x = _noise(TOKENS, WIDTH, dtype=dtype)
     weight = _noise(FEED_FORWARD_WIDTH, WIDTH, dtype=dtype)
     seconds: dict[Precision, float] = {"16 bits": time_call(partial(F.linear, x, weight), duration=TIMING_SECONDS)}
-    if multiplies(device):
+    if supports_fp8_matmul(device):
         in_float8 = partial(scaled_product, *narrow.plain(x), *narrow.plain(weight), dtype=torch.bfloat16)
         seconds["float8"] = time_call(in_float8, duration=TIMING_SECONDS)
     in_float32 = partial(F.linear, x.float(), weight.float())

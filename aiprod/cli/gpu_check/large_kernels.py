@@ -141,13 +141,13 @@ def large_kernel_checks() -> Iterator[tuple[str, Measurement]]:
 
 def require_triton(kernel: AnyKernel, context: CheckContext) -> None:
     """Raise CannotRunError where the kernel is never used."""
-    if context.device.type not in fused.WITH_TRITON:
+    if context.device.type not in fused.TRITON_DEVICE_TYPES:
         raise CannotRunError(f"Triton's kernels are for CUDA, and the device is {context.device.type}")
     if find_spec("triton") is None:
         raise CannotRunError(f"this needs triton; install it with: {install_command('gpu')}")
-    if torch.cuda.get_device_capability()[0] < fused.OLDEST_GPU:
-        raise CannotRunError(f"Triton needs a card of compute capability {fused.OLDEST_GPU}.0 or later")
-    if kernel is float8.narrow and not float8.multiplies(context.device):
+    if torch.cuda.get_device_capability()[0] < fused.MIN_COMPUTE_CAPABILITY:
+        raise CannotRunError(f"Triton needs a card of compute capability {fused.MIN_COMPUTE_CAPABILITY}.0 or later")
+    if kernel is float8.narrow and not float8.supports_fp8_matmul(context.device):
         raise CannotRunError(NO_FLOAT8_REASON)
 
 

@@ -46,7 +46,7 @@ def fit(
 
     Exit code 1: a stage does not fit on the GPU, and no layout was planned.
     """
-    from aiprod_components.pipelines import WITH_MEDIA
+    from aiprod_components.pipelines import REQUIRED_MEDIA
 
     name, pipeline = split_model(model, weights)
     args = family_args(name, weights, arg or ())
@@ -56,9 +56,11 @@ def fit(
         if "weights" not in args and args["name"] != "miniature":
             raise InvalidRequestError("--save needs the folder of weights that will be served; name it with --weights", field="weights")
     gpu_kind = find_gpu(card, also=OLDER_GPUS)
-    if pipeline in WITH_MEDIA:
+    if pipeline in REQUIRED_MEDIA:
         way_out = f"leave /{pipeline} out"
-        raise InvalidRequestError(f"pipeline {pipeline} needs {WITH_MEDIA[pipeline]}, and a rehearsal has none; {way_out}", field="model")
+        raise InvalidRequestError(
+            f"pipeline {pipeline} needs {REQUIRED_MEDIA[pipeline]}, and a rehearsal has none; {way_out}", field="model"
+        )
     with err.status("rehearsing without weights"):
         from aiprod.capacity.layouts.rehearsed_costs import RehearsedRequest
         from aiprod.capacity.layouts.report import describe_choice, lines_of

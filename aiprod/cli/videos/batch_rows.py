@@ -28,7 +28,7 @@ from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.files.tables.records import Record
 from aiprod_components.files.text_files import same_name
 from aiprod_components.media.readers.video_probe import MAX_BYTES
-from aiprod_components.pipelines import PIPELINES, SCHEDULE
+from aiprod_components.pipelines import PIPELINES, SCHEDULE_FIELDS
 from aiprod_components.words import words_in
 from deployments.service.batch_input import ENDPOINT, IMAGES_ENDPOINT
 from deployments.service.parsing.body import Body
@@ -48,7 +48,7 @@ ALTERNATIVES = (
     ({"reference_video"}, {"reference_videos"}),
     ({"sound"}, {"reference_sounds"}),
     ({"lora"}, {"loras"}),
-    ({"sigmas"}, SCHEDULE),
+    ({"sigmas"}, SCHEDULE_FIELDS),
 )
 MAX_PROMPT_IN_ID = 40  # the most characters of the prompt that a generated row id includes
 MAX_ID_LENGTH = 512  # the most characters of a row id

@@ -10,7 +10,7 @@ from aiprod.capacity.gpus import OLDER_GPUS, GPUKind, find_gpu
 from aiprod.training.engine.precision import lacks_bfloat16
 from aiprod.training.finetune.estimate import REACHED, free_memory, measured_speed
 from aiprod.training.pretrain.recipe import ModelRecipe
-from aiprod_components.devices.vae_memory import MARGIN, PROCESS_GB
+from aiprod_components.devices.vae_memory import ALLOCATOR_OVERHEAD, CUDA_CONTEXT_GB
 from aiprod_components.errors import InvalidRequestError
 
 
@@ -61,7 +61,7 @@ def _device_of(recipe: ModelRecipe) -> Target:
         return Target("a GPU of another machine" if requested_budget is None else f"a card of {recipe.memory:g} GB", requested_budget)
     name = torch.cuda.get_device_name(recipe.device)
     memory_budget = (
-        free / MARGIN if requested_budget is None else min(free / MARGIN, requested_budget)
+        free / ALLOCATOR_OVERHEAD if requested_budget is None else min(free / ALLOCATOR_OVERHEAD, requested_budget)
     )  # `free` already excludes CUDA's own overhead
     here = Target(name, memory_budget, measured=recipe.device, has_bfloat16=not lacks_bfloat16(recipe.device))
     with suppress(InvalidRequestError):
@@ -71,4 +71,4 @@ def _device_of(recipe: ModelRecipe) -> Target:
 
 
 def _memory_budget(memory_gb: float) -> float:
-    return max(memory_gb - PROCESS_GB, 0) * 1e9 / MARGIN
+    return max(memory_gb - CUDA_CONTEXT_GB, 0) * 1e9 / ALLOCATOR_OVERHEAD

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from math import ceil, prod
 
 from aiprod_components.models.aiprod_v2.audio_stream import RASTER
-from aiprod_components.models.aiprod_v2.linear_code import AROUND
+from aiprod_components.models.aiprod_v2.linear_code import NEIGHBOURHOOD_SIZE
 from aiprod_components.models.aiprod_v2.video_vae import PixelFilter
 from aiprod_components.models.configs import (
     AudioStreamConfig,
@@ -97,7 +97,7 @@ def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Laye
         decoder += _pixel_filter(config, cells=frames * clip[1] * clip[2] // PixelFilter.SIDE**2, number=number)
     code = 3 * prod(map(prod, config.strides)) * latents if config.linear_code else 0
     encoder += Layers(buffers=code, flops=2 * code * positions)
-    return encoder, decoder + Layers(buffers=AROUND * code, flops=2 * AROUND * code * positions)
+    return encoder, decoder + Layers(buffers=NEIGHBOURHOOD_SIZE * code, flops=2 * NEIGHBOURHOOD_SIZE * code * positions)
 
 
 def _pixel_filter(config: VideoVAEConfig, *, cells: int, number: int) -> Layers:
@@ -130,7 +130,7 @@ def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int
 def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> Layers:
     """Count an upsampler that doubles the height and width of these latents."""
     few, wide, latents = prod(low), config.width, config.latent_channels
-    many, mapped = 4 * few, AROUND * 4 * latents**2 if config.linear_map else 0
+    many, mapped = 4 * few, NEIGHBOURHOOD_SIZE * 4 * latents**2 if config.linear_map else 0
     layers = _product(27 * latents * wide + 4 * wide**2, positions=few, activations=number * few * (latents + wide))
     layers += _product(27 * wide * latents, positions=many, activations=many * (2 * number * wide + 4 * FLOAT * latents))
     for positions in (few, many):

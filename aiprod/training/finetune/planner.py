@@ -47,10 +47,10 @@ from aiprod_components.families.training import Expert
 from aiprod_components.files.user_files import check_folder
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.media.films import read_film
-from aiprod_components.pipelines import WITH_MEDIA, default_pipeline, pipelines_of
+from aiprod_components.pipelines import REQUIRED_MEDIA, default_pipeline, pipelines_of
 from aiprod_components.values import VideoShape
 
-NOT_FROM_TEXT = {*WITH_MEDIA, "text_to_audio"}  # pipelines that cannot make a sample video from a prompt alone
+NOT_FROM_TEXT = {*REQUIRED_MEDIA, "text_to_audio"}  # pipelines that cannot make a sample video from a prompt alone
 CHECKPOINTS = "checkpoints"  # subfolder with the results of earlier steps
 SAMPLINGS = 4  # how often a run makes samples by default, not counting those before its first step
 # Defaults for a run with a trigger word. PRESERVED is the fraction of clips that are used for prior preservation.

@@ -12,7 +12,7 @@ from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, me
 from aiprod.training.objectives.sources import Samples, Source
 from aiprod_components.media.mel import log_mel, mel_filters
 from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
-from aiprod_components.models.aiprod_v2.vocoder import FAINTEST, Vocoder
+from aiprod_components.models.aiprod_v2.vocoder import MIN_LOG_MAGNITUDE, Vocoder
 from aiprod_components.models.checkpoint import load_model
 from aiprod_components.models.configs import AudioVAEConfig, VocoderConfig
 
@@ -114,5 +114,5 @@ class VocoderObjective(Objective[VocoderRecipe, Vocoder]):
         wanted = torch.stft(waveforms, config.window, config.hop, window=window, pad_mode="reflect", return_complex=True).abs()
         noise = torch.randn(spectrogram.shape, generator=torch.Generator().manual_seed(seed))
         found = self.model.magnitudes((spectrogram + self.recipe.blur * noise).to(self.device))
-        wanted = wanted.to(self.device).clamp(min=1e-7).log().clamp(min=FAINTEST)
+        wanted = wanted.to(self.device).clamp(min=1e-7).log().clamp(min=MIN_LOG_MAGNITUDE)
         return {"loss": F.l1_loss(found, wanted), "linear": F.l1_loss(found.exp(), wanted.exp())}

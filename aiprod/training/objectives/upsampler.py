@@ -18,7 +18,7 @@ from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, me
 from aiprod.training.objectives.least_squares import fit_map
 from aiprod.training.objectives.sources import Pair, Source
 from aiprod_components.errors import InvalidRequestError
-from aiprod_components.models.aiprod_v2.linear_code import AROUND, LinearCode, with_neighbours
+from aiprod_components.models.aiprod_v2.linear_code import NEIGHBOURHOOD_SIZE, LinearCode, with_neighbours
 from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler, UpsamplerConfig
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
@@ -89,5 +89,5 @@ def interpolating_map(code: LinearCode, lows: Sequence[Latents]) -> Float[Tensor
         high = rearrange(code.encode(larger, is_first=False), "b c t (h sh) (w sw) -> (b t h w) (sh sw c)", sh=2, sw=2)
         return with_neighbours(low).flatten(end_dim=-2), high
 
-    wanted = SAMPLES_PER_INPUT * AROUND * code.basis.shape[1]
+    wanted = SAMPLES_PER_INPUT * NEIGHBOURHOOD_SIZE * code.basis.shape[1]
     return fit_map(map(rows, range(max(ceil(wanted / lows[0][:, 0].numel()), len(lows)))), ridge=RIDGE)

@@ -20,7 +20,7 @@ from aiprod.training.objectives.prompts import context_of
 from aiprod_components.errors import CheckpointError
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.models.aiprod_v2.backbone import Context
-from aiprod_components.models.aiprod_v2.published_encoder import ALIGNED
+from aiprod_components.models.aiprod_v2.published_encoder import SUGGESTED_MODEL
 from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, frozen_config, make_tokenizer, project_states
 from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.configs import TextEncoderConfig, read_config
@@ -53,7 +53,7 @@ def write_untrained(name: str, folder: Path, *, seed: int) -> None:
 
 
 def _read_tokenizer(published: Path, *, name: str) -> Any:
-    way_out = f"name a model with a tokenizer.json, such as {ALIGNED}"
+    way_out = f"name a model with a tokenizer.json, such as {SUGGESTED_MODEL}"
     try:
         tokenizer: Any = read_tokenizer(published, use_fast=True)
     except LOAD_ERRORS as error:

@@ -27,9 +27,9 @@ from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.models.aiprod_v2.backbone import HybridBackbone
 from aiprod_components.stages.base import Progress, run_steps
-from aiprod_components.stages.block_cache import BlockRunner, Computed
+from aiprod_components.stages.block_cache import BlockResiduals, BlockRunner
 from aiprod_components.stages.draft_scores import choose_draft
-from aiprod_components.stages.guided_step import Predicted, take_steps
+from aiprod_components.stages.guided_step import RowPrediction, take_steps
 from aiprod_components.stages.prepared_sampling import PreparedSampling, PreparesSampling, count_token_bytes
 from aiprod_components.stages.sampler_checkpoint import make_checkpoint, resume
 from aiprod_components.stages.shared_networks import load_shared
@@ -67,7 +67,7 @@ class FlowStage(PreparesSampling):
         asked = PreparedSampling.of(call).call
         return choose_draft(self, asked, progress) if isinstance(asked, ChooseDraft) else run_steps(self, call, progress)
 
-    def _draw(self, call: Denoise | Refine) -> Tensor:
+    def _draw_noise(self, call: Denoise | Refine) -> Tensor:
         """Draw a call's initial noise."""
         return first_noise(call, grid=self._family.grid)
 
@@ -107,7 +107,7 @@ class FlowStage(PreparesSampling):
         uses_tf32 = self._device.type in ("cuda", "meta") and not self._family.options.reference
         return matmul_precision(TF32) if uses_tf32 else nullcontext()
 
-    def _predict(self, rows: Sequence[Row], *, fused: Sequence[LoraUse], video: VideoShape) -> list[Predicted]:
+    def _predict(self, rows: Sequence[Row], *, fused: Sequence[LoraUse], video: VideoShape) -> list[RowPrediction]:
         def loras_of(numbers: Sequence[int]) -> AbstractContextManager[None]:
             return self._loras.beside([[use for use in rows[number].loras if use not in fused] for number in numbers])
 
@@ -130,7 +130,7 @@ class FlowStage(PreparesSampling):
         assert audio is not None, "a request without pictures is for sound"
         return AudioLatents(audio)
 
-    def foresee(self, before: FlowState, after: FlowState) -> Latents | AudioLatents:
+    def predict_result(self, before: FlowState, after: FlowState) -> Latents | AudioLatents:
         assert after.pictures is not None, "a sound has no draft"
         return self.finish(replace(after, pictures=replace(after.pictures, x=_heading(before, after))))
 
@@ -140,7 +140,7 @@ class FlowStage(PreparesSampling):
 
     def resume(self, state: FlowState, checkpoint: TensorTree) -> FlowState:
         resumed, more = resume(state, checkpoint, device=self._device)
-        return replace(resumed, block_cache={kind: Computed(*each) for kind, each in more["block_cache"].items()})
+        return replace(resumed, block_cache={kind: BlockResiduals(*each) for kind, each in more["block_cache"].items()})
 
     @torch.inference_mode()
     def preview(self, before: FlowState, after: FlowState) -> UInt8[Tensor, "T h w 3"] | None:

@@ -20,10 +20,10 @@ from aiprod_components.diffusion.positions import grid_positions
 from aiprod_components.diffusion.samplers import Query
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.lora.fuser import LoraFuser
-from aiprod_components.models.aiprod_v2.audio_stream import Moments, SoundStream, audio_tokens_of
+from aiprod_components.models.aiprod_v2.audio_stream import SoundStream, TimeAlignment, audio_tokens_of
 from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone, Shared, Tokens, tokens_of
-from aiprod_components.stages.block_cache import BlockRunner, Computed, Streams
-from aiprod_components.stages.guided_step import Predicted
+from aiprod_components.stages.block_cache import BlockResiduals, BlockRunner, Streams
+from aiprod_components.stages.guided_step import RowPrediction
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -47,7 +47,7 @@ class Row(NamedTuple):
     loras: tuple[LoraUse, ...] = ()
     # The cached result of this guidance pass in an earlier step. With the option `cache`, the block cache decides
     # whether to reuse it. Without the option, it is set only if this pass is to be skipped.
-    computed: Computed | None = None
+    computed: BlockResiduals | None = None
     group: int = 1  # how many consecutive video tokens share a noise level
     remembers: bool = False  # whether to cache this pass, because the next step skips it
 
@@ -58,20 +58,20 @@ class FlowNetwork:
     def __init__(self, backbone: HybridBackbone, audio: SoundStream | None, *, grid: LatentGrid, device: torch.device) -> None:
         self._backbone, self._audio, self._grid, self._device = backbone, audio, grid, device
 
-    def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[Predicted]:
+    def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[RowPrediction]:
         """Predict all rows in one batch. Either all rows have video or none has, and likewise for audio."""
         images, audio = self._image_tokens(rows, video=video), self._audio_tokens(rows)
         context, block_mask = self._context(rows, video=video), self._block_mask(rows)
         if images is None:
             assert self._audio is not None and audio is not None, "a row has pictures or sound"
-            return [Predicted(None, part) for part in _audios(self._audio.sound(audio, context))]
+            return [RowPrediction(None, part) for part in _audios(self._audio.sound(audio, context))]
         if self._audio is None or audio is None:
-            return [Predicted(part, None) for part in _clips(self._backbone(images, context, block_mask), images.grid)]
+            return [RowPrediction(part, None) for part in _clips(self._backbone(images, context, block_mask), images.grid)]
         # Video and audio together: the audio network runs the backbone's blocks alongside its own.
         velocities = self._audio(self._backbone, images, audio, context, block_mask, self._joined(rows), _hears(rows))
-        return [Predicted(*parts) for parts in zip(_clips(velocities.pictures, images.grid), _audios(velocities.sound), strict=True)]
+        return [RowPrediction(*parts) for parts in zip(_clips(velocities.pictures, images.grid), _audios(velocities.sound), strict=True)]
 
-    def predict_cached(self, rows: Sequence[Row], runner: BlockRunner, *, video: VideoShape, loras_of: LorasOf) -> list[Predicted]:
+    def predict_cached(self, rows: Sequence[Row], runner: BlockRunner, *, video: VideoShape, loras_of: LorasOf) -> list[RowPrediction]:
         """Predict rows that read or fill the block cache. Each row decides whether it can skip blocks; only the others are computed."""
         images, audio = self._image_tokens(rows, video=video), self._audio_tokens(rows)
         context = self._context(rows, video=video)
@@ -94,7 +94,7 @@ class FlowNetwork:
             velocities = [network.end(x, own) for (network, _), x, own in zip(parts, streams, shared, strict=True)]
         clips = [None] * len(rows) if images is None else _clips(velocities[0], images.grid)
         audios = [None] * len(rows) if audio is None else _audios(velocities[-1])
-        return [Predicted(*each) for each in zip(clips, audios, runner.computed, strict=True)]
+        return [RowPrediction(*each) for each in zip(clips, audios, runner.computed, strict=True)]
 
     def _first_block(self, rows: Sequence[Row], entered: Streams, shared: Sequence[Shared]) -> Streams:
         """Apply the first block to the video and audio of these rows."""
@@ -113,7 +113,7 @@ class FlowNetwork:
             return (self._backbone.after_first(first[0], shared[0], self._block_mask(rows)),)
         if images is None:
             return (self._audio.sound.after_first(first[0], shared[0]),)
-        moments = Moments.of(images, audio)
+        moments = TimeAlignment.of(images, audio)
         return self._audio.after_first(self._backbone, first, shared, moments, self._block_mask(rows), self._joined(rows), _hears(rows))
 
     def _image_tokens(self, rows: Sequence[Row], *, video: VideoShape) -> Tokens | None:

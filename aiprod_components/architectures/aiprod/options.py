@@ -17,7 +17,7 @@ from aiprod_components.families.options import (
     check_cuda_graphs,
     word_lack_of_bfloat16,
 )
-from aiprod_components.kernels.attention_backends import ATTENTION, ATTENTIONS, check_precision
+from aiprod_components.kernels.attention_backends import ATTENTION_DESCRIPTION, ATTENTIONS, check_precision
 
 # The descriptions of the options `precision` and `reference` in the config reference.
 PRECISION = (
@@ -35,7 +35,7 @@ class BackboneOptions(Options):
     compile: Annotated[bool, Field(description="Compile the blocks, at the first request of every shape.")] = False
     cache: CacheThreshold = 0.0
     reference: Annotated[bool, Field(description=REFERENCE)] = field(default=False, kw_only=True)
-    attention: Annotated[str, Field(description=ATTENTION)] = field(default=AUTO, kw_only=True)
+    attention: Annotated[str, Field(description=ATTENTION_DESCRIPTION)] = field(default=AUTO, kw_only=True)
     cuda_graphs: CudaGraphs = field(default=False, kw_only=True)
 
     def __post_init__(self) -> None:

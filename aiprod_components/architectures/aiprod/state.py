@@ -16,7 +16,7 @@ from aiprod_components.diffusion.noise import draw_noise
 from aiprod_components.diffusion.positions import guide_positions
 from aiprod_components.diffusion.samplers import SAMPLERS, Memory, Step
 from aiprod_components.models.configs import AudioStreamConfig
-from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.block_cache import BlockResiduals
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -79,7 +79,7 @@ class FlowState:
     loras: tuple[LoraUse, ...]
     made_audio: Float[Tensor, "1 A L 1"] | None = None
     follows_audio: bool = False
-    block_cache: Mapping[Pass, Computed] = field(default_factory=dict[Pass, Computed])
+    block_cache: Mapping[Pass, BlockResiduals] = field(default_factory=dict[Pass, BlockResiduals])
     group: int = 1
 
     @property

@@ -13,8 +13,8 @@ from aiprod_components.calls.stream import EncodePart, StreamPart
 from aiprod_components.devices.vae_memory import NO_BUDGET
 from aiprod_components.families.base import Family
 from aiprod_components.media.frames import to_bytes
-from aiprod_components.models.tiling import count_chunks, decode_stream, tiling_in, working_bytes
-from aiprod_components.stages.base import Progress, finish_here
+from aiprod_components.models.tiling import choose_tiling, count_chunks, decode_stream, working_bytes
+from aiprod_components.stages.base import Progress, finish_in_this_thread
 from aiprod_components.stages.frame_memory import to_host
 from aiprod_components.stages.shared_networks import load_shared
 from aiprod_components.stages.vae_decoder import VideoDecoder
@@ -44,7 +44,7 @@ class VAEDecoder(VideoDecoder):
     def run(self, call: DecodeClip, progress: Progress) -> DecodedClip: ...
 
     def run(self, call: DecodeVideo | DecodeClip | EncodePart, progress: Progress) -> Video | DecodedClip | StreamPart:
-        return finish_here(self.compute(call, progress))
+        return finish_in_this_thread(self.compute(call, progress))
 
     def compute(self, call: DecodeVideo | DecodeClip | EncodePart, progress: Progress) -> Any:
         return self._clip(call, progress) if isinstance(call, DecodeClip) else super().compute(call, progress)
@@ -73,7 +73,7 @@ class VAEDecoder(VideoDecoder):
     ) -> Iterator[Float[Tensor, "1 3 t H W"]]:
         """Yield the frames of clips piece by piece, without the `repeated` first of the first clip and the `overlap` of each later one."""
         clips = [clip.video for clip in latents]
-        tilings = [tiling_in(self._budget, self._vae, clip.shape[3], clip.shape[4]) for clip in clips]
+        tilings = [choose_tiling(self._budget, self._vae, clip.shape[3], clip.shape[4]) for clip in clips]
         total = sum(count_chunks(clip.shape[2], tiling=tiling) for clip, tiling in zip(clips, tilings, strict=True))
         done = 0
         for clip, tiling in zip(clips, tilings, strict=True):

@@ -26,7 +26,7 @@ from aiprod_components.media.images import as_image, guess_pixels, read_whole_im
 from aiprod_components.media.output.technical_check import cells_of
 from aiprod_components.media.readers.image_decoder import fit_image
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
-from aiprod_components.models.tiling import decode_last, encode_stream, tiling_in, working_bytes
+from aiprod_components.models.tiling import choose_tiling, decode_last, encode_stream, working_bytes
 from aiprod_components.stages.base import Progress
 from aiprod_components.stages.reference import FramesCall, PreparedFrames, apply_estimators, count_frame_bytes, prepare_frames, video_of
 from aiprod_components.stages.shared_networks import load_shared
@@ -94,7 +94,7 @@ class VAEEncoder:
     def _tail(self, call: EncodeTail) -> Tensor:
         """Decode the last frames of a clip, and encode them as a clip of their own."""
         latents = cast(Latents, call.latents).video.to(self._device)
-        count, tiling = self._grid.frames_in(call.latent_frames), tiling_in(self._budget, self._vae, latents.shape[3], latents.shape[4])
+        count, tiling = self._grid.frames_in(call.latent_frames), choose_tiling(self._budget, self._vae, latents.shape[3], latents.shape[4])
         return self._compress(decode_last(self._vae, latents, count=count, tiling=tiling))
 
     def _encode(self, pixels: UInt8[Tensor, "1 T H W 3"], *, watch: Callable[[], None]) -> Tensor:
@@ -107,5 +107,5 @@ class VAEEncoder:
         return self._compress(rearrange(pixels, "b t h w c -> b c t h w"), load)
 
     def _compress(self, frames: Shaped[Tensor, "1 3 T H W"], load: Callable[[Tensor], Tensor] = lambda chunk: chunk) -> Tensor:
-        tiling = tiling_in(self._budget, self._vae, frames.shape[3] // self._grid.space, frames.shape[4] // self._grid.space)
+        tiling = choose_tiling(self._budget, self._vae, frames.shape[3] // self._grid.space, frames.shape[4] // self._grid.space)
         return torch.cat(list(encode_stream(self._vae, frames, tiling=tiling, load=load)), dim=2)

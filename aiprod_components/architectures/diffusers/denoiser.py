@@ -42,7 +42,7 @@ class _SteppingTransformers(Transformers):
         divides_passes = subgroup is not None and self.division.divides_passes(subgroup.group.size())
         return _take_steps(self.pipeline, states, self.predict, divides_passes=divides_passes)
 
-    def lighten(self, state: LoopState) -> LoopState:
+    def without_step_inputs(self, state: LoopState) -> LoopState:
         """Return the state without its cached passes, which are large."""
         return replace(state, cached={}) if state.cached else state
 
@@ -59,11 +59,13 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         # Previews come from the tiny decoder if there is one, and otherwise from a map of latents to colours.
         self._tiny = load_tiny_decoder(family, device=device)
         self._colours = None if self._tiny else load_colours(family, _fit_colours)
-        self._transformers: _SteppingTransformers = self._hold(partial(_SteppingTransformers, family, self.stage), ranks, device=device)
+        self._transformers: _SteppingTransformers = self._build_on_ranks(
+            partial(_SteppingTransformers, family, self.stage), ranks, device=device
+        )
         self._pipeline = self._transformers.pipeline
         # Sizes for the estimate of a call's working memory.
         self._token_bytes = count_token_bytes(self._transformers.modules.values())
-        self._arriving_bytes = arriving_bytes(family, self.stage)
+        self._incoming_weight_bytes = arriving_bytes(family, self.stage)
 
     def run(self, call: Sample | Pause | PreparedSampling, progress: Progress) -> TensorTree:
         return run_steps(self, call, progress)
@@ -72,7 +74,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         """Return how many guidance passes of a call are in memory at once. Wan computes them one after the other."""
         return 1 if self._pipeline.is_wan else call.passes
 
-    def _draw(self, call: Sample) -> tuple[Tensor, Tensor] | None:
+    def _draw_noise(self, call: Sample) -> tuple[Tensor, Tensor] | None:
         """Draw the initial noise as Wan's pipelines do, and return the generator's state too. Others draw it in their first step."""
         if not self._pipeline.is_wan:
             return None
@@ -117,7 +119,7 @@ class DiffusersDenoiser(SamplerOnRanks, PreparesSampling):
         return _to_decode(state)
 
     @torch.inference_mode()
-    def foresee(self, before: LoopState, after: LoopState) -> TensorTree:
+    def predict_result(self, before: LoopState, after: LoopState) -> TensorTree:
         if after.heading is None:
             raise InvalidRequestError(
                 "draft needs a step of the first transformer; lower boundary_ratio, or leave draft out", field="draft"

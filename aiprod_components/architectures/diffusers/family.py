@@ -51,7 +51,7 @@ from aiprod_components.families.options import AUTO
 from aiprod_components.hub.repositories import is_named
 from aiprod_components.lora.description import LoraFile
 from aiprod_components.lora.headers import Layout, Shapes
-from aiprod_components.models.text.token_counts import can_count
+from aiprod_components.models.text.token_counts import has_readable_tokenizer
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -259,7 +259,7 @@ class DiffusersFamily(FolderFamily):
     @cached_property
     def text_window(self) -> tuple[str, int] | None:
         tokenizer = self.part(self.kind.tokenizer)
-        return (str(tokenizer), self.kind.call["max_sequence_length"]) if can_count(tokenizer) else None
+        return (str(tokenizer), self.kind.call["max_sequence_length"]) if has_readable_tokenizer(tokenizer) else None
 
     @property
     def template_tokens(self) -> int:

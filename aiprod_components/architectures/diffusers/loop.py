@@ -25,7 +25,7 @@ from aiprod_components.architectures.diffusers.network import PassRequest, Predi
 from aiprod_components.architectures.diffusers.pipeline import PartialPipeline, run, stop, take_over
 from aiprod_components.calls import Pass, Sample
 from aiprod_components.calls.partial_guidance import PASSES, StepGuidance
-from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.block_cache import BlockResiduals
 
 Predict = Callable[[list[PassRequest]], list[Predicted]]  # computes forward passes of the transformers
 PassKey = tuple[str, int]  # identifies a forward pass: its transformer's name, and its number within the step
@@ -61,7 +61,7 @@ class LoopState:
     drawn: tuple[Tensor, Tensor] | None = None
     prepared: tuple[Any, Tensor] | None = None
     heading: Tensor | None = None
-    cached: Mapping[PassKey, Computed] = field(default_factory=dict[PassKey, Computed])
+    cached: Mapping[PassKey, BlockResiduals] = field(default_factory=dict[PassKey, BlockResiduals])
     asked: Mapping[PassKey, Arguments] = field(default_factory=dict[PassKey, Arguments])
     guidance: tuple[StepGuidance, ...] = ()
 

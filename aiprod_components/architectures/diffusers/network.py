@@ -27,8 +27,8 @@ from aiprod_components.families.division import BOTH, GUIDANCE
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.lora.fuser import LoraFuser
-from aiprod_components.stages.block_cache import BlockRunner, Computed
-from aiprod_components.stages.distributed.rank_votes import agree, in_half
+from aiprod_components.stages.block_cache import BlockResiduals, BlockRunner
+from aiprod_components.stages.distributed.rank_votes import run_on_half_of_ranks, vote_ready
 from aiprod_components.stages.distributed.subgroups import computing_subgroup
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.stage_loras import StageLoras
@@ -48,7 +48,7 @@ class PassRequest:
     args: tuple[Any, ...]
     kwargs: Mapping[str, Any]
     loras: tuple[LoraUse, ...]
-    computed: Computed | None = None
+    computed: BlockResiduals | None = None
     remembers: bool = False
 
     @property
@@ -64,7 +64,7 @@ class Predicted(NamedTuple):
     """The result of a forward pass: the transformer's output, and what to cache for later steps."""
 
     sample: Any  # a tensor, or a list for Z-Image
-    computed: Computed | None = None
+    computed: BlockResiduals | None = None
 
 
 class Transformers:
@@ -147,7 +147,7 @@ class Transformers:
         half = 2 * group.rank() // group.size()
 
         def compute(own: PassRequest) -> tuple[Predicted, Predicted]:
-            return _exchange(in_half(partial(self._compute, own)), group)
+            return _exchange(run_on_half_of_ranks(partial(self._compute, own)), group)
 
         if all(request.computed is None for request in passes):  # a skipped pass leaves nothing to divide
             if self._family.build.guides_in_rows and all(len(request.kwargs["hidden_states"]) % 2 == 0 for request in passes):
@@ -157,7 +157,7 @@ class Transformers:
                 return list(compute(replace(passes[half], remembers=any(request.remembers for request in passes))))
         if self.division.can_split_tokens(group.size()):
             return self._compute_sequentially(passes)
-        return in_half(lambda: list(map(self._compute, passes)))
+        return run_on_half_of_ranks(lambda: list(map(self._compute, passes)))
 
     def _compute(self, request: PassRequest) -> Predicted:
         family, module = self._family, self.modules[request.transformer]
@@ -198,11 +198,11 @@ def _divide(made: Predicted, passes: Sequence[PassRequest]) -> list[Predicted]:
     ]
 
 
-def _as_computed(added: Tensor) -> Computed:
-    return Computed((), (added,))
+def _as_computed(added: Tensor) -> BlockResiduals:
+    return BlockResiduals((), (added,))
 
 
-def _join_computed(rows: Sequence[Computed | None]) -> Computed | None:
+def _join_computed(rows: Sequence[BlockResiduals | None]) -> BlockResiduals | None:
     added = [each.added[0] for each in rows if each is not None]
     return _as_computed(torch.cat(added)) if added else None
 
@@ -223,7 +223,7 @@ def _of_both_halves(own: Tensor, group: dist.ProcessGroup) -> list[Tensor]:
     """Return the tensor of the first half of the ranks, and that of the second."""
     half = group.size() // 2
     both = [own.clone(memory_format=torch.contiguous_format) for _ in range(2)]
-    agree(group)
+    vote_ready(group)
     for number, tensor in enumerate(both):
         dist.broadcast(tensor, group=group, group_src=number * half)
     if group.rank() < half:

@@ -17,7 +17,7 @@ from aiprod_components.architectures.diffusers.pipeline import PartialPipeline
 from aiprod_components.architectures.diffusers.vae_tiles import encoding_bytes, space_of
 from aiprod_components.architectures.diffusers.wan_encoder import WanEncoder
 from aiprod_components.architectures.diffusers.wan_layers import WAN_VAE
-from aiprod_components.calls import FLOAT, EncodeFirstFrame
+from aiprod_components.calls import FLOAT32_BYTES, EncodeFirstFrame
 from aiprod_components.media.footage import read_footage
 from aiprod_components.media.frames import write_normalized
 from aiprod_components.media.images import as_image, guess_pixels, read_image, read_whole_image
@@ -73,7 +73,7 @@ class DiffusersVAEEncoder:
         """Estimate the RAM that `prepare` takes: RGB frames as uint8, and reference images as FP32."""
         given = [each for each in (call.picture, call.last, call.footage, call.mask) if each is not None]
         frames = sum(call.video.num_frames if isinstance(each, Footage) else 1 for each in given)
-        references = FLOAT * sum(map(guess_pixels, call.references))
+        references = FLOAT32_BYTES * sum(map(guess_pixels, call.references))
         return 3 * (frames * call.video.height * call.video.width + references)
 
     def working_bytes(self, call: EncodeFirstFrame) -> float | None:

@@ -14,7 +14,15 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 from aiprod_components.devices.matmul_precision import FULL, matmul_precision
-from aiprod_components.kernels.float8 import LARGEST, NARROW, find_scales, narrow_weight, round_stochastically, split_rows, widen_weight
+from aiprod_components.kernels.float8 import (
+    FP8_DTYPE,
+    FP8_MAX,
+    dequantize_weight,
+    find_scales,
+    quantize_weight,
+    round_stochastically,
+    split_rows,
+)
 from aiprod_components.lora.weight_changes import LowRank
 
 MIN_PRESERVED = 0.9  # round to nearest if that preserves at least this fraction of the LoRA's change
@@ -54,7 +62,7 @@ class Fusion:
             rounded = _fuse_if_erased(weight.to(self.device), pair.up, pair.down.double(), name=layer)
             if rounded is not None:
                 return rounded
-        return narrow_weight(self.fuse(layer, weight))
+        return quantize_weight(self.fuse(layer, weight))
 
     def _factors(self, layer: str, dtype: torch.dtype) -> LowRank:
         return self.read(layer).placed(nn.Identity(), lambda factor: factor.to(self.device, dtype))
@@ -76,11 +84,11 @@ def _fuse_if_erased(
     sample = slice(None, None, len(parts))
     some = weight[sample]
     change = change_of(sample)
-    nearest = widen_weight(*narrow_weight(some + change.to(some.dtype)), torch.float32)
+    nearest = dequantize_weight(*quantize_weight(some + change.to(some.dtype)), torch.float32)
     is_erased = preserved_fraction(some, change, nearest) < MIN_PRESERVED
     if not is_erased or not all(is_on_grid(weight[rows]) for rows in parts):
         return None
-    fused = torch.empty(weight.shape, dtype=NARROW)
+    fused = torch.empty(weight.shape, dtype=FP8_DTYPE)
     scale = torch.empty(len(weight), 1, dtype=torch.float32)
     for rows in parts:
         seed = zlib.crc32(f"{name}.{rows.start}".encode())
@@ -91,9 +99,9 @@ def _fuse_if_erased(
 def _add_on_grid(weight: Float[Tensor, "M K"], change: Float[Tensor, "M K"], *, seed: int) -> tuple[Tensor, Float[Tensor, "M 1"]]:
     """Round the sum stochastically to the weight's own grid, where most numbers stay as they are."""
     scale, _ = find_scales(weight)
-    summed = (weight / scale).to(NARROW).float() + change / scale
+    summed = (weight / scale).to(FP8_DTYPE).float() + change / scale
     # A power of two brings a row that has grown back into float8's range, and keeps the grid.
-    excess = summed.abs().amax(dim=1, keepdim=True) / LARGEST
+    excess = summed.abs().amax(dim=1, keepdim=True) / FP8_MAX
     factor = torch.exp2(torch.frexp(excess).exponent.float())
     return round_stochastically(summed / factor, seed=seed), scale * factor
 

@@ -19,7 +19,7 @@ from aiprod_components.families.options import (
     check_cuda_graphs,
     word_lack_of_bfloat16,
 )
-from aiprod_components.kernels.attention_backends import ATTENTION, ATTENTIONS, NATIVE, check_precision
+from aiprod_components.kernels.attention_backends import ATTENTION_DESCRIPTION, ATTENTIONS, NATIVE, check_precision
 from aiprod_components.kernels.attention_backends import FLASH4 as FLASH4
 from aiprod_components.kernels.attention_backends import Backend as Backend
 
@@ -57,7 +57,7 @@ class ComputeOptions(Options):
         str, Field(description="Whether the VAE works tile by tile: always, never, or auto where memory or ranks ask for it.")
     ] = AUTO
     compile: Annotated[bool, Field(description="Compile the transformer's blocks: minutes at the first request of every kind.")] = False
-    attention: Annotated[str, Field(description=ATTENTION)] = AUTO
+    attention: Annotated[str, Field(description=ATTENTION_DESCRIPTION)] = AUTO
     cache: CacheThreshold = 0.0
     transformer: Annotated[str | None, Field(description=f"{FILE} GGUF too.")] = None
     transformer_2: Annotated[str | None, Field(description="The same for the low-noise transformer of Wan 2.2.")] = None

@@ -14,7 +14,7 @@ from aiprod_components.architectures.hf.options import ComputeOptions
 from aiprod_components.devices.detection import check_float8
 from aiprod_components.errors import UnsupportedOptionError
 from aiprod_components.families.options import CONDITIONING, FLOAT8, GROUP, PRODUCTS
-from aiprod_components.kernels.float8 import MULTIPLE, Float8Linear, WidenedLinear, multiplies
+from aiprod_components.kernels.float8 import FP8_DIM_MULTIPLE, Float8Linear, WidenedLinear, supports_fp8_matmul
 from aiprod_components.kernels.quantized import QuantizedLinear
 
 
@@ -28,7 +28,7 @@ def check_device(options: ComputeOptions, device: torch.device) -> None:
         raise UnsupportedOptionError(
             f"offload: {options.offload} spares a CUDA card, and the device is {device.type}; leave offload out, or give the stage num_gpus"
         )
-    if options.precision == PRODUCTS and device.type == "cuda" and not multiplies(device):
+    if options.precision == PRODUCTS and device.type == "cuda" and not supports_fp8_matmul(device):
         raise UnsupportedOptionError(
             f"precision {PRODUCTS} needs a card that multiplies float8 by rows, such as an H100; for this one set precision: {FLOAT8}"
         )
@@ -95,7 +95,7 @@ def _multiplied_layers(transformer: nn.Module) -> list[str]:
         for path, layer in block.named_modules(prefix=name):
             if type(layer) is not nn.Linear or stays_wide(transformer, path):
                 continue
-            if layer.in_features % MULTIPLE == 0 and layer.out_features % MULTIPLE == 0:
+            if layer.in_features % FP8_DIM_MULTIPLE == 0 and layer.out_features % FP8_DIM_MULTIPLE == 0:
                 found.append(path)
     return found
 

@@ -15,7 +15,7 @@ from aiprod_components.architectures.hf.placement import blocks_of
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.options import FLOAT8
 from aiprod_components.families.training import Placement
-from aiprod_components.kernels.float8 import narrow_weight, widen_weight
+from aiprod_components.kernels.float8 import dequantize_weight, quantize_weight
 
 Options = TypeVar("Options", bound=ComputeOptions)
 
@@ -40,7 +40,7 @@ def _offload(block: nn.Module, options: ComputeOptions) -> None:
     for layer in (layer for layer in block.modules() if isinstance(layer, nn.Linear)):
         weight = layer.weight.detach().to("cpu", options.dtype)
         if options.precision == FLOAT8:
-            weight, scale = narrow_weight(weight)
+            weight, scale = quantize_weight(weight)
             layer.register_buffer("scale", scale)
         if torch.cuda.is_available():
             weight = weight.pin_memory()
@@ -52,7 +52,7 @@ def _offload(block: nn.Module, options: ComputeOptions) -> None:
 def _multiply_offloaded(layer: Any, x: Tensor) -> Tensor:
     """Compute a linear layer whose weight is in RAM: copy the weight to the device, and dequantize it if it is in FP8."""
     stored = layer.weight.to(x.device, non_blocking=True)
-    weight = widen_weight(stored, layer.scale, x.dtype) if hasattr(layer, "scale") else stored.to(x.dtype)
+    weight = dequantize_weight(stored, layer.scale, x.dtype) if hasattr(layer, "scale") else stored.to(x.dtype)
     return F.linear(x, weight, layer.bias)
 
 

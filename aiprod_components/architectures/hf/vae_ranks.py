@@ -11,7 +11,7 @@ from torch import Tensor
 
 from aiprod_components.families.base import Family
 from aiprod_components.stages.distributed.rank_group import Factory, RankHolder, Ranks
-from aiprod_components.stages.distributed.rank_votes import agree
+from aiprod_components.stages.distributed.rank_votes import vote_ready
 from aiprod_components.stages.vae_decoder import VideoDecoder
 
 
@@ -20,7 +20,7 @@ class MultiRankDecoder(VideoDecoder, RankHolder):
 
     def __init__(self, family: Family, factory: Factory, *, device: torch.device, ranks: Ranks | None) -> None:
         super().__init__(family, device=device)
-        self._hold(factory, ranks, device=device)  # builds the object on every rank; this process's is `self._local`
+        self._build_on_ranks(factory, ranks, device=device)  # builds the object on every rank; this process's is `self._local`
 
 
 def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, group: dist.ProcessGroup) -> list[Tensor]:
@@ -28,21 +28,21 @@ def gather_tiles(own: Sequence[Tensor], owners: Sequence[int], *, like: Tensor, 
 
     `owners` has the rank of each tile, and `own` this rank's tiles in that order. All have the dimensions, dtype and device of `like`.
     """
-    # First share the tiles' shapes, so that rank 0 can allocate their memory. Before each exchange, `agree` waits for
+    # First share the tiles' shapes, so that rank 0 can allocate their memory. Before each exchange, `vote_ready` waits for
     # all ranks, and raises on all of them if one has failed, for example by running out of memory.
     rank, shapes = group.rank(), torch.zeros(len(owners), like.ndim, dtype=torch.int64)
     for number, tile in zip((number for number, owner in enumerate(owners) if owner == rank), own, strict=True):
         shapes[number] = torch.tensor(tile.shape)
-    agree(group)
+    vote_ready(group)
     dist.all_reduce(shapes, group=group)
     if rank > 0:
         tiles = [tile.contiguous() for tile in own]
-        agree(group)
+        vote_ready(group)
         _exchange([dist.P2POp(dist.isend, tile, 0, group) for tile in tiles])
         return []
     mine = iter(own)
     tiles = [like.new_empty(shape) if owner else next(mine) for owner, shape in zip(owners, shapes.tolist(), strict=True)]
-    agree(group)
+    vote_ready(group)
     _exchange([dist.P2POp(dist.irecv, tile, owner, group) for owner, tile in zip(owners, tiles, strict=True) if owner])
     return tiles
 

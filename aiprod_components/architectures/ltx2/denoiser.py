@@ -31,7 +31,7 @@ from aiprod_components.calls import ChooseDraft, Denoise, DenoiseAudio, Pass, Pa
 from aiprod_components.errors import NumericalError
 from aiprod_components.families.weight_sizes import arriving_bytes
 from aiprod_components.stages.base import Progress, run_steps
-from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.block_cache import BlockResiduals
 from aiprod_components.stages.distributed.rank_group import Ranks, SamplerOnRanks
 from aiprod_components.stages.draft_scores import choose_draft
 from aiprod_components.stages.guided_step import take_steps
@@ -53,7 +53,7 @@ class _SteppingNetwork(JointNetwork):
         steps = [RunningStep(state, is_cached=bool(self._family.options.cache)) for state in states]
         return take_steps(steps, partial(self.predict, video=states[0].video))
 
-    def lighten(self, state: JointState) -> JointState:
+    def without_step_inputs(self, state: JointState) -> JointState:
         """Return the state without its block cache, which is large."""
         return replace(state, block_cache={}) if state.block_cache else state
 
@@ -77,11 +77,13 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         if self._tiny is None:  # do this before the transformer takes the GPU memory
             self._colours = load_colours(family, lambda vae: fit_colours(vae.to(device, torch.float32), side=PREVIEW_SIDE))
         self._placeholders = 1 if ranks is None else ranks.count  # dummy video tokens for audio-only requests; each rank needs one
-        self._network: JointNetwork = self._hold(partial(_SteppingNetwork, family, transformer, fused=fused), ranks, device=device)
+        self._network: JointNetwork = self._build_on_ranks(
+            partial(_SteppingNetwork, family, transformer, fused=fused), ranks, device=device
+        )
         # Sizes for the estimate of a call's working memory: per token, and of offloaded weights while they are on the
         # GPU.
         self._token_bytes = self._network.token_bytes
-        self._arriving_bytes = arriving_bytes(family, self.stage)
+        self._incoming_weight_bytes = arriving_bytes(family, self.stage)
         self._normalization = Normalization.of_audio(family, device=torch.device("cpu"))  # states start and finish on the CPU
 
     def run(
@@ -90,7 +92,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         asked = PreparedSampling.of(call).call
         return choose_draft(self, asked, progress) if isinstance(asked, ChooseDraft) else run_steps(self, call, progress)
 
-    def _draw(self, call: Denoise | Refine) -> Drawn:
+    def _draw_noise(self, call: Denoise | Refine) -> Drawn:
         """Draw the noisy tokens that a call starts from."""
         return draw_start(call, grid=self._family.grid, normalization=self._normalization)
 
@@ -103,7 +105,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
             positions, audio_positions = self._network.positions(placeholder_video(asked.video, grid=grid, tokens=tokens))
             return start_audio(asked, grid=grid, positions=positions, audio_positions=audio_positions, tokens=tokens)
         positions, audio_positions = self._network.positions(asked.video)
-        drawn = prepared.drawn or self._draw(asked)
+        drawn = prepared.drawn or self._draw_noise(asked)
         return start_joint(asked, drawn, grid=grid, positions=positions, audio_positions=audio_positions)
 
     def kind(self, state: JointState) -> Hashable:
@@ -132,7 +134,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         _, *shape = self._family.grid.shape_of(state.video)
         return Latents(grid_of(state.pictures.x, shape=(shape[0], shape[1], shape[2])).cpu(), audio, state.noise_state)
 
-    def foresee(self, before: JointState, after: JointState) -> Latents | AudioLatents:
+    def predict_result(self, before: JointState, after: JointState) -> Latents | AudioLatents:
         assert after.heading is not None, "a step was taken"
         return self.finish(replace(after, pictures=Stream(after.heading)))
 
@@ -145,7 +147,7 @@ class LTX2FlowStage(SamplerOnRanks, PreparesSampling):
         """Restore a state from a checkpoint. With `cache` or before a skipped pass, this recomputes each cached pass once."""
         resumed, more = resume(state, checkpoint, device=self._device)
         asked: dict[Pass, PassInputs] = more.get("asked", {})
-        passes: dict[Pass, Computed] = {}
+        passes: dict[Pass, BlockResiduals] = {}
         for step in {each[0] for each in asked.values()}:  # in the original batches, since rounding depends on them
             rows = [row_of(state, kind, *given) for kind, (then, *given) in asked.items() if then == step]
             rows = [replace(row, remembers=state.sampling.skips is not None) for row in rows]

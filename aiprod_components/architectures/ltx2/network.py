@@ -27,8 +27,8 @@ from aiprod_components.calls import LoraUse, Pass
 from aiprod_components.families.weight_sizes import StageNetwork
 from aiprod_components.kernels.fused import plain_forms
 from aiprod_components.lora.fuser import LoraFuser
-from aiprod_components.stages.block_cache import BlockRunner, Computed
-from aiprod_components.stages.guided_step import Predicted
+from aiprod_components.stages.block_cache import BlockResiduals, BlockRunner
+from aiprod_components.stages.guided_step import RowPrediction
 from aiprod_components.stages.prepared_sampling import count_token_bytes
 from aiprod_components.stages.shared_networks import load_once
 from aiprod_components.stages.stage_loras import StageLoras
@@ -54,7 +54,7 @@ class Row:
     positions: Float[Tensor, "1 3 S 2"]  # each video token's start and end in time, height and width
     audio_positions: Float[Tensor, "1 1 L 2"]
     skipped_blocks: tuple[int, ...]  # the blocks whose self-attention a perturbed pass skips
-    computed: Computed | None  # the cached result of this pass in an earlier step
+    computed: BlockResiduals | None  # the cached result of this pass in an earlier step
     is_audio_alone: bool  # whether the request wants only audio
     loras: tuple[LoraUse, ...]
     isolated: str = "both"  # the directions of audio-video attention that an isolated pass turns off
@@ -118,9 +118,9 @@ class JointNetwork:
             audio.prepare_audio_coords(1, self._family.grid.audio_tokens_of(video), self._device),
         )
 
-    def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[Predicted]:
+    def predict(self, rows: Sequence[Row], *, video: VideoShape) -> list[RowPrediction]:
         """Predict the velocities of all rows, in their order."""
-        found: dict[int, Predicted] = {}
+        found: dict[int, RowPrediction] = {}
         shared = SharedBlocks({row.request: min(row.skipped_blocks) for row in rows if row.skipped_blocks})
         for kinds in BATCHES:
             chosen = [number for kind in kinds for number, row in enumerate(rows) if row.kind == kind]
@@ -134,7 +134,7 @@ class JointNetwork:
         """Return whether the plan skips a pass. The option `cache` decides later, by the first block."""
         return row.computed is not None and not self._family.options.cache
 
-    def _forward(self, rows: list[Row], shared: SharedBlocks, *, video: VideoShape) -> list[Predicted]:
+    def _forward(self, rows: list[Row], shared: SharedBlocks, *, video: VideoShape) -> list[RowPrediction]:
         kind, (_, frames, height, width) = rows[0].kind, self._family.grid.shape_of(video)
         prompts = [_prompt(row) for row in rows]
         dtype = prompts[0][0].dtype
@@ -175,7 +175,7 @@ class JointNetwork:
             self._sharing(rows, shared) if runner.is_plain else running(runner, [blocks], returns=(VIDEO, AUDIO)),
         ):
             images, audio = self._transformer(**arguments)
-        return [Predicted(*each) for each in zip(images.float().split(1), audio.float().split(1), runner.computed, strict=True)]
+        return [RowPrediction(*each) for each in zip(images.float().split(1), audio.float().split(1), runner.computed, strict=True)]
 
     def _sharing(self, rows: list[Row], shared: SharedBlocks) -> AbstractContextManager[None]:
         """Share blocks between passes, unless they are remembered: a resumed request computes those alone, and must get the same bits."""

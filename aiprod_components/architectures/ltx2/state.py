@@ -18,7 +18,7 @@ from torch import Tensor
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_tokens_of, tokens_of
 from aiprod_components.calls import AudioPin, Denoise, DenoiseAudio, Guide, LoraUse, Pass, Refine, Sampling
 from aiprod_components.diffusion.samplers import SAMPLERS, STOCHASTIC, Memory, Query, Step, advance
-from aiprod_components.stages.block_cache import Computed
+from aiprod_components.stages.block_cache import BlockResiduals
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
 
@@ -94,7 +94,7 @@ class JointState:
     video: VideoShape
     loras: tuple[LoraUse, ...]
     noise_state: UInt8[Tensor, "N"]
-    block_cache: Mapping[Pass, Computed] = field(default_factory=dict[Pass, Computed])
+    block_cache: Mapping[Pass, BlockResiduals] = field(default_factory=dict[Pass, BlockResiduals])
     asked: Mapping[Pass, PassInputs] = field(default_factory=dict[Pass, PassInputs])
     is_audio_alone: bool = False
     heading: Float[Tensor, "1 S C"] | None = None

@@ -9,7 +9,7 @@ from torch import Tensor
 from aiprod_components.architectures.ltx2.network import Row
 from aiprod_components.architectures.ltx2.state import JointState, PassInputs, Pinned, Stream
 from aiprod_components.calls import Guidance, Pass
-from aiprod_components.stages.guided_step import GuidedStep, Predicted, StreamStep, Velocities
+from aiprod_components.stages.guided_step import GuidedStep, RowPrediction, StreamStep, Velocities
 
 
 class RunningStep(GuidedStep):
@@ -40,7 +40,7 @@ class RunningStep(GuidedStep):
         # Each row gets its cached result, if it may be skipped, and is told whether to cache its own.
         return [replace(row, computed=self.known(row.kind), remembers=self.remembers(row.kind)) for row in rows]
 
-    def answer(self, predicted: Mapping[Pass, Predicted]) -> None:
+    def answer(self, predicted: Mapping[Pass, RowPrediction]) -> None:
         """Give the predictions to the samplers, and record the inputs of each newly cached pass."""
         for kind, each in predicted.items():
             if each.computed and each.computed is not self.block_cache.get(kind):

@@ -17,7 +17,7 @@ from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization
 from aiprod_components.architectures.ltx2.tiles import LATENTS, PIXELS, decode_each, decode_tiled, encode_tiled, working_bytes
 from aiprod_components.architectures.ltx2.vae import load_vae
-from aiprod_components.calls import FLOAT, EncodeImage, EncodeTail
+from aiprod_components.calls import FLOAT32_BYTES, EncodeImage, EncodeTail
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.media.image_cache import ImageCache
 from aiprod_components.media.images import as_image, guess_pixels, read_whole_image
@@ -69,7 +69,7 @@ class LTX2VAEEncoder:
     def prepared_bytes(self, call: _Call) -> int:
         """Estimate the RAM that `prepare` takes. An image is held in RGB twice: whole in FP32, and resized as uint8."""
         if isinstance(call, EncodeImage):
-            return 3 * (FLOAT * guess_pixels(call.picture) + call.height * call.width)
+            return 3 * (FLOAT32_BYTES * guess_pixels(call.picture) + call.height * call.width)
         return count_frame_bytes(call) if isinstance(call, FramesCall) else 0
 
     def working_bytes(self, call: Any) -> float:

@@ -10,7 +10,7 @@ from torch import Tensor, nn
 
 from aiprod_components.architectures.modular.h3_tiles import TILES_AT_ONCE, DecodeTiles, decode_clip, fade_in, lay_tiles
 from aiprod_components.architectures.modular.inputs import Blocks
-from aiprod_components.calls import FLOAT
+from aiprod_components.calls import FLOAT32_BYTES
 from aiprod_components.values import VideoShape
 
 Watch = Callable[[], None]  # reports progress, and raises if the job is cancelled
@@ -60,7 +60,7 @@ class ByClips:
         # copies. `frames` is a clip's length with overlap and padding, `latents` counts the latents of one tile, and
         # `clip` and `batch` are bytes.
         frames = vae.config.clip_length + vae.token_overlap * vae.temporal_compression_ratio + vae.frame_pre_padding
-        clip = 3 * FLOAT * frames * video.height * video.width
+        clip = 3 * FLOAT32_BYTES * frames * video.height * video.width
         rows, columns = lay_tiles(vae, height=video.height, width=video.width)
         latents = frames // vae.temporal_compression_ratio * rows.size * columns.size // vae.spatial_compression_ratio**2
         at_once = min(len(rows.starts) * len(columns.starts), TILES_AT_ONCE)

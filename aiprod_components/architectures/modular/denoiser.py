@@ -72,11 +72,11 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         self._colours = None if self._tiny else load_colours(family, self._fit_colours)
         # Stand-ins without weights for the networks, so that the blocks before the loop can run on the CPU.
         self._hollow = {name: hollow_network(family, name) for name in family.networks_of("denoiser")}
-        self._stepper: Stepper = self._hold(partial(Stepper, family), ranks, device=device)
+        self._stepper: Stepper = self._build_on_ranks(partial(Stepper, family), ranks, device=device)
         # Sizes for the estimate of a call's working memory: per token, and of offloaded weights while they are on the
         # GPU.
         self._token_bytes = round(family.kind.memory_factor * count_token_bytes([self._stepper.transformer]))
-        self._arriving_bytes = arriving_bytes(family, "denoiser")
+        self._incoming_weight_bytes = arriving_bytes(family, "denoiser")
 
     def _fit_colours(self, vae: Any) -> ColourMap | None:
         return fit_colours(vae.float(), side=FITTED_LATENTS * vae.spatial_compression_ratio, scale=self._inputs.scale_pixels)
@@ -89,7 +89,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         return super().prepared_bytes(call) + sum(each.data.nbytes for each in encoded if isinstance(each, TensorTree))
 
     @torch.inference_mode()
-    def _draw(self, call: Sample) -> LoopSetup:
+    def _draw_noise(self, call: Sample) -> LoopSetup:
         """Run the blocks before the loop. They change their schedulers, so each call has a pipeline of its own."""
         given, values = cast(TensorTree, call.prompt_embeds).open(CPU)
         if call.first_frame is not None:
@@ -110,7 +110,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
     @torch.inference_mode()
     def start(self, call: Sample | PreparedSampling) -> LoopState:
         prepared = PreparedSampling.of(call)
-        begun: LoopSetup = prepared.drawn or self._draw(prepared.call)
+        begun: LoopSetup = prepared.drawn or self._draw_noise(prepared.call)
         fixed = begun.values.open(self._device)
         latents = {name: fixed.pop(name) for name in self._loop.changes}
         total = len(self._loop.levels(fixed))
@@ -127,7 +127,7 @@ class ModularDenoiser(SamplerOnRanks, PreparesSampling):
         """Return what the decoders read. Raises NumericalError when numbers overflowed."""
         return self._to_decode(state, state.point.latents)
 
-    def foresee(self, before: LoopState, after: LoopState) -> TensorTree:
+    def predict_result(self, before: LoopState, after: LoopState) -> TensorTree:
         assert after.heading is not None, "a pause follows a step"
         return self._to_decode(after, after.heading)
 

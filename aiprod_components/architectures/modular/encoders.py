@@ -20,7 +20,7 @@ from aiprod_components.architectures.modular.inputs import ReadImages, ReadVideo
 from aiprod_components.architectures.modular.kinds import PREPARING
 from aiprod_components.architectures.modular.networks import load_networks
 from aiprod_components.architectures.modular.references import AUDIOS, IMAGES, VIDEOS, References
-from aiprod_components.calls import FLOAT, EncodePrompt
+from aiprod_components.calls import FLOAT32_BYTES, EncodePrompt
 from aiprod_components.calls.images import EncodeImages, EncodePromptWithImages, Images
 from aiprod_components.media.audio import STEREO, read_audio
 from aiprod_components.media.footage import read_footage
@@ -150,7 +150,7 @@ class ModularVAEEncoder(_Encoder):
 
     def _timed_bytes(self, references: References) -> int:
         samples = round(STEREO * references.audio_seconds * references.rules.sample_rate)
-        return 3 * sum(references.shape_of(each).pixels for each in references.videos) + FLOAT * samples
+        return 3 * sum(references.shape_of(each).pixels for each in references.videos) + FLOAT32_BYTES * samples
 
     def _read_frames(self, references: References, footage: Footage, watch: Watch) -> np.ndarray:
         return read_footage(footage, **vars(references.shape_of(footage)), watch=watch, field=VIDEOS)[0]

@@ -20,7 +20,7 @@ from aiprod_components.architectures.modular.passes import Passes
 from aiprod_components.calls import Pass, Sample
 from aiprod_components.calls.skips import Skips
 from aiprod_components.kernels.fused import plain_forms
-from aiprod_components.stages.block_cache import BlockRunner, Computed
+from aiprod_components.stages.block_cache import BlockResiduals, BlockRunner
 from aiprod_components.stages.stage_loras import StageLoras
 
 PASS: Pass = "conditional"  # these models have no guidance, so a step has only this pass
@@ -61,7 +61,7 @@ class LoopState:
     total: int
     point: Point
     heading: Latents | None = None
-    computed: Computed | None = None
+    computed: BlockResiduals | None = None
     added_at: Point | None = None
     rows: int = 1
 
@@ -95,7 +95,7 @@ class Stepper:
         """Take one step for each state, one after the other: the blocks take no batches."""
         return [self._step(state) for state in states]
 
-    def lighten(self, state: LoopState) -> LoopState:
+    def without_step_inputs(self, state: LoopState) -> LoopState:
         return state if state.computed is None else replace(state, computed=None)
 
     @torch.inference_mode()

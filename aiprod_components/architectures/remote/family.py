@@ -9,7 +9,7 @@ from aiprod_components.architectures.remote import ARCHITECTURE
 from aiprod_components.architectures.remote.dialect import IMAGE_FIELD, check_dialect, is_sent
 from aiprod_components.architectures.remote.engines import ENGINES, Engine
 from aiprod_components.architectures.remote.options import Dialect, RemoteOptions, VideoDefaults
-from aiprod_components.calls import USUAL_STEPS, Guidance
+from aiprod_components.calls import TYPICAL_SAMPLER_STEPS, Guidance
 from aiprod_components.errors import ConfigError, shown
 from aiprod_components.families.base import Family, Limits, SamplingDefaults
 from aiprod_components.families.fingerprint import fingerprint_of
@@ -93,7 +93,7 @@ def make(name: str, weights: None, options: RemoteOptions) -> Family:
         licence="that of its weights, which are on another server",
         grid=LatentGrid(time=1, space=options.size_multiple or ENGINES[engine].size_multiple, channels=1),  # any length
         limits=LIMITS,
-        sampling=SamplingDefaults(num_inference_steps=USUAL_STEPS, guidance=Guidance()),
+        sampling=SamplingDefaults(num_inference_steps=TYPICAL_SAMPLER_STEPS, guidance=Guidance()),
         video=USUAL if options.defaults is None else _video_of(VideoDefaults.model_validate(options.defaults)),
         options=options,
         servers=servers,

@@ -6,7 +6,7 @@ from functools import cache
 from typing import ParamSpec, TypeVar
 
 from aiprod_components.devices.cores import usable_cores
-from aiprod_components.devices.plain_threads import take_one_core
+from aiprod_components.devices.plain_threads import make_thread_use_one_core
 from aiprod_components.media.output.encoders import MAX_THREADS, SMALL_PIXELS
 
 P = ParamSpec("P")
@@ -30,4 +30,4 @@ def threads_for(*, height: int, width: int) -> Executor:
 @cache
 def _shared_threads() -> Executor:
     """Return the pool. All videos of a process share it, so no task may wait for another."""
-    return ThreadPoolExecutor(min(usable_cores(), MAX_THREADS), "frames", initializer=take_one_core)
+    return ThreadPoolExecutor(min(usable_cores(), MAX_THREADS), "frames", initializer=make_thread_use_one_core)

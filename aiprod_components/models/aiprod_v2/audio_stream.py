@@ -38,7 +38,7 @@ class Velocities(NamedTuple):
     sound: Float[Tensor, "B L A"]
 
 
-class Moments(NamedTuple):
+class TimeAlignment(NamedTuple):
     """Aligns the two streams in time. L is the number of audio latents, and T the number of latent frames."""
 
     frames: Int[Tensor, " L"]  # for each audio latent, the index of the nearest latent frame
@@ -46,7 +46,7 @@ class Moments(NamedTuple):
     sounds: Int[Tensor, " T"]  # for each latent frame, the index of the nearest audio latent
 
     @classmethod
-    def of(cls, tokens: Tokens, audio: Tokens) -> "Moments":
+    def of(cls, tokens: Tokens, audio: Tokens) -> "TimeAlignment":
         """Align video tokens and audio tokens. The first sample's times are used, since all samples of a batch have the same."""
         t, h, w = tokens.grid
         seen, heard = tokens.positions[0, : t * h * w : h * w, 0], audio.positions[0, :, 0]
@@ -56,7 +56,7 @@ class Moments(NamedTuple):
         return cls(frames, torch.cat([angles.cos(), angles.sin()], dim=1), apart.abs().argmin(dim=0))
 
 
-class Look(nn.Module):
+class VideoToAudioBridge(nn.Module):
     """The bridge from video to audio: updates each audio latent from the nearest latent frame and that frame's two neighbours.
 
     Its output is zero before training.
@@ -71,7 +71,7 @@ class Look(nn.Module):
         nn.init.zeros_(self.out.weight)
         nn.init.zeros_(self.out.bias)
 
-    def forward(self, x: Float[Tensor, "B N V"], grid: tuple[int, int, int], moments: Moments) -> Float[Tensor, "B L W"]:
+    def forward(self, x: Float[Tensor, "B N V"], grid: tuple[int, int, int], moments: TimeAlignment) -> Float[Tensor, "B L W"]:
         t, h, w = grid
         cells = rearrange(self.cells(plain_norm(x[:, : t * h * w])), "b (t h w) c -> (b t) c h w", t=t, h=h, w=w)
         raster = rearrange(F.adaptive_avg_pool2d(cells, RASTER), "(b t) c h w -> b (c h w) t", t=t)
@@ -79,7 +79,7 @@ class Look(nn.Module):
         return self.out(F.gelu(self.moment(torch.cat([seen, moments.distance.expand(len(x), -1, -1)], dim=-1))))
 
 
-class Listen(nn.Module):
+class AudioToVideoBridge(nn.Module):
     """The bridge from audio to video: updates each frame's tokens from the audio latents around that frame's time.
 
     Its output is zero before training.
@@ -92,7 +92,9 @@ class Listen(nn.Module):
         nn.init.zeros_(self.out.weight)
         nn.init.zeros_(self.out.bias)
 
-    def forward(self, s: Float[Tensor, "B L W"], grid: tuple[int, int, int], moments: Moments, *, count: int) -> Float[Tensor, "B N V"]:
+    def forward(
+        self, s: Float[Tensor, "B L W"], grid: tuple[int, int, int], moments: TimeAlignment, *, count: int
+    ) -> Float[Tensor, "B N V"]:
         """Return the update for `count` tokens; those after the grid's get none."""
         t, h, w = grid
         heard = self.out(F.gelu(self.sounds(plain_norm(s).transpose(1, 2))).transpose(1, 2))[:, moments.sounds]
@@ -108,8 +110,8 @@ class SoundStream(nn.Module):
         images, audio, inner = config.video_width, config.sound.width, config.bridge_width
         blocks = range(config.sound.attention_blocks)
         self.sound = HybridBackbone(config.sound)
-        self.look = nn.ModuleList([Look(audio, images, inner=inner) for _ in blocks])
-        self.listen = nn.ModuleList([Listen(images, audio, inner=inner) for _ in blocks])
+        self.look = nn.ModuleList([VideoToAudioBridge(audio, images, inner=inner) for _ in blocks])
+        self.listen = nn.ModuleList([AudioToVideoBridge(images, audio, inner=inner) for _ in blocks])
 
     def forward(
         self,
@@ -128,7 +130,7 @@ class SoundStream(nn.Module):
         x, shared = backbone.begin(tokens, context)
         s, own = self.sound.begin(audio, context)
         x, s = backbone.relate(0, x, shared, self_attention_scales), self.sound.relate(0, s, own, self.scales_of(self_attention_scales))
-        x, s = self.after_first(backbone, (x, s), (shared, own), Moments.of(tokens, audio), self_attention_scales, joined, hears)
+        x, s = self.after_first(backbone, (x, s), (shared, own), TimeAlignment.of(tokens, audio), self_attention_scales, joined, hears)
         return Velocities(backbone.end(x, shared), self.sound.end(s, own))
 
     def scales_of(self, self_attention_scales: Float[Tensor, "B K"] | None) -> Float[Tensor, "B k"] | None:
@@ -140,7 +142,7 @@ class SoundStream(nn.Module):
         backbone: HybridBackbone,
         streams: Sequence[Tensor],
         shared_by_stream: Sequence[Shared],
-        moments: Moments,
+        moments: TimeAlignment,
         self_attention_scales: Float[Tensor, "B K"] | None,
         joined: Float[Tensor, " B"] | None,
         hears: bool,
@@ -180,7 +182,7 @@ class SoundStream(nn.Module):
     ) -> Float[Tensor, "B L A"]:
         """Predict the audio for what `watch` returned of a backbone with this `patch`."""
         s, own = self.sound.begin(audio, context)
-        moments, weight = Moments.of(tokens, audio), 1.0 if joined is None else joined[:, None, None]
+        moments, weight = TimeAlignment.of(tokens, audio), 1.0 if joined is None else joined[:, None, None]
         for index, x in enumerate(seen):
             s = self.sound.relate(index, s, own)
             s = s + weight * self.look[index](x, patch_grid(tokens.grid, patch), moments)

@@ -15,13 +15,13 @@ from einops import rearrange, reduce
 from jaxtyping import Bool, Float
 from torch import Tensor, nn
 
-from aiprod_components.diffusion.conditioning import GuideTokens, whole_patches
+from aiprod_components.diffusion.conditioning import GuideTokens, pad_rows_to_patches
 from aiprod_components.kernels.attention import attention
 from aiprod_components.kernels.blocks import Rotation, added_and_modulated, added_and_normed, ended, modulated, normed_heads, rotated
 from aiprod_components.kernels.convolution import Conv3d
 from aiprod_components.models.configs import BackboneConfig
 
-READ_AT_ONCE = ["cpu"]  # device types on which reading a tensor's value does not wait for queued work
+SYNCHRONOUS_DEVICE_TYPES = ["cpu"]  # device types on which reading a tensor's value does not wait for queued work
 # On a GPU, prompts are padded to a multiple of this many tokens, because cuDNN's attention takes up to a second to
 # prepare each new length.
 PROMPT_MULTIPLE = 128
@@ -70,7 +70,7 @@ def tokens_of(
     )
 
 
-def in_patches(tokens: Tokens, patch: int) -> Tokens:
+def merge_into_patches(tokens: Tokens, patch: int) -> Tokens:
     """Merge every `patch` neighbouring latents of a row into one token, which is positioned at their middle.
 
     The appended conditioning tokens already come in whole patches.
@@ -81,7 +81,7 @@ def in_patches(tokens: Tokens, patch: int) -> Tokens:
     size = frames * height * width
 
     def filled(part: Tensor) -> Tensor:
-        return torch.cat([whole_patches(part[:, :size], width=width, patch=patch), part[:, size:]], dim=1)
+        return torch.cat([pad_rows_to_patches(part[:, :size], width=width, patch=patch), part[:, size:]], dim=1)
 
     values = rearrange(filled(tokens.values), "b (n p) c -> b n (p c)", p=patch)
     if tokens.group == tokens.values.shape[1]:
@@ -341,9 +341,9 @@ class HybridBackbone(nn.Module):
     def begin(self, tokens: Tokens, context: Context) -> tuple[Float[Tensor, "B N W"], Shared]:
         """Return the tokens at the backbone's width, and what all blocks share."""
         columns = tokens.grid[2]
-        tokens = in_patches(tokens, self.config.patch)
+        tokens = merge_into_patches(tokens, self.config.patch)
         sigmas = tokens.sigmas[:, :: tokens.group]
-        if sigmas.device.type in READ_AT_ONCE and bool((sigmas == sigmas[:, :1]).all()):
+        if sigmas.device.type in SYNCHRONOUS_DEVICE_TYPES and bool((sigmas == sigmas[:, :1]).all()):
             sigmas = sigmas[:, :1]  # without pins all tokens share a noise level, and what is made of it
         embedded, time = self.time(sigmas, context.size)
         prompt = Prompt(self.text(context.prompt_embeds), context.mask)

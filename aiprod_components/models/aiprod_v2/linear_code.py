@@ -10,7 +10,7 @@ from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor, nn
 
-AROUND = 9  # the number of codes that a block is decoded from: its own and its eight neighbours'
+NEIGHBOURHOOD_SIZE = 9  # the number of codes that a block is decoded from: its own and its eight neighbours'
 
 
 class LinearCode(nn.Module):
@@ -30,7 +30,7 @@ class LinearCode(nn.Module):
         numbers = 3 * time * space**2
         self.register_buffer("centre", torch.zeros(numbers))
         self.register_buffer("basis", torch.zeros(numbers, channels))
-        self.register_buffer("synthesis", torch.zeros(AROUND * channels, numbers))
+        self.register_buffer("synthesis", torch.zeros(NEIGHBOURHOOD_SIZE * channels, numbers))
 
     def blocks_of(self, frames: Float[Tensor, "B 3 T H W"], *, is_first: bool = True) -> Float[Tensor, "B t h w N"]:
         """Cut frames into flattened blocks. With `is_first`, they begin the video, whose first frame is repeated to

@@ -13,7 +13,7 @@ from aiprod_components.errors import CheckpointError
 from aiprod_components.models.configs import TextEncoderConfig
 from aiprod_components.models.pretrained import LOAD_ERRORS, first_sentence, load_pretrained
 
-ALIGNED = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"  # a model that error messages suggest
+SUGGESTED_MODEL = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"  # a model that error messages suggest
 RESERVED_POSITIONS = 2  # subtracted from a model's max positions, since RoBERTa starts counting after the padding token
 
 
@@ -47,7 +47,7 @@ def describe_published(config: Any, *, name: str, max_tokens: int) -> TextEncode
     """Build our `TextEncoderConfig` from a `transformers` config. Raises CheckpointError for a model that reads no text."""
     published = json.loads(config.to_json_string())
     refusal = f"text_encoder {name} is a {config.model_type}, which is no text encoder"
-    way_out = f"name one such as google/mt5-base or {ALIGNED}"
+    way_out = f"name one such as google/mt5-base or {SUGGESTED_MODEL}"
     try:
         with torch.device("meta"):
             network = PublishedEncoder(published).network

@@ -23,13 +23,13 @@ from aiprod_components.models.aiprod_v2.published_encoder import PublishedEncode
 from aiprod_components.models.aiprod_v2.t5 import T5Encoder
 from aiprod_components.models.configs import TextEncoderConfig
 from aiprod_components.models.pretrained import LOAD_ERRORS, first_sentence, load_pretrained
-from aiprod_components.models.text.token_counts import can_count, locate_tokenizer
+from aiprod_components.models.text.token_counts import has_readable_tokenizer, locate_tokenizer
 from aiprod_components.models.text.tokenizer_files import read_tokenizer
 from aiprod_components.models.text.video_vocabulary import NUM_TERMS, match_terms
 
 # The model types that `t5.py` implements. UMT5 is left out: it would load, but lose the position biases of its later
 # layers.
-OWN_KINDS = ("t5", "mt5")
+T5_MODEL_TYPES = ("t5", "mt5")
 ANOTHER_T5 = "name one such as google/flan-t5-small, or `default`"  # the hint in errors about the encoder's model
 
 
@@ -113,7 +113,7 @@ def make_tokenizer(config: TextEncoderConfig, *, beside: Path | None = None) -> 
     named = locate_tokenizer(config.tokenizer, beside)
     folder = fetch_folder(named, with_weights=False)
     way_out = "name the folder of a T5 or its name on the hub, such as google/flan-t5-small"
-    if not can_count(folder):
+    if not has_readable_tokenizer(folder):
         raise CheckpointError(f"the text encoder's tokenizer {named} is not there; {way_out}")
     try:
         return FolderTokenizer(str(folder), config.max_tokens)
@@ -132,7 +132,7 @@ def published_config(name: str, *, max_tokens: int = 512) -> TextEncoderConfig:
 def frozen_config(name: str, *, max_tokens: int = 512) -> TextEncoderConfig:
     """Return the config of an encoder whose transformer stays as it was published, and can be of any kind. Raises CheckpointError."""
     found = _read_published(name, option="text_encoder")
-    if found.model_type in OWN_KINDS and found.is_gated_act:
+    if found.model_type in T5_MODEL_TYPES and found.is_gated_act:
         return replace(published_config(name, max_tokens=max_tokens), late_terms=True)
     return describe_published(found, name=_absolute(name), max_tokens=max_tokens)
 
@@ -151,7 +151,7 @@ def _read_published(name: str, *, option: str) -> Any:
 
 
 def _check_kind(config: Any, name: str | Path) -> None:
-    if config.model_type not in OWN_KINDS:
+    if config.model_type not in T5_MODEL_TYPES:
         raise CheckpointError(f"pretrained {name} is a {config.model_type}, not a T5 or mT5; {ANOTHER_T5}")
     if not config.is_gated_act:
         raise CheckpointError(f"{name} is a T5 of 2019, whose feed-forwards have no gate; fetch a later one, such as google/flan-t5-small")

@@ -10,7 +10,7 @@ from jaxtyping import Float
 from torch import Tensor, nn
 
 from aiprod_components.kernels.convolution import Conv3d
-from aiprod_components.models.aiprod_v2.linear_code import AROUND, with_neighbours
+from aiprod_components.models.aiprod_v2.linear_code import NEIGHBOURHOOD_SIZE, with_neighbours
 from aiprod_components.models.configs import UpsamplerConfig
 
 
@@ -50,7 +50,7 @@ class LatentUpsampler(nn.Module):
         self.leave = Conv3d(config.width, config.latent_channels, 3, padding=1)
         nn.init.zeros_(self.leave.weight)
         if config.linear_map:
-            self.register_buffer("linear_map", torch.zeros(AROUND * config.latent_channels, copies * config.latent_channels))
+            self.register_buffer("linear_map", torch.zeros(NEIGHBOURHOOD_SIZE * config.latent_channels, copies * config.latent_channels))
             nn.init.zeros_(cast(Tensor, self.leave.bias))
 
     def forward(self, latents: Float[Tensor, "B C T H W"]) -> Float[Tensor, "B C T2 H2 W2"]:

@@ -13,11 +13,11 @@ from einops import rearrange
 from jaxtyping import Float
 from torch import Tensor, nn
 
-from aiprod_components.models.aiprod_v2.audio_vae import CENTRE, SPREAD, ResidualBlock
+from aiprod_components.models.aiprod_v2.audio_vae import LOG_MEL_MEAN, LOG_MEL_SCALE, ResidualBlock
 from aiprod_components.models.configs import VocoderConfig
 
 ROUNDS, MOMENTUM = 12, 0.9  # Griffin-Lim's iterations and momentum
-FAINTEST = -9.0  # the lowest log magnitude that the network predicts usefully; anything below is silence
+MIN_LOG_MAGNITUDE = -9.0  # the lowest log magnitude that the network predicts usefully; anything below is silence
 
 
 class Vocoder(nn.Module):
@@ -33,13 +33,13 @@ class Vocoder(nn.Module):
 
     def magnitudes(self, spectrogram: Float[Tensor, "B T bands"]) -> Float[Tensor, "B bins T"]:
         """Return the logarithm of each frequency's magnitude."""
-        return self.layers((spectrogram.transpose(1, 2) - CENTRE) / SPREAD) + FAINTEST / 2
+        return self.layers((spectrogram.transpose(1, 2) - LOG_MEL_MEAN) / LOG_MEL_SCALE) + MIN_LOG_MAGNITUDE / 2
 
     def forward(self, spectrogram: Float[Tensor, "B ears T bands"]) -> Float[Tensor, "B ears N"]:
         """Return `hop` samples for each frame of the spectrogram."""
         logarithms = self.magnitudes(rearrange(spectrogram, "b ears t bands -> (b ears) t bands").float())
         logarithms = F.pad(logarithms, (0, 1), mode="replicate")  # the frame at the very end
-        audio = self._audio(torch.where(logarithms > FAINTEST, logarithms.exp(), 0.0))
+        audio = self._audio(torch.where(logarithms > MIN_LOG_MAGNITUDE, logarithms.exp(), 0.0))
         return rearrange(audio, "(b ears) n -> b ears n", ears=spectrogram.shape[1]).clamp(-1, 1)
 
     def _audio(self, magnitudes: Float[Tensor, "C bins T"]) -> Float[Tensor, "C N"]:

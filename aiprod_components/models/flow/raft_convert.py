@@ -9,7 +9,7 @@ from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.files.user_files import write_file
 from aiprod_components.models.checkpoint import read_state_dict, save_model
 from aiprod_components.models.flow.raft import RAFT
-from aiprod_components.models.flow.raft_published import SIZES
+from aiprod_components.models.flow.raft_published import RAFT_CONFIGS
 
 
 def convert_raft(source: Path, folder: Path) -> str:
@@ -46,8 +46,8 @@ def read_raft(source: Path) -> tuple[str, RAFT]:
 def _network_of(weights: dict[str, Tensor], source: Path) -> tuple[str, RAFT]:
     """Return the size and the empty network whose parameter names and shapes match these weights."""
     given = {name: tuple(tensor.shape) for name, tensor in weights.items()}
-    for size, config in SIZES.items():
+    for size, config in RAFT_CONFIGS.items():
         network = RAFT(config)
         if {name: tuple(tensor.shape) for name, tensor in network.state_dict().items()} == given:
             return size, network
-    raise CheckpointError(f"{source} is of another network than torchvision's {' and '.join(SIZES)}; name one of their files")
+    raise CheckpointError(f"{source} is of another network than torchvision's {' and '.join(RAFT_CONFIGS)}; name one of their files")

@@ -10,7 +10,7 @@ from aiprod_components.models.configs import RAFT_LARGE, RAFT_SMALL, RAFTConfig
 
 ADDRESS = "https://download.pytorch.org/models"
 TIMEOUT_SECONDS = 30  # max time that a download waits for a response
-SIZES = {"raft_large": RAFT_LARGE, "raft_small": RAFT_SMALL}
+RAFT_CONFIGS = {"raft_large": RAFT_LARGE, "raft_small": RAFT_SMALL}
 # The checkpoint that a size's name stands for.
 DEFAULTS = {"raft_large": "raft_large_C_T_SKHT_V2", "raft_small": "raft_small_C_T_V2"}
 # torchvision's checkpoints, whose names say what they were trained on, with the first digits of each file's SHA-256.
@@ -34,7 +34,7 @@ class PublishedRAFT:
 
     @property
     def config(self) -> RAFTConfig:
-        return next(config for size, config in SIZES.items() if self.name.startswith(size))
+        return next(config for size, config in RAFT_CONFIGS.items() if self.name.startswith(size))
 
     def fetch(self) -> Path:
         """Return the path of the file in the cache, after downloading it if it is missing. Raises CheckpointError."""

@@ -104,7 +104,7 @@ def _is_about(prompt: str, line: str) -> bool:
     return not wanted or not wanted.isdisjoint(written)
 
 
-def error_in(enhanced: str, *, prompt: str, max_bytes: int) -> str | None:
+def find_answer_error(enhanced: str, *, prompt: str, max_bytes: int) -> str | None:
     """Explain why an enhanced prompt cannot replace the original; None when it can."""
     if not enhanced:
         return f"it has no line of the form {_style()['form']}, nor anything else that adds to the prompt"

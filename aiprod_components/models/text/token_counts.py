@@ -26,7 +26,7 @@ def count_tokens(text: str, tokenizer: str) -> int:
     return len(text.encode()) + 1 if tokenizer == BYTES else _counter(Path(tokenizer))(text)
 
 
-def can_count(folder: Path) -> bool:
+def has_readable_tokenizer(folder: Path) -> bool:
     """Return whether a folder has a tokenizer in one of the forms that are read here."""
     return any(next(folder.glob(name), None) for name in ("tokenizer.json", "merges.txt", "*.model"))
 

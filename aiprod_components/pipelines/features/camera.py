@@ -15,10 +15,10 @@ STATIC = "static"  # the "move" of a camera that stands still
 # Punctuation that ends a sentence or a clause, in several scripts. A negation reaches only as far as its clause.
 SENTENCE_END, CLAUSE_END = re.compile(r"[.!?;。؟।]"), re.compile(r"[,、،]| but ")
 # Words that indicate a list, in which a negation carries on past a comma: "no pan, tilt or dolly in".
-IS_LIST = re.compile(r" (n?or|oder|noch|ou|ni|или|pans?|panning|tilts?|zooms?|zooming|dolly|jib|avoid|negative|without) |或")
+LIST_WORDS = re.compile(r" (n?or|oder|noch|ou|ni|или|pans?|panning|tilts?|zooms?|zooming|dolly|jib|avoid|negative|without) |或")
 # A dolly and a jib are also objects, and Dolly is a name. So a phrase that begins with one of these words counts as a
 # move only if it is clearly about the camera, or if the text after it matches `AFTER_MOVE`.
-ALSO_THINGS = (" dolly ", " jib ", " dollies ", " jibs ")
+AMBIGUOUS_MOVE_WORDS = (" dolly ", " jib ", " dollies ", " jibs ")
 AFTER_MOVE = re.compile(
     r"$|\W|(shots?|moves?|movement|motion|camera|on|onto|to|towards?|from|as|while|and|then|over|past|with|\w+ly"
     r"|across|along|around|through|revealing|showing|following|tracking) "
@@ -124,11 +124,11 @@ def _doubt_of(mention: _Mention, text: str) -> str | None:
     elif SPACES_END_CLAUSES.match(mention.phrase):
         near = before.rpartition(" ")[2], after.partition(" ")[0]
     else:
-        is_listed = IS_LIST.search(f"{','.join(earlier)},{before}") or " or " in rest
+        is_listed = LIST_WORDS.search(f"{','.join(earlier)},{before}") or " or " in rest
         near = ",".join((*earlier, before)) if is_listed else before, _beginning_of(after)
     if negation := find_negation(*near):
         return f"stands beside {negation!r}"
-    is_bare = mention.phrase.startswith(ALSO_THINGS) and " camera " not in before and not after.startswith(" shot")
+    is_bare = mention.phrase.startswith(AMBIGUOUS_MOVE_WORDS) and " camera " not in before and not after.startswith(" shot")
     if is_bare and (ARTICLE.search(before.rstrip()) or not AFTER_MOVE.match(after.lstrip())):
         return "may not be about the camera"
     return None

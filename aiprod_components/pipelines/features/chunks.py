@@ -37,7 +37,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.lora.description import DISTILLED
 from aiprod_components.pipelines.request.field_types import UPSCALES
-from aiprod_components.pipelines.request.mixins import MAX_DRAFTS, TEMPORAL, Chunked, at_double_rate
+from aiprod_components.pipelines.request.mixins import MAX_DRAFTS, TEMPORAL_UPSAMPLER, Chunked, at_double_rate
 from aiprod_components.pipelines.request.video_request import MAX_SEED
 from aiprod_components.plan import Input, PlanBuilder, Ref
 from aiprod_components.values import Footage, VideoShape
@@ -45,7 +45,7 @@ from aiprod_components.values import Footage, VideoShape
 if TYPE_CHECKING:  # so that planning does not load torch
     from aiprod_components.tensors import DecodedClip, Latents, PromptEmbeds, Waveform
 
-LETTERS = "abcdefgh"[:MAX_DRAFTS]  # suffixes for the step names when a chunk has several candidate drafts (`best_of`)
+DRAFT_SUFFIXES = "abcdefgh"[:MAX_DRAFTS]  # suffixes for the step names when a chunk has several candidate drafts (`best_of`)
 
 
 @dataclass(frozen=True)
@@ -204,7 +204,7 @@ class ChunkRecorder:
 
     def _unguided_prompts(self) -> list[Ref["PromptEmbeds"]]:
         """The prompts for stage 2, which has no negative prompt."""
-        if self._request.negative is None or not self._family.encodes_alone:
+        if self._request.effective_negative_prompt is None or not self._family.encodes_alone:
             return self._prompts
         return self._request.encode_texts(self._steps, self._texts, alone=True)
 
@@ -249,7 +249,7 @@ class ChunkRecorder:
             loras = self._by_chunk[chunk.index].loras_of("denoiser", self._family)  # without the pipeline's own, for few steps
             return self._steps.add(chunk.name(step), ChooseDraft(call.prompt_embeds, drafts, call.video, call.pins, call.guides, loras))
 
-        others = [self._steps.add(chunk.name(f"draft_{letter}"), again(letter)) for letter in LETTERS[1 : self._request.best_of]]
+        others = [self._steps.add(chunk.name(f"draft_{letter}"), again(letter)) for letter in DRAFT_SUFFIXES[1 : self._request.best_of]]
         chosen = best("best", draft, *others)
         if (enough := self._request.quality_threshold) is None:
             return chosen
@@ -340,7 +340,7 @@ class ChunkRecorder:
         self._steps.add("video", replace(call, kept_frames=self._kept_frames, kept_audio=None if heard is None else self._kept_audio))
 
     def _double_frames(self, chunk: Chunk, clip: Ref["Latents"]) -> Ref["Latents"]:
-        return self._steps.add(chunk.name("twice_as_many"), Upsample(clip, at_double_rate(chunk.video), TEMPORAL))
+        return self._steps.add(chunk.name("twice_as_many"), Upsample(clip, at_double_rate(chunk.video), TEMPORAL_UPSAMPLER))
 
 
 def _scaled(video: VideoShape, by: int, over: int) -> VideoShape:

@@ -17,7 +17,7 @@ from aiprod_components.values import Footage, VideoShape
 MAX_COST = 1 / 3  # max estimated cost of a draft, as a fraction of the video's
 MAX_COST_WITH_UPLOADS = 0.3  # lower, since the estimate omits starting the process that decodes uploads
 MIN_STEP_FRACTION = 1 / 5  # min fraction of the sampler steps that a draft runs, even if that exceeds its max cost
-STILL = "still"  # name of the step that generates a first frame, and prefix of the steps before it
+FIRST_FRAME_STEP = "still"  # name of the step that generates a first frame, and prefix of the steps before it
 
 
 def as_draft(plan: Plan, family: Family) -> Plan:
@@ -38,10 +38,12 @@ def as_draft(plan: Plan, family: Family) -> Plan:
 
 def sampled_step(plan: Plan) -> Step:
     """Return the plan step that samples the video's first latents from noise. A draft stops during this step, or right after it."""
-    return next(step for step in plan.steps if not step.name.startswith(STILL) and isinstance(step.call, Denoise | Sample | Pause))
+    return next(
+        step for step in plan.steps if not step.name.startswith(FIRST_FRAME_STEP) and isinstance(step.call, Denoise | Sample | Pause)
+    )
 
 
-def lasting_steps(draft: Plan) -> tuple[Step, ...]:
+def steps_shared_with_video(draft: Plan) -> tuple[Step, ...]:
     """Return the steps that a draft shares with its video. The others only decode the draft."""
     # `showing` collects the steps that depend on the sampled step.
     sampled, showing = sampled_step(draft).name, set[str]()

@@ -9,7 +9,7 @@ from aiprod_components.errors import InvalidRequestError, LoraChangingError
 from aiprod_components.families.base import EXACT, Family, listing_loras_once
 from aiprod_components.pipelines import PIPELINES, default_pipeline, parse_request
 from aiprod_components.pipelines.features.camera import cameras_of
-from aiprod_components.pipelines.features.drafts import STILL
+from aiprod_components.pipelines.features.drafts import FIRST_FRAME_STEP
 from aiprod_components.pipelines.request.field_types import FirstFrame
 from aiprod_components.pipelines.request.mixins import FromImage, Prompted, WithCamera, WithFormat
 from aiprod_components.pipelines.request.video_request import VideoRequest
@@ -32,7 +32,7 @@ def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, 
         raise InvalidRequestError(f"{FIELD} makes the picture that is given already; leave one of them out", field=FIELD)
     if name not in families:
         raise InvalidRequestError(f"{FIELD} {name!r} is not served; the models are {', '.join(families)}", field=FIELD)
-    if not makes_stills(families[name]):
+    if not can_generate_images(families[name]):
         raise InvalidRequestError(f"{FIELD} {name} makes no pictures from text alone; name another model", field=FIELD)
     # Plan the video as if the image had been uploaded, then put the image's plan before it in place of that upload.
     rest = request.model_copy(update={FIELD: None, "image": FirstFrame(picture=PLACEHOLDER_IMAGE)}).plan(family)
@@ -41,10 +41,10 @@ def plan_video(request: VideoRequest, *, family: Family, families: Mapping[str, 
     except InvalidRequestError as error:
         kind = LoraChangingError if isinstance(error, LoraChangingError) else InvalidRequestError
         raise kind(f"{FIELD} {name} cannot make the first frame: {error.message}", field=FIELD) from error
-    return begin_with(rest, still, name=STILL, instead_of=PLACEHOLDER_IMAGE)
+    return begin_with(rest, still, name=FIRST_FRAME_STEP, instead_of=PLACEHOLDER_IMAGE)
 
 
-def makes_stills(family: Family) -> bool:
+def can_generate_images(family: Family) -> bool:
     """Return whether a model can do text-to-image."""
     has_single_frames = family.grid.frames_in(1) == 1
     return has_single_frames and not family.required_fields and issubclass(PIPELINES[default_pipeline(family)], WithFormat)

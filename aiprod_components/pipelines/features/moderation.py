@@ -14,7 +14,7 @@ from aiprod_components.values import Footage, InputImage
 REQUEST_CHECK, VIDEO_CHECK = "check_request", "check_video"  # the names of the two checks' steps
 
 
-def with_checks(plan: Plan, request: VideoRequest, *, of_text: bool, of_images: bool) -> Plan:
+def with_moderation_checks(plan: Plan, request: VideoRequest, *, of_text: bool, of_images: bool) -> Plan:
     """Return the plan with checks of the prompts (`of_text`), and of the uploads and generated frames (`of_images`).
 
     A negative prompt is not checked, since it names what should not be shown.

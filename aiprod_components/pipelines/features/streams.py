@@ -11,7 +11,7 @@ from aiprod_components.calls.stream import EncodePart, EncodeTinyPart
 from aiprod_components.plan import Plan, Ref, Step
 
 
-def with_parts(plan: Plan) -> Plan:
+def with_stream_parts(plan: Plan) -> Plan:
     """Add one step for each chunk, which encodes the chunk as a part of the stream.
 
     A video of one chunk gets none, since nothing could be shown before it is finished.

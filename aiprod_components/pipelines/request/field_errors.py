@@ -29,10 +29,10 @@ OTHER_NAMES: dict[str, str] = {
     "output_format": "format file_format",
     "webhook_url": "webhook callback callback_url",
 }
-NOTHING: Mapping[str, str] = {}  # an empty mapping, as a default argument
+NO_FIELDS: Mapping[str, str] = {}  # an empty mapping, as a default argument
 MAX_LISTED = 8  # max fields that an error lists; `GET /v1/models` has them all
 # Advice for unknown fields that clients often send, and that have no counterpart to suggest.
-WAYS_OUT: dict[str, str] = {
+UNKNOWN_FIELD_HINTS: dict[str, str] = {
     "n": "a request makes one video; leave it out, and send a request for each",
     "draft": "only a video that this server denoises itself can stop early and go on later; leave it out",
     "file_id": 'a stored file stands in place of a medium, as in {"input_reference": {"file_id": ID}}',
@@ -52,7 +52,7 @@ def validated(model: type[Model], fields: Mapping[str, Any]) -> Model:
 
 
 def explain(
-    error: ValidationError, *, known: list[str], absent: Mapping[str, str] = NOTHING, missing: Iterable[str] = ()
+    error: ValidationError, *, known: list[str], absent: Mapping[str, str] = NO_FIELDS, missing: Iterable[str] = ()
 ) -> InvalidRequestError:
     """Describe the first validation error with its field, value and fix. If a field is missing, name all missing ones.
 
@@ -66,7 +66,7 @@ def explain(
     if first["type"] == "missing":
         return missing_fields([*missing, *(_name_of(fault) for fault in errors if fault["type"] == "missing")])
     if first["type"] == "extra_forbidden":
-        return no_field(field, known=known if len(first["loc"]) == 1 else [], absent=absent)
+        return unknown_field_error(field, known=known if len(first["loc"]) == 1 else [], absent=absent)
     if first["type"] == "too_long" and "ctx" in first:
         maximum, items = first["ctx"]["max_length"], first["input"]
         return InvalidRequestError(f"{field} must have at most {maximum} items, got {len(items)}; leave some out", field=field)
@@ -85,12 +85,12 @@ def missing_fields(names: Iterable[str]) -> InvalidRequestError:
     return InvalidRequestError(f"{said} required", field=first, subcode=Subcode.FIELD_MISSING)
 
 
-def no_field(field: str, *, known: list[str], absent: Mapping[str, str] = NOTHING) -> InvalidRequestError:
+def unknown_field_error(field: str, *, known: list[str], absent: Mapping[str, str] = NO_FIELDS) -> InvalidRequestError:
     """Return the error for an unknown field, with the field that was probably meant, or why this model lacks it."""
     if field in absent:
         return InvalidRequestError(f"{field}: {absent[field]}", field=field)
-    if (name := field.rpartition(".")[2]) in WAYS_OUT:
-        return InvalidRequestError(f"{field} is not a field: {WAYS_OUT[name]}", field=field)
+    if (name := field.rpartition(".")[2]) in UNKNOWN_FIELD_HINTS:
+        return InvalidRequestError(f"{field} is not a field: {UNKNOWN_FIELD_HINTS[name]}", field=field)
     if not known:
         return InvalidRequestError(f"{field} is not a field of this pipeline; leave it out", field=field)
     near = near_fields(field, known)

@@ -6,7 +6,7 @@ from typing import Annotated, Any, Self
 
 from pydantic import Field
 
-from aiprod_components.calls import EVALUATIONS, Guidance, Projection, Sampling
+from aiprod_components.calls import EVALUATIONS_PER_STEP, Guidance, Projection, Sampling
 from aiprod_components.calls.sampling import DIRECTIONS
 from aiprod_components.diffusion.schedulers import SCHEDULERS, check_sigmas
 from aiprod_components.errors import InvalidRequestError, Subcode
@@ -33,7 +33,7 @@ class GuidedRequest(Prompted, frozen=True):
     )
     skip_guidance: SkipGuidance | None = Field(default=None, description="Spatiotemporal skip guidance (STG); scale 0 turns it off.")
     projected_guidance: ProjectedGuidance | None = Field(default=None, description="Adaptive projected guidance (APG).")
-    sampler: Annotated[str, OneOf(tuple(EVALUATIONS))] = Field(default="euler", description="Sampling method.")
+    sampler: Annotated[str, OneOf(tuple(EVALUATIONS_PER_STEP))] = Field(default="euler", description="Sampling method.")
     scheduler: Annotated[str, OneOf(tuple(SCHEDULERS))] = Field(default="shifted_flow", description="Noise schedule.")
     sigmas: tuple[float, ...] | None = Field(
         default=None, description="Explicit noise levels, falling from 1 to 0. Replaces scheduler and num_inference_steps."
@@ -43,7 +43,7 @@ class GuidedRequest(Prompted, frozen=True):
         """Drop the model's default guidance settings where guidance is off, unless the client has `given` those fields."""
         skip = self.skip_guidance if self.skip_guidance is not None and self.skip_guidance.scale else None
         fields: dict[str, Any] = {"skip_guidance": skip}
-        if self.negative is None and "negative_prompt" not in given:
+        if self.effective_negative_prompt is None and "negative_prompt" not in given:
             fields["negative_prompt"] = ""
         if self.guidance.is_none and "guidance_rescale" not in given:
             fields["guidance_rescale"] = 0.0
@@ -75,7 +75,7 @@ class GuidedRequest(Prompted, frozen=True):
     def _check_guidance_is_used(self) -> None:
         """Raises InvalidRequestError for fields that have no effect without guidance, rather than ignoring them."""
         unguided = {
-            "negative_prompt": bool(self.negative_prompt) and self.negative is None,
+            "negative_prompt": bool(self.negative_prompt) and self.effective_negative_prompt is None,
             "projected_guidance": self.projected_guidance is not None and self.guidance_scale == 1,
             "guidance_rescale": self.guidance_rescale > 0 and self.guidance.is_none,
             "guidance_interval": self.guidance_interval != (0.0, 1.0) and self.guidance.is_none and self._audio_guidance.is_none,
@@ -123,7 +123,7 @@ class GuidedRequest(Prompted, frozen=True):
         return [*super().warnings_for(family), *warn_of_untrained_levels(self.sigmas, trained=trained, family=family)]
 
     @property
-    def negative(self) -> str | None:
+    def effective_negative_prompt(self) -> str | None:
         return None if self.guidance_scale == self._audio_guidance.scale == 1.0 else self.negative_prompt
 
 

@@ -19,7 +19,7 @@ def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Ite
             yield f"lora {name!r} is the one that {family.name} was started with{other}"
         if warning := family.warn_of_lora(lora):
             yield warning
-        yield from skipped_layers(lora, field="loras")
+        yield from warn_of_skipped_layers(lora, field="loras")
         # `taken_for` is set if only the kind of LoRA that the file's name suggests keeps it out of stage 2.
         if refines and lora.taken_for is not None and name != DISTILLED:
             yield (
@@ -30,7 +30,7 @@ def warn_of_loras(names: Sequence[str], family: Family, *, refines: bool) -> Ite
         yield from _warn_of_pairs([*loras.values()])
 
 
-def skipped_layers(lora: LoraFile, *, field: str) -> list[Loss]:
+def warn_of_skipped_layers(lora: LoraFile, *, field: str) -> list[Loss]:
     """Return a warning if some of a LoRA's layers are not applied."""
     if not lora.skipped:
         return []

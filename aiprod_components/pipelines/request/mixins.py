@@ -21,8 +21,8 @@ from aiprod_components.pipelines.features.drafts import as_draft
 from aiprod_components.pipelines.features.step_skipping import with_skips
 from aiprod_components.pipelines.features.tiny_decoder import with_tiny_decoder
 from aiprod_components.pipelines.request.field_types import UPSCALES, FirstFrame, LoraChoice, OneOf, Prompt, Upscale
-from aiprod_components.pipelines.request.lora_warnings import skipped_layers, warn_of_loras
-from aiprod_components.pipelines.request.prompt_warnings import unread_end, warn_of_syntax
+from aiprod_components.pipelines.request.lora_warnings import warn_of_loras, warn_of_skipped_layers
+from aiprod_components.pipelines.request.prompt_warnings import warn_of_syntax, warn_of_truncation
 from aiprod_components.pipelines.request.video_request import MediaByField, VideoRequest, check_text
 from aiprod_components.plan import Input, Plan, PlanBuilder, Ref
 from aiprod_components.values import VideoShape
@@ -32,11 +32,11 @@ if TYPE_CHECKING:  # so that planning does not load torch
 
 MAX_LORAS = 8
 MAX_DRAFTS = 8  # max value of `best_of`, the number of stage 1 results to choose from
-RATE_SLACK = 0.02  # relative tolerance for frame rates, so that 23.976 counts as 24
-TEMPORAL = "temporal_upsampler"  # the network that doubles the frame rate
+FRAME_RATE_TOLERANCE = 0.02  # relative tolerance for frame rates, so that 23.976 counts as 24
+TEMPORAL_UPSAMPLER = "temporal_upsampler"  # the network that doubles the frame rate
 
 CONTAINERS = ("mp4", "png", "webp", "jpeg")  # the values of `output_format`
-AUDIO_ALONE = " (m4a and wav are made by pipeline text_to_audio)"  # added to the error for another `output_format`
+AUDIO_FORMAT_HINT = " (m4a and wav are made by pipeline text_to_audio)"  # added to the error for another `output_format`
 
 
 class Sized(VideoRequest, frozen=True):
@@ -68,7 +68,7 @@ class Prompted(VideoRequest, frozen=True):
         return with_tiny_decoder(with_skips(plan, family), family) if self.is_accelerated else plan
 
     @property
-    def negative(self) -> str | None:
+    def effective_negative_prompt(self) -> str | None:
         """The negative prompt; None without guidance."""
         return None
 
@@ -79,23 +79,26 @@ class Prompted(VideoRequest, frozen=True):
 
     def warnings_for(self, family: Family) -> list[str]:
         warnings: list[str] = []
-        for field, text in self.own_texts(family):
-            warnings += [*unread_end(text, field=field, family=family), *warn_of_syntax(text, field=field)]
+        for field, text in self.client_texts(family):
+            warnings += [*warn_of_truncation(text, field=field, family=family), *warn_of_syntax(text, field=field)]
         trained = family.frame_rates
         is_moving = self.has_images and self.num_frames > 1
-        if is_moving and trained and not any(abs(self.frame_rate / rate - 1) < RATE_SLACK for rate in trained):
+        if is_moving and trained and not any(abs(self.frame_rate / rate - 1) < FRAME_RATE_TOLERANCE for rate in trained):
             rates = ", ".join(f"{rate:g}" for rate in trained)
-            warnings.append(
-                f"{family.name} was trained at {rates} frames per second; at {self.frame_rate:g} {self.effect_of_rate(trained[0])}"
-            )
+            effect = self.describe_frame_rate_effect(trained[0])
+            warnings.append(f"{family.name} was trained at {rates} frames per second; at {self.frame_rate:g} {effect}")
         return warnings
 
-    def own_texts(self, family: Family) -> list[tuple[str, str]]:
+    def client_texts(self, family: Family) -> list[tuple[str, str]]:
         """Return each text that the client wrote and the model reads, after its field."""
         texts = [("prompt", self.prompt), *(("next_prompts", text) for text in dict.fromkeys(self.prompts[1:]) if text != self.prompt)]
-        return texts if self.negative in (None, family.sampling.negative_prompt) else [*texts, ("negative_prompt", self.negative)]
+        return (
+            texts
+            if self.effective_negative_prompt in (None, family.sampling.negative_prompt)
+            else [*texts, ("negative_prompt", self.effective_negative_prompt)]
+        )
 
-    def effect_of_rate(self, trained: float) -> str:
+    def describe_frame_rate_effect(self, trained: float) -> str:
         """Say what another frame rate than the `trained` one does to the video."""
         return "its motion may jump"
 
@@ -105,7 +108,7 @@ class Prompted(VideoRequest, frozen=True):
 
     def encode_texts(self, steps: PlanBuilder, texts: list[Input[str]], *, alone: bool = False) -> list[Ref["PromptEmbeds"]]:
         """Encode each different text once; `alone` leaves out the negative prompt."""
-        name, negative = ("prompt_alone", None) if alone else ("prompt", self.negative)
+        name, negative = ("prompt_alone", None) if alone else ("prompt", self.effective_negative_prompt)
         encoded: dict[Input[str], Ref[PromptEmbeds]] = {}
         for text in texts:
             if text not in encoded:
@@ -132,7 +135,7 @@ class FromImage(Sized, frozen=True):
         default=None, description="Another model that makes the first frame, from the same prompt, instead of a given image."
     )
 
-    def framed_media(self) -> MediaByField:
+    def cropped_uploads(self) -> MediaByField:
         return {} if self.image is None else {"image": self.image.picture}
 
     def check(self, family: Family) -> None:
@@ -199,10 +202,10 @@ class WithCamera(WithLoras, frozen=True):
             return warnings
         if self.camera != "auto":
             chosen = self.camera_lora((), family)
-            return warnings if chosen is None else [*warnings, *skipped_layers(chosen, field="camera")]
+            return warnings if chosen is None else [*warnings, *warn_of_skipped_layers(chosen, field="camera")]
         for guess in (guess_camera(text, family) for text in dict.fromkeys(self.prompts)):
             warnings += [] if guess.note is None else [guess.note]
-            warnings += [] if guess.lora is None else skipped_layers(guess.lora, field="camera")
+            warnings += [] if guess.lora is None else warn_of_skipped_layers(guess.lora, field="camera")
         return warnings
 
 
@@ -215,7 +218,7 @@ class AsMp4(Sized, frozen=True):
 class WithFormat(Sized, frozen=True):
     """Adds `output_format`, so that a single frame can be an image file."""
 
-    output_format: Annotated[str, OneOf(CONTAINERS, AUDIO_ALONE)] = Field(
+    output_format: Annotated[str, OneOf(CONTAINERS, AUDIO_FORMAT_HINT)] = Field(
         default_factory=lambda fields: "png" if fields.get("num_frames") == 1 else "mp4",
         description="mp4; for a single frame png (the default) or webp, both lossless, or jpeg.",
     )
@@ -291,7 +294,7 @@ class Chunked(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=Tru
                 f"got {len(self.next_prompts)}",
                 field="next_prompts",
             )
-        if self.double_frame_rate and not family.has(TEMPORAL):
+        if self.double_frame_rate and not family.has(TEMPORAL_UPSAMPLER):
             raise InvalidRequestError(
                 f"double_frame_rate needs weights that {family.name} has not; leave it out", field="double_frame_rate"
             )

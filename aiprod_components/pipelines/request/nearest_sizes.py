@@ -8,7 +8,7 @@ from itertools import product
 
 Size = tuple[int, int]  # width and height
 
-SAME_SHAPE = 0.05  # aspect ratios count as equal if their logarithms differ by at most this
+ASPECT_TOLERANCE = 0.05  # aspect ratios count as equal if their logarithms differ by at most this
 SHAPE_WEIGHT = 2  # when a size is chosen for an upload, cropping 1 % of the upload counts as much as a 2 % change of the area
 LARGE_CROP = 0.15  # a crop counts as large from this fraction of the width or height
 MAX_GROWTH = 3  # max factor by which the area may grow if no size within it has nearly the upload's aspect ratio
@@ -48,8 +48,8 @@ class Sizes:
         """
 
         def distance(size: Size) -> tuple[float, float]:
-            shape = _apart(size[0] / size[1], width / height)
-            return max(shape, SAME_SHAPE), _apart(math.prod(size), width * height)
+            shape = _log_distance(size[0] / size[1], width / height)
+            return max(shape, ASPECT_TOLERANCE), _log_distance(math.prod(size), width * height)
 
         pairs = product(self.widths, self.heights)
         return min((size for size in pairs if math.prod(size) <= self.max_pixels), key=distance)
@@ -61,10 +61,10 @@ class Sizes:
         """
 
         def loss(size: Size) -> float:
-            return SHAPE_WEIGHT * _apart(size[0] / size[1], aspect) + _apart(math.prod(size), area)
+            return SHAPE_WEIGHT * _log_distance(size[0] / size[1], aspect) + _log_distance(math.prod(size), area)
 
         def uncropped(sizes: Iterable[Size]) -> list[Size]:
-            return [size for size in sizes if math.exp(-_apart(size[0] / size[1], aspect)) >= 1 - LARGE_CROP]
+            return [size for size in sizes if math.exp(-_log_distance(size[0] / size[1], aspect)) >= 1 - LARGE_CROP]
 
         within = list(self._around(aspect, area))
         if fitting := uncropped(within):
@@ -82,6 +82,6 @@ class Sizes:
                     yield width, height
 
 
-def _apart(one: float, other: float) -> float:
+def _log_distance(one: float, other: float) -> float:
     """Return how far apart two positive numbers are, as the absolute logarithm of their ratio."""
     return abs(math.log(one / other))

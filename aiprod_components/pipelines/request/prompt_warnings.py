@@ -51,7 +51,7 @@ def warn_of_syntax(text: str, *, field: str) -> Iterator[str]:
         yield f"{field}: {shown(written)} looks like another tool's syntax, but the model reads it as words; {way_out}"
 
 
-def unread_end(text: str, *, field: str, family: Family) -> list[Loss]:
+def warn_of_truncation(text: str, *, field: str, family: Family) -> list[Loss]:
     """Return a warning if a text is longer than the model reads."""
     cut = family.truncation(text)
     return [] if cut is None else [Loss(f"{field}: {cut}: {text[:40]}…; shorten it", field=field)]

@@ -18,7 +18,7 @@ def covering_length(frames: int, grid: LatentGrid) -> int:
     return minimum + max(math.ceil((frames - minimum) / grid.time), 0) * grid.time
 
 
-def longest_for(footage: Footage, *, frame_rate: float, grid: LatentGrid) -> int:
+def max_frames_from_clip(footage: Footage, *, frame_rate: float, grid: LatentGrid) -> int:
     """Return the max frame count of a video that is made from this clip.
 
     That is the clip's length rounded up to a length that the latent grid allows; the clip's last frame is repeated to fill it.
@@ -27,9 +27,9 @@ def longest_for(footage: Footage, *, frame_rate: float, grid: LatentGrid) -> int
     return max(covered, covering_length(covered - 1, grid))
 
 
-def check_covers(footage: Footage, *, num_frames: int, frame_rate: float, grid: LatentGrid, field: str) -> None:
+def check_clip_length(footage: Footage, *, num_frames: int, frame_rate: float, grid: LatentGrid, field: str) -> None:
     """Raise InvalidMediaError for a clip that is too short for a video."""
-    if num_frames > (maximum := longest_for(footage, frame_rate=frame_rate, grid=grid)):
+    if num_frames > (maximum := max_frames_from_clip(footage, frame_rate=frame_rate, grid=grid)):
         raise InvalidMediaError(
             f"{field} must last {num_frames / frame_rate:.2f} s for num_frames {num_frames} at frame_rate {frame_rate:g}, "
             f"got {probe_footage(footage).seconds:.2f} s; ask for num_frames at most {maximum}, or send a longer video",

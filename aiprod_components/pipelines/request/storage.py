@@ -17,7 +17,7 @@ from aiprod_components.values import Footage, InputAudio, InputImage
 MEDIA: dict[str, type[InputImage | Footage | InputAudio]] = {"picture": InputImage, "footage": Footage, "sound": InputAudio}
 # Fields that a stored job may hold although its pipeline does not have them. They are then ignored when the job is
 # loaded.
-IN_ANY_RECORD = (
+IGNORED_IF_INAPPLICABLE = (
     *("height", "width", "image", "first_frame_model", "loras", "camera", "double_frame_rate", "next_prompts", "extends"),
     *("enhance_prompt", "best_of", "quality_threshold", "output_format", "modality_guidance_scale", "audio_guidance"),
     "acceleration",
@@ -61,7 +61,7 @@ def load_request(record: dict[str, Any], *, media: Callable[[str], bytes], famil
     own = PIPELINES[name].model_fields
     unkept = {"keep_sound": False} if "keep_sound" in own else {}
     fields = {"camera": "none", "acceleration": EXACT, **unkept, **_load(record, media)}
-    applicable = {field: value for field, value in fields.items() if field in own or field not in IN_ANY_RECORD}
+    applicable = {field: value for field, value in fields.items() if field in own or field not in IGNORED_IF_INAPPLICABLE}
     return with_defaults(name, applicable, family=family)
 
 

@@ -144,13 +144,13 @@ class VideoRequest(BaseModel, frozen=True):
         widths, heights = ([side for side in sides if side <= maximum] for maximum in largest)
         return Sizes(widths, heights, family.limits.max_pixels)
 
-    def framed_media(self) -> MediaByField:
+    def cropped_uploads(self) -> MediaByField:
         """Return the uploads that are cropped to the video's frame. The first one sets the default aspect ratio."""
         return {}
 
     def size_for_media(self, family: Family) -> Size | None:
         """Return a size with the shape of the media and the request's area. None: keep the size."""
-        medium = next(iter(self.framed_media().values()), None)
+        medium = next(iter(self.cropped_uploads().values()), None)
         if medium is None or medium.aspect is None:
             return None
         usual = self.video
@@ -158,11 +158,11 @@ class VideoRequest(BaseModel, frozen=True):
             return None
         return self.sizes(family).shaped(medium.aspect, area=usual.width * usual.height)
 
-    def timed_media(self) -> dict[str, Footage | InputAudio]:
+    def trimmed_uploads(self) -> dict[str, Footage | InputAudio]:
         """Return the media that are read only as far as the video lasts."""
         return {}
 
-    def given_frames(self, family: Family) -> tuple[int, float]:
+    def frame_count_limits(self, family: Family) -> tuple[int, float]:
         """Return the min and max number of frames that fit the request's keyframes, reference or audio."""
         return 1, math.inf
 
@@ -172,7 +172,7 @@ class VideoRequest(BaseModel, frozen=True):
         What is beyond its limits stays as it is, except for OpenAI's sizes.
         `frames` is the exact length where `num_frames` is rounded.
         """
-        lengths, (fewest, maximum) = self.lengths(family), self.given_frames(family)
+        lengths, (fewest, maximum) = self.lengths(family), self.frame_count_limits(family)
         fields: dict[str, int] = {}
         if 0 < self.num_frames < lengths.stop and self.num_frames not in lengths:
             fields["num_frames"] = nearest(
@@ -222,7 +222,7 @@ class VideoRequest(BaseModel, frozen=True):
         """Raises InvalidRequestError for fields that the family does not support as they are."""
         check_text(self.prompt, family=family, field="prompt")
 
-    def idle_fields(self, family: Family) -> dict[str, str]:
+    def ineffective_fields(self, family: Family) -> dict[str, str]:
         """Return the fields that are set but change nothing, each with the reason. A new request with one is refused; a stored one runs."""
         return {}
 

@@ -58,7 +58,7 @@ class PromisedExchanges:
         self._promised.popleft()
         return True
 
-    def foresee(self, device: torch.device) -> list[Exchange]:
+    def predict_remaining(self, device: torch.device) -> list[Exchange]:
         """Predict the remaining exchanges of this pass: those on which all known passes that began like this one agree.
 
         Also allocates a spare buffer that is large enough for any of them.

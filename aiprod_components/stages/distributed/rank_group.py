@@ -31,12 +31,12 @@ from aiprod_components.errors import AiprodError, RankRefusalError, UnavailableE
 from aiprod_components.kernels.graphs import pause_graphs
 from aiprod_components.lora.placement import drop_loras
 from aiprod_components.stages.activity import Activity, ActivityBoard
-from aiprod_components.stages.distributed.rank_orders import Order, broadcast, pack_order, receive_arguments
-from aiprod_components.stages.distributed.rank_votes import RankMemoryError, together
-from aiprod_components.stages.distributed.subgroup_steps import Message, Stepped, SubgroupMember, dump_message, load_message
+from aiprod_components.stages.distributed.rank_orders import RankCall, broadcast, pack_rank_call, receive_arguments
+from aiprod_components.stages.distributed.rank_votes import RankMemoryError, run_on_all_ranks
+from aiprod_components.stages.distributed.subgroup_steps import Message, SteppedState, SubgroupMember, dump_message, load_message
 from aiprod_components.stages.distributed.subgroups import Subgroup, make_subgroups
 from aiprod_components.stages.offloaded_state import OffloadedState
-from aiprod_components.stages.shared_networks import Resident, SharedNetworks
+from aiprod_components.stages.shared_networks import NoOffloading, SharedNetworks
 
 log = logging.getLogger(__name__)
 
@@ -64,7 +64,7 @@ def without_compiling() -> Iterator[None]:
 class Shared(Protocol):
     """The object of which every rank holds a copy, usually a network.
 
-    It must call `rank_votes.agree` before each collective operation, to learn whether another rank has failed.
+    It must call `rank_votes.vote_ready` before each collective operation, to learn whether another rank has failed.
     """
 
     def share(self, group: dist.ProcessGroup) -> None:
@@ -133,7 +133,7 @@ class Ranks:
 
 
 @dataclass(frozen=True)
-class Held:
+class ShardedHandle:
     """One of a group's `Shared` objects: the number by which every rank knows it, and rank 0's copy of it."""
 
     number: int
@@ -150,7 +150,7 @@ class RankWorker:
         self._make(0, factory)
 
     def _make(self, number: int, factory: Factory) -> None:
-        with self._networks.loading(Resident()):
+        with self._networks.loading(NoOffloading()):
             self._made[number] = factory(self._device)
 
     def _share(self, number: int) -> None:
@@ -173,14 +173,14 @@ class RankWorker:
         return None
 
     @torch.inference_mode()
-    def execute(self, order: Order) -> None:
+    def execute(self, order: RankCall) -> None:
         def work() -> None:
             arguments, options = receive_arguments(order, self._device)
             with without_compiling() if order.is_eager else nullcontext():
                 getattr(self._made[order.number], order.method)(*arguments, **options)
 
         try:
-            together(self._whole, work)
+            run_on_all_ranks(self._whole, work)
             return
         except RankMemoryError:
             drop_loras()  # as rank 0 does before it tries again
@@ -250,7 +250,7 @@ class RankGroup:
     def is_closed(self) -> bool:
         return self._closed
 
-    def add(self, factory: Factory) -> Held:
+    def add(self, factory: Factory) -> ShardedHandle:
         """Make a further shared object on all ranks at the same time. Raises AiprodError as making the group does."""
         assert self._whole is not None, "the ranks have met"
         with self._holding(range(self.count)):
@@ -265,25 +265,27 @@ class RankGroup:
                 raise error
             local.share(self._whole.group)
             self._objects += 1
-            return Held(self._objects - 1, local)
+            return ShardedHandle(self._objects - 1, local)
 
     def call(self, method: str, *arguments: Any, **options: Any) -> Any:
         """Call a method of the first shared object. Raises as `call_on` does."""
-        return self.call_on(Held(0, self.local), method, *arguments, **options)
+        return self.call_on(ShardedHandle(0, self.local), method, *arguments, **options)
 
-    def call_on(self, held: Held, method: str, /, *arguments: Any, **options: Any) -> Any:
+    def call_on(self, handle: ShardedHandle, method: str, /, *arguments: Any, **options: Any) -> Any:
         """Call a method on all ranks and return rank 0's result.
 
         Raises torch.OutOfMemoryError when any rank runs out of device memory, and UnavailableError when one is lost, which ends the group.
         """
         with self._holding(range(self.count)):
-            order, tensors = pack_order(method, (arguments, options), number=held.number, is_eager=_is_eager.get(), device=self._device)
-            own = partial(self._work, tensors, partial(getattr(held.local, method), *arguments, **options))
+            order, tensors = pack_rank_call(
+                method, (arguments, options), number=handle.number, is_eager=_is_eager.get(), device=self._device
+            )
+            own = partial(self._work, tensors, partial(getattr(handle.local, method), *arguments, **options))
             answer = self._call(method, own, send=partial(self._send, "execute", order), others=self._others)
             self._confirm(method, uses_device=True)
             return answer
 
-    def step_on(self, ranks: range, state: OffloadedState | None, *, needs_values: bool = True) -> Stepped:
+    def step_on(self, ranks: range, state: OffloadedState | None, *, needs_values: bool = True) -> SteppedState:
         """Take a sampler step on a subgroup, from a state or else from the one that it holds. Raises as `call` does.
 
         Other threads may do the same on other subgroups meanwhile.
@@ -343,7 +345,7 @@ class RankGroup:
             return own()
 
         assert self._whole is not None, "the ranks have met"
-        return together(self._whole, work)
+        return run_on_all_ranks(self._whole, work)
 
     def _call_subgroup(self, ranks: range, method: str, arguments: tuple[Any, ...], *, to_first: Any, to_others: Any) -> Any:
         """Call a method of each `SubgroupMember` of some ranks, and return the first one's answer.
@@ -444,30 +446,30 @@ class RankHolder:
     """The base of stages whose network is on every rank, or without ranks in this process alone. It makes them a `SharedStage`."""
 
     _ranks: RankGroup | None
-    _held: Held
+    _handle: ShardedHandle
 
-    def _hold(self, factory: Callable[[torch.device], Any], ranks: Ranks | None, *, device: torch.device) -> Any:
+    def _build_on_ranks(self, factory: Callable[[torch.device], Any], ranks: Ranks | None, *, device: torch.device) -> Any:
         """Make the shared object on each rank, and return this process's."""
         if ranks is None:
             self._ranks = None
-            self._held = Held(0, factory(device))
+            self._handle = ShardedHandle(0, factory(device))
         elif ranks.joint is not None and ranks.joint.group is not None and not ranks.joint.group.is_closed:
             self._ranks = ranks.joint.group
-            self._held = self._ranks.add(factory)
+            self._handle = self._ranks.add(factory)
         else:
             self._ranks = RankGroup(factory, ranks, device=device)
-            self._held = Held(0, self._ranks.local)
+            self._handle = ShardedHandle(0, self._ranks.local)
             if ranks.joint is not None:
                 ranks.joint.group = self._ranks
         return self._local
 
     @property
     def _local(self) -> Any:
-        return self._held.local
+        return self._handle.local
 
     def _call_ranks(self, method: str, *arguments: Any, **options: Any) -> Any:
         """Call a method of the shared object wherever it is. Raises as `RankGroup.call` does."""
-        call = getattr(self._local, method) if self._ranks is None else partial(self._ranks.call_on, self._held, method)
+        call = getattr(self._local, method) if self._ranks is None else partial(self._ranks.call_on, self._handle, method)
         return call(*arguments, **options)
 
     @property
@@ -477,12 +479,12 @@ class RankHolder:
 
     def close(self) -> None:
         """End the ranks, if this stage has started them."""
-        if self._ranks is not None and self._held.number == 0:
+        if self._ranks is not None and self._handle.number == 0:
             self._ranks.close()
 
 
 class SamplerOnRanks(RankHolder):
-    """The base of sampling stages whose shared object is `Stepping`. Subgroups of their ranks can take a step."""
+    """The base of sampling stages whose shared object is a `RankSampler`. Subgroups of their ranks can take a step."""
 
     @property
     def rank_group(self) -> RankGroup | None:

@@ -1,6 +1,6 @@
 """Send a method call from rank 0 to all other ranks.
 
-The arguments' tensors are broadcast, which is faster than pickling them. Everything else is sent as an `Order`.
+The arguments' tensors are broadcast, which is faster than pickling them. Everything else is sent as an `RankCall`.
 """
 
 import io
@@ -13,13 +13,13 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from aiprod_components.stages.distributed.rank_votes import agree
+from aiprod_components.stages.distributed.rank_votes import vote_ready
 
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]  # positional and keyword arguments
 
 
 @dataclass(frozen=True)
-class Order:
+class RankCall:
     """A method call that rank 0 tells the other ranks to make on their copy of a network."""
 
     method: str
@@ -29,7 +29,9 @@ class Order:
     number: int = 0  # which of the group's networks is called, if several stages share the ranks
 
 
-def pack_order(method: str, arguments: Arguments, *, number: int, is_eager: bool, device: torch.device) -> tuple[Order, list[Tensor]]:
+def pack_rank_call(
+    method: str, arguments: Arguments, *, number: int, is_eager: bool, device: torch.device
+) -> tuple[RankCall, list[Tensor]]:
     """Return the order to send, and the tensors to `broadcast`."""
     packed = io.BytesIO()
     pickler = _Pickler(packed)
@@ -37,10 +39,10 @@ def pack_order(method: str, arguments: Arguments, *, number: int, is_eager: bool
     # Always copy: an expanded scalar counts as contiguous, but cannot be viewed as bytes.
     tensors = [tensor.to(device, memory_format=torch.contiguous_format, copy=True) for tensor in pickler.tensors]
     outlines = tuple((tensor.shape, tensor.dtype) for tensor in tensors)
-    return Order(method, packed.getvalue(), outlines, is_eager, number), tensors
+    return RankCall(method, packed.getvalue(), outlines, is_eager, number), tensors
 
 
-def receive_arguments(order: Order, device: torch.device) -> Arguments:
+def receive_arguments(order: RankCall, device: torch.device) -> Arguments:
     """Take part in rank 0's broadcast, and return the order's arguments with their tensors."""
     tensors = [torch.empty(shape, dtype=dtype, device=device) for shape, dtype in order.tensors]
     broadcast(tensors)
@@ -49,7 +51,7 @@ def receive_arguments(order: Order, device: torch.device) -> Arguments:
 
 def broadcast(tensors: Sequence[Tensor]) -> None:
     """Send tensors from rank 0 to all others, as bytes because not every backend supports every dtype."""
-    agree()  # raises if a rank has failed, for example to allocate its tensors
+    vote_ready()  # raises if a rank has failed, for example to allocate its tensors
     for tensor in tensors:
         dist.broadcast(tensor.view(-1).view(torch.uint8), src=0)
 

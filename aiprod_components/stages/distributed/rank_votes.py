@@ -1,6 +1,6 @@
 """Let all ranks abandon a call together when one of them fails, so that none hangs in a collective operation.
 
-A vote (`agree`) is an all-reduce of each rank's status on the CPU. A rank that runs out of device memory or refuses the call
+A vote (`vote_ready`) is an all-reduce of each rank's status on the CPU. A rank that runs out of device memory or refuses the call
 says so at the next vote, and all ranks then raise an error. Ranks vote before each exchange of tensors, or only once for a
 whole forward pass whose exchanges they can predict (`promised_exchanges.py`).
 """
@@ -26,7 +26,7 @@ class RankMemoryError(torch.OutOfMemoryError):
     """A rank has run out of device memory, and all ranks of the call know it."""
 
 
-def agree(group: dist.ProcessGroup | None = None) -> None:
+def vote_ready(group: dist.ProcessGroup | None = None) -> None:
     """Vote that this rank is ready for the next exchange, and wait for all others.
 
     Raises RankMemoryError or RankRefusalError if another rank has failed. No rank may allocate device memory between
@@ -40,42 +40,42 @@ def agree(group: dist.ProcessGroup | None = None) -> None:
 
 
 def all_to_all(group: dist.ProcessGroup, parts: Tensor, *, sent: list[int], received: list[int]) -> Tensor:
-    """Send `sent[i]` rows to rank i, and return the rows received. Raises as `agree` does.
+    """Send `sent[i]` rows to rank i, and return the rows received. Raises as `vote_ready` does.
 
-    The rows may be garbage from a failed rank; that is only known after the next `agree`.
+    The rows may be garbage from a failed rank; that is only known after the next `vote_ready`.
     """
     exchange = Exchange(tuple(sent), tuple(received), tuple(parts.shape[1:]), parts.dtype)
     parts = parts.contiguous()
     out = parts.new_empty(sum(received), *exchange.row)
     subgroup = computing_subgroup()
     if subgroup is None or subgroup.group is not group:
-        agree(group)
+        vote_ready(group)
     # An exchange that was promised needs no vote. Any other gets one, which also covers the exchanges predicted after
     # it.
     elif not subgroup.exchanges.take(exchange):
-        following = subgroup.exchanges.foresee(parts.device)
-        agree(group)
+        following = subgroup.exchanges.predict_remaining(parts.device)
+        vote_ready(group)
         subgroup.exchanges.promise(following)
     exchange.run(group, parts, out)
     return out
 
 
-def together(subgroup: Subgroup, work: Callable[[], T]) -> T:
+def run_on_all_ranks(subgroup: Subgroup, work: Callable[[], T]) -> T:
     """Run `work`, this rank's part of a call, and return its result once all ranks have succeeded.
 
-    If `work` runs out of memory or refuses the call, the other ranks learn so at their next `agree`, at the latest
+    If `work` runs out of memory or refuses the call, the other ranks learn so at their next `vote_ready`, at the latest
     when the call ends.
     """
     try:
         with computing_with(subgroup):
-            answer = _work_and_agree(subgroup, work)
+            answer = _work_and_vote(subgroup, work)
         subgroup.exchanges.learn()
         return answer
     finally:
         subgroup.exchanges.end_call()
 
 
-def _work_and_agree(subgroup: Subgroup, work: Callable[[], T]) -> T:
+def _work_and_vote(subgroup: Subgroup, work: Callable[[], T]) -> T:
     group = subgroup.group
     try:
         _connect(subgroup)
@@ -91,17 +91,17 @@ def _work_and_agree(subgroup: Subgroup, work: Callable[[], T]) -> T:
         if _vote(group, OUT_OF_MEMORY if is_full else REFUSES) == OUT_OF_MEMORY:
             raise RankMemoryError(str(error.__cause__ or error)) from error
         raise
-    agree(group)
+    vote_ready(group)
     return answer
 
 
-def in_half(work: Callable[[], T]) -> T:
-    """Do this rank's part of some work with its half of the computing ranks. The other half learns of a failure at its next `agree`."""
+def run_on_half_of_ranks(work: Callable[[], T]) -> T:
+    """Run `work` with this rank's half of the computing ranks. The other half learns of a failure at its next `vote_ready`."""
     whole = computing_subgroup()
     assert whole is not None, "only ranks divide work"
-    agree(whole.group)  # a rank that has failed before would never join its half
+    vote_ready(whole.group)  # a rank that has failed before would never join its half
     try:
-        return together(whole.of_size(whole.group.size() // 2), work)
+        return run_on_all_ranks(whole.of_size(whole.group.size() // 2), work)
     except RankMemoryError as error:
         raise torch.OutOfMemoryError(str(error)) from None
     except RankRefusalError as error:
@@ -129,7 +129,7 @@ def _connect(subgroup: Subgroup) -> None:
     sent, received = torch.zeros(2, group.size(), device=subgroup.device)
     if subgroup.device.type == "cuda":
         torch.cuda.empty_cache()
-    agree(group)
+    vote_ready(group)
     dist.all_to_all_single(received, sent, group=group)
     dist.broadcast(received, group=group, group_src=0)
     subgroup.is_connected = True

@@ -18,7 +18,7 @@ import torch
 from numpy.typing import NDArray
 
 from aiprod_components.errors import AiprodError
-from aiprod_components.stages.distributed.rank_votes import together
+from aiprod_components.stages.distributed.rank_votes import run_on_all_ranks
 from aiprod_components.stages.distributed.subgroups import Subgroup
 from aiprod_components.stages.offloaded_state import OffloadedState
 
@@ -27,20 +27,20 @@ log = logging.getLogger(__name__)
 Message = NDArray[np.uint8]  # pickled bytes; as an array, because Ray passes arrays between processes without a copy
 
 
-class Stepping(Protocol):
+class RankSampler(Protocol):
     """The sampler of a denoiser or refiner, of which every rank has a copy."""
 
     def step(self, states: Sequence[Any]) -> list[Any]:
         """Take one sampler step for each state, together with the other ranks of the current subgroup."""
         ...
 
-    def lighten(self, state: Any) -> Any:
+    def without_step_inputs(self, state: Any) -> Any:
         """Return the state without the large tensors that only its next step reads, or the same object if it has none."""
         ...
 
 
 @dataclass(frozen=True)
-class Stepped:
+class SteppedState:
     """A state after a step, as it is sent to rank 0.
 
     `is_whole` is false if tensors or their values were left out. No further step can start from such a state.
@@ -76,23 +76,23 @@ def _from_bytes(data: Any, dtype: torch.dtype, shape: torch.Size) -> torch.Tenso
 class SubgroupMember:
     """Takes one rank's part in the steps of its subgroups. Only a subgroup's first rank returns the new state."""
 
-    def __init__(self, made: Stepping, whole: Subgroup) -> None:
+    def __init__(self, made: RankSampler, whole: Subgroup) -> None:
         self._made = made
         self._whole = whole
         self._state: Any = None
 
     @torch.inference_mode()
-    def step(self, size: int, given: OffloadedState | None, needs_values: bool) -> Stepped | None:
+    def step(self, size: int, given: OffloadedState | None, needs_values: bool) -> SteppedState | None:
         """Take a step on this rank's subgroup of `size` ranks, from the `given` state or else from the one held here.
 
         The answer has only the tensors' shapes, unless `needs_values`. If the step fails, the held state is unchanged.
         """
         subgroup = self._whole.of_size(size)
         step = partial(self._step, given, answers=subgroup.group.rank() == 0, needs_values=needs_values)
-        self._state, answer = together(subgroup, step)
+        self._state, answer = run_on_all_ranks(subgroup, step)
         return answer
 
-    def _step(self, given: OffloadedState | None, *, answers: bool, needs_values: bool) -> tuple[Any, Stepped | None]:
+    def _step(self, given: OffloadedState | None, *, answers: bool, needs_values: bool) -> tuple[Any, SteppedState | None]:
         try:
             (state,) = self._made.step([self._state if given is None else given.restore()])
         except (RuntimeError, AiprodError):
@@ -102,8 +102,8 @@ class SubgroupMember:
             raise AiprodError(f"a sampler step failed with {type(error).__name__}; see the server's log") from error
         if not answers:
             return state, None
-        light = self._made.lighten(state)
-        return state, Stepped(OffloadedState(light, has_values=needs_values), is_whole=needs_values and light is state)
+        light = self._made.without_step_inputs(state)
+        return state, SteppedState(OffloadedState(light, has_values=needs_values), is_whole=needs_values and light is state)
 
     @torch.inference_mode()
     def release(self, is_wanted: bool) -> OffloadedState | None:

@@ -7,7 +7,7 @@ from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, TypeVar
 
-from aiprod_components.devices.plain_threads import take_one_core
+from aiprod_components.devices.plain_threads import make_thread_use_one_core
 from aiprod_components.errors import NotReadyError, UnavailableError
 from deployments.config.settings import StageConfig
 from deployments.messages.threads import fail_if_pending
@@ -99,7 +99,7 @@ def plain_threads(name: str, count: int, *, niceness: int = 0) -> ThreadPoolExec
     """Return threads in which PyTorch starts no OpenMP pool, which would compete with that of the thread that computes."""
 
     def set_up() -> None:
-        take_one_core()
+        make_thread_use_one_core()
         lower_priority(niceness)
 
     return ThreadPoolExecutor(count, name, initializer=set_up)

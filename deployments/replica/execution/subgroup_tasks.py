@@ -17,7 +17,7 @@ import torch
 from aiprod_components.devices.out_of_memory import is_out_of_memory
 from aiprod_components.errors import AiprodError
 from aiprod_components.stages.distributed.rank_group import RankGroup
-from aiprod_components.stages.distributed.subgroup_steps import Stepped
+from aiprod_components.stages.distributed.subgroup_steps import SteppedState
 from aiprod_components.stages.offloaded_state import OffloadedState
 from deployments.config.settings import StageConfig
 from deployments.replica.execution.batch_sizes import LIMIT_SECONDS
@@ -29,7 +29,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-Timed = tuple[Stepped, float]  # a step's result, and its duration in seconds
+Timed = tuple[SteppedState, float]  # a step's result, and its duration in seconds
 
 
 @dataclass(frozen=True)

@@ -26,7 +26,7 @@ from aiprod_components.stages.base import (
     SteppedStage,
     Unfinished,
     end_steps,
-    finish_here,
+    finish_in_this_thread,
     last_step,
     start_steps,
 )
@@ -202,7 +202,7 @@ class Task:
         made = cast(FinishingStage, self.stage).compute(call, progress)
         if isinstance(made, Unfinished) and self.host.takes(made.nbytes):
             return self.host.finishers.hand_over(made, check=self.progress.check, beat=progress.between)
-        return finish_here(made)
+        return finish_in_this_thread(made)
 
     @property
     def kind(self) -> Any:
@@ -315,7 +315,7 @@ class Task:
             return None
         if self._parked is None:
             return self.stage.preview(before, self.state)
-        with self._parked.restored_aside() as state:
+        with self._parked.restored_on_side_stream() as state:
             return self.stage.preview(before, state)
 
     @property

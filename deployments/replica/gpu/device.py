@@ -8,7 +8,7 @@ from pathlib import Path
 import ray
 import torch
 
-from aiprod_components.devices.detection import CHOICE, CPU, expand_segments, usable_gpu
+from aiprod_components.devices.detection import CPU, DEVICE_VARIABLE, expand_segments, usable_gpu
 from aiprod_components.devices.vae_memory import MemoryBudget
 from aiprod_components.errors import ConfigError
 from aiprod_components.families.base import Family
@@ -48,7 +48,7 @@ def granted_device() -> torch.device:
     try:
         device = usable_gpu()
     except ConfigError as error:
-        on_cpu = f"To compute on the CPU, leave num_gpus out or set {CHOICE}=cpu"
+        on_cpu = f"To compute on the CPU, leave num_gpus out or set {DEVICE_VARIABLE}=cpu"
         raise ConfigError(f"this stage was given GPU {', '.join(gpus)}, but {error.message}. {on_cpu}") from error
     if device.type == "cuda":
         check_given_gpu()

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 import torch
 
 from aiprod_components.devices.out_of_memory import is_out_of_memory
-from aiprod_components.devices.vae_memory import MIN_BUDGET, total_bytes
+from aiprod_components.devices.vae_memory import MIN_BUDGET_BYTES, total_bytes
 from aiprod_components.kernels.graphs import drop_graphs, pause_graphs, pooled_bytes
 from aiprod_components.lora.placement import drop_loras, spare_lora_bytes
 from aiprod_components.stages.activity import count_allocations
@@ -29,7 +29,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-SPARE = 0.1  # fraction of GPU memory to free for work whose need is unknown; MIN_BUDGET bytes at most
+SPARE = 0.1  # fraction of GPU memory to free for work whose need is unknown; MIN_BUDGET_BYTES bytes at most
 OFFLOAD_RAM_FRACTION = 0.8  # fraction of the process's RAM for offloaded weights; LoRAs, uploads and frames need the rest
 
 T = TypeVar("T")
@@ -218,7 +218,7 @@ class GPU:
         return any(stage_id not in users for users in self._present)
 
     def _spare_bytes(self) -> float:
-        return min(SPARE * self.memory.mem_get_info()[1], MIN_BUDGET)
+        return min(SPARE * self.memory.mem_get_info()[1], MIN_BUDGET_BYTES)
 
     def _free(self, nbytes: float, *, stage_id: str) -> None:
         """Take what a stage does not use off the device, until this many bytes are free."""

@@ -26,7 +26,7 @@ def crop_warnings(request: VideoRequest, family: Family) -> Iterator[tuple[str, 
     """Yield (field, warning) for each image or video that loses a large part when it is cropped to the output's aspect ratio."""
     # `video` is the output's shape. `framed` has the input media that are cropped to that shape, by field.
     video = request.video
-    framed = request.framed_media()
+    framed = request.cropped_uploads()
     if isinstance(request, Native) and family.crops_references:
         framed |= _reference_images(request)
     for field, medium in framed.items():
@@ -43,7 +43,7 @@ def crop_warnings(request: VideoRequest, family: Family) -> Iterator[tuple[str, 
 
 def unused_media_warnings(request: VideoRequest) -> Iterator[tuple[str, str]]:
     """Yield a field and a warning for each animated image, and for each audio file with several tracks."""
-    for field, medium in {**request.framed_media(), **_reference_images(request), **request.timed_media()}.items():
+    for field, medium in {**request.cropped_uploads(), **_reference_images(request), **request.trimmed_uploads()}.items():
         if isinstance(medium, InputImage) and medium.is_animated and field != "mask":  # a mask is checked when it is read
             yield field, "it is animated, and only its first frame is used; send a still image"
         if isinstance(medium, InputAudio) and medium.tracks > 1:
@@ -91,7 +91,7 @@ def at_clip_length(request: VideoRequest, clip: Footage, *, family: Family) -> t
     rate = request.frame_rate
     lengths = request.lengths(family)
     own = probe_footage(clip).frames_at(rate) - 1
-    _, covered = request.given_frames(family)  # frames covered by the clip, or by a shorter mask
+    _, covered = request.frame_count_limits(family)  # frames covered by the clip, or by a shorter mask
     possible = [length for length in lengths if 1 < length <= covered]
     if not possible:
         return request, []  # planning refuses the clip
@@ -110,7 +110,7 @@ def at_clip_length(request: VideoRequest, clip: Footage, *, family: Family) -> t
 def cut_media(request: VideoRequest, *, family: Family, has_length: bool, strict: bool) -> Iterator[str]:
     """Say which other media last longer than the video. With `has_length` the client has chosen where it ends."""
     seconds = request.video.seconds
-    for field, medium in request.timed_media().items():
+    for field, medium in request.trimmed_uploads().items():
         own = probe_footage(medium).seconds if isinstance(medium, Footage) else probe_audio(medium)
         if field == "reference_video" or own <= seconds + SMALL_CUT:
             continue

@@ -41,14 +41,14 @@ from aiprod_components.pipelines import (
     pipelines_of,
     warn_of_guessed_settings,
 )
-from aiprod_components.pipelines.features.first_frame import makes_stills, plan_video
+from aiprod_components.pipelines.features.first_frame import can_generate_images, plan_video
 from aiprod_components.pipelines.features.step_skipping import warn_of_acceleration
-from aiprod_components.pipelines.features.streams import with_parts
+from aiprod_components.pipelines.features.streams import with_stream_parts
 from aiprod_components.pipelines.native import Native
 from aiprod_components.pipelines.request.field_errors import explain
 from aiprod_components.pipelines.request.guided_request import GuidedRequest
 from aiprod_components.pipelines.request.mixins import FromImage, Prompted
-from aiprod_components.pipelines.request.prompt_warnings import unread_end
+from aiprod_components.pipelines.request.prompt_warnings import warn_of_truncation
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.plan import Plan
 from aiprod_components.values import Loss
@@ -168,12 +168,12 @@ def plan_request(
     unread = [Loss(f"{field}: {loss}", field=field.partition(".")[0]) for field, loss in parts]
     said = [*warnings, *crops, *unread, *request.warnings_for(family)]
     if isinstance(request, FromImage) and request.first_frame_model not in (None, family.name):
-        said += unread_end(request.prompt, field="prompt", family=families[request.first_frame_model])
+        said += warn_of_truncation(request.prompt, field="prompt", family=families[request.first_frame_model])
     if isinstance(request, Prompted) and request.is_accelerated:
         said += warn_of_acceleration(plan, family)
     if (warn := family.architecture.warnings) is not None:
         said += warn.load()(family, request, plan)
-    plan = with_parts(plan) if options.stream else plan
+    plan = with_stream_parts(plan) if options.stream else plan
     return PlannedRequest(
         family,
         request,
@@ -288,7 +288,7 @@ class RequestReader:
         if key not in self._schemas:
             name, pipeline = key
             schema = _schema(self._model_of(key), self.families[name], pipeline=PIPELINES[pipeline])
-            if others := [other for other, family in self.families.items() if other != name and makes_stills(family)]:
+            if others := [other for other, family in self.families.items() if other != name and can_generate_images(family)]:
                 _offer(others, schema["properties"].get("first_frame_model", {}))
             self._schemas[key] = schema
         return self._schemas[key]
@@ -342,7 +342,7 @@ class RequestReader:
                     fitted = with_keyframe_last(fitted)
                 said = [*changes, *of_media, *warnings]
                 planned = plan_request(fitted, family=family, families=self.families, options=fields, warnings=said)
-                for field, reason in fitted.idle_fields(family).items():
+                for field, reason in fitted.ineffective_fields(family).items():
                     raise InvalidRequestError(f"{field} changes nothing, since {reason}; leave it out", field=field)
                 refuse_losses((loss for loss in planned.losses if loss.field != "size" or not has_size), allowed=fields.allow_partial)
                 return planned
@@ -421,7 +421,7 @@ def _drop_unused_negative(
     """Drop a negative prompt without guidance. Many clients always send one, so to turn guidance off asks for that."""
     if not isinstance(request, Native | GuidedRequest):
         return request, []
-    if not request.negative_prompt or request.negative is not None:
+    if not request.negative_prompt or request.effective_negative_prompt is not None:
         return request, []
     warning = f"negative_prompt has no effect, since guidance_scale is {request.guidance_scale:g}"
     is_asked = "guidance_scale" in given or request.negative_prompt == family.sampling.negative_prompt

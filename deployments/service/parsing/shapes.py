@@ -5,7 +5,7 @@ import re
 from dataclasses import dataclass, replace
 
 from aiprod_components.errors import InvalidRequestError, shown
-from aiprod_components.pipelines.request.nearest_sizes import SAME_SHAPE, Size, Sizes, nearest
+from aiprod_components.pipelines.request.nearest_sizes import ASPECT_TOLERANCE, Size, Sizes, nearest
 from deployments.service.parsing.body import Body
 
 SHAPE_FIELDS = ("aspect_ratio", "resolution")
@@ -39,7 +39,7 @@ class Shape:
         """Return the requested fields that `size` does not satisfy. Its shorter side may differ by the fraction `slack`."""
         width, height = size
         missed: list[str] = []
-        if self.aspect and not math.isclose(width, self.aspect * height, rel_tol=SAME_SHAPE):
+        if self.aspect and not math.isclose(width, self.aspect * height, rel_tol=ASPECT_TOLERANCE):
             missed.append("aspect_ratio")
         if self.short_side and not math.isclose(min(size), self.short_side, rel_tol=slack):
             missed.append("resolution")
@@ -47,7 +47,7 @@ class Shape:
 
     def check_agrees(self, size: Size) -> None:
         """Raise InvalidRequestError if the body's own `size` says something else."""
-        for field, asked, given in self.changes(size, slack=SAME_SHAPE):
+        for field, asked, given in self.changes(size, slack=ASPECT_TOLERANCE):
             raise InvalidRequestError(f"{field} {asked} and size {given} disagree; leave one out", field=field)
 
 

@@ -33,7 +33,7 @@ class Layer:
 @dataclass(frozen=True)
 class Compose(Call[str]):
     stage: ClassVar[str] = "editor"
-    weight: ClassVar[float] = 2.5
+    token_cost: ClassVar[float] = 2.5
     base: Input[str]
     layers: tuple[Layer, ...] = ()
 

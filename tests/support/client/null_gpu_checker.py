@@ -19,7 +19,7 @@ def make_checker(*arguments):
     from aiprod_components.kernels import float8
     from testbed.null_gpu.numbers import Numbers
 
-    gpu_speeds.multiplies = float8.multiplies = lambda device: torch.cuda.get_device_capability() >= (8, 9)
+    gpu_speeds.supports_fp8_matmul = float8.supports_fp8_matmul = lambda device: torch.cuda.get_device_capability() >= (8, 9)
     Numbers().__enter__()
     return checks.Checker(*arguments)
 

@@ -87,7 +87,7 @@ class SamplerStandIn:
     def finish(self, state):
         return state.trace.to_tensors()
 
-    def foresee(self, before, after):
+    def predict_result(self, before, after):
         return self.finish(after)
 
     def save_checkpoint(self, state):

@@ -21,7 +21,7 @@ from aiprod.training.miniature.quality.examiner import (
     summarize,
 )
 from aiprod.training.miniature.world.grammar import LANGUAGES, load_lexicon
-from aiprod_components.calls import EVALUATIONS, Denoise, EncodePrompt, Guidance, LoraUse, Projection, Sampling
+from aiprod_components.calls import EVALUATIONS_PER_STEP, Denoise, EncodePrompt, Guidance, LoraUse, Projection, Sampling
 from aiprod_components.diffusion.schedulers import SCHEDULERS
 from aiprod_components.local import NoProgress
 from aiprod_components.media.frames import to_bytes
@@ -126,7 +126,7 @@ def saturation(frames: UInt8[Tensor, "N F Y X 3"]) -> float:
 def sampler_table(examiner: Examiner, *, count: int) -> Figures:
     """Compare the deterministic samplers at the numbers of steps whose network calls are closest to each budget."""
     drafts, rows = Drafts(examiner, count=count), dict[str, Figures]()
-    for name in (name for name in EVALUATIONS if name not in FRESH_NOISE):
+    for name in (name for name in EVALUATIONS_PER_STEP if name not in FRESH_NOISE):
         setups = [Setup(drafts.guidance, steps, name) for steps in range(1, REFERENCE_STEPS + 1)]
         chosen = [min(setups, key=lambda setup, budget=budget: abs(drafts.network_calls(setup) - budget)) for budget in BUDGETS]
         rows[name] = {str(setup.steps): drafts.compare(setup) for setup in chosen}

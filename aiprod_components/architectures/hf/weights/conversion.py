@@ -18,7 +18,7 @@ from aiprod_components.architectures.hf.weights.quantized_weights import Quantiz
 from aiprod_components.architectures.hf.weights.weight_sources import LazyNetwork
 from aiprod_components.devices.vae_memory import total_bytes
 from aiprod_components.families.fingerprint import fingerprint_of
-from aiprod_components.kernels.float8 import NARROW, narrow_weight
+from aiprod_components.kernels.float8 import FP8_DTYPE, quantize_weight
 from aiprod_components.kernels.freed_memory import return_freed_memory
 from aiprod_components.models.lazy_tensors import LazyTensor
 from aiprod_components.start_cache import start_cache
@@ -56,7 +56,7 @@ class _Recipe:
     def outlines(self) -> dict[str, Tensor]:
         """Return the results of `make` by name, on the meta device."""
         shape = self.source.shape
-        made = {self.name: torch.empty(shape, dtype=NARROW if self.is_narrowed else self.dtype, device="meta")}
+        made = {self.name: torch.empty(shape, dtype=FP8_DTYPE if self.is_narrowed else self.dtype, device="meta")}
         if self.is_narrowed:
             made[f"{_layer_of(self.name)}.scale"] = torch.empty(shape[0], 1, dtype=torch.float32, device="meta")
         return made
@@ -65,7 +65,7 @@ class _Recipe:
         """Read and convert the weight. Return it, followed by its row scales if it is quantized to FP8."""
         weight = self.source.read().to(self.dtype)
         if self.fusion is None:
-            return narrow_weight(weight) if self.is_narrowed else (weight,)
+            return quantize_weight(weight) if self.is_narrowed else (weight,)
         layer = _layer_of(self.name)
         return self.fusion.fuse_in_float8(layer, weight) if self.is_narrowed else (self.fusion.fuse(layer, weight),)
 

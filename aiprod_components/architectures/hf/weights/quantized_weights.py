@@ -11,9 +11,9 @@ from typing import Any, Protocol
 import torch
 from torch import Tensor, nn
 
-from aiprod_components.kernels.float8 import AT_ONCE, split_rows
-from aiprod_components.kernels.int8 import Int8Linear, widen_int8
-from aiprod_components.kernels.nvfp4 import Nvfp4Linear, widen_nvfp4
+from aiprod_components.kernels.float8 import VALUES_AT_ONCE, split_rows
+from aiprod_components.kernels.int8 import Int8Linear, dequantize_int8
+from aiprod_components.kernels.nvfp4 import Nvfp4Linear, dequantize_nvfp4
 from aiprod_components.kernels.quantized import QuantizedLinear
 from aiprod_components.models.lazy_tensors import LazyTensor
 
@@ -45,7 +45,7 @@ class Int8:
         return codes.shape[1]
 
     def widen(self, parts: Mapping[str, Tensor]) -> Tensor:
-        return widen_int8(parts["weight"], parts["scale"], group=self.group, dtype=torch.float32)
+        return dequantize_int8(parts["weight"], parts["scale"], group=self.group, dtype=torch.float32)
 
     def make_layer(self, layer: nn.Linear, parts: Mapping[str, Tensor]) -> QuantizedLinear:
         return Int8Linear(layer, group=self.group)
@@ -59,7 +59,7 @@ class Nvfp4:
         return 2 * codes.shape[1]
 
     def widen(self, parts: Mapping[str, Tensor]) -> Tensor:
-        return widen_nvfp4(parts["weight"], parts["scale"], parts["block_scale"], parts.get("column_scale"), dtype=torch.float32)
+        return dequantize_nvfp4(parts["weight"], parts["scale"], parts["block_scale"], parts.get("column_scale"), dtype=torch.float32)
 
     def make_layer(self, layer: nn.Linear, parts: Mapping[str, Tensor]) -> QuantizedLinear:
         return Nvfp4Linear(layer, scales_columns="column_scale" in parts)
@@ -125,6 +125,6 @@ def _read_widened(format: Format, by_rows: Mapping[str, LazyTensor], shared: Map
     sliced = {name: part.read() for name, part in by_rows.items()}
     whole = {name: part.read() for name, part in shared.items()}
     weight = torch.empty_like(outline, device="cpu")
-    for rows in split_rows(weight, numbers=AT_ONCE):
+    for rows in split_rows(weight, numbers=VALUES_AT_ONCE):
         weight[rows] = format.widen(whole | {name: part[rows] for name, part in sliced.items()})
     return weight

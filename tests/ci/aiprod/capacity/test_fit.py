@@ -20,7 +20,7 @@ from aiprod.cli.videos.inprocess import plan_request
 from aiprod_client.settings import VideoSettings
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError, InvalidRequestError
-from aiprod_components.kernels.convolution import WITH_ONEDNN, Conv3d
+from aiprod_components.kernels.convolution import ONEDNN_DEVICE_TYPES, Conv3d
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import OtherFamily
 from deployments.config.serve_config import check_config
@@ -39,7 +39,7 @@ def test_the_miniature_takes_the_memory_that_was_rehearsed():
         assert row["rehearsed"] == pytest.approx(row["taken"], rel=0.1, abs=2e6), row
 
 
-@pytest.mark.skipif(not WITH_ONEDNN, reason="oneDNN convolves on x86 only")
+@pytest.mark.skipif(not ONEDNN_DEVICE_TYPES, reason="oneDNN convolves on x86 only")
 @pytest.mark.parametrize("layout", [torch.contiguous_format, torch.channels_last_3d])
 @pytest.mark.parametrize(("inputs", "outputs", "kernel"), [(80, 80, 3), (3, 24, 3), (80, 8, 3), (80, 320, 1)])
 @torch.inference_mode()

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from aiprod.capacity.gpus import MARGIN, PROCESS_GB, GPUKind
+from aiprod.capacity.gpus import ALLOCATOR_OVERHEAD, CUDA_CONTEXT_GB, GPUKind
 from aiprod.capacity.memory import host_memory
 from aiprod.capacity.memory.gpu_loads import find_refusals, find_warnings
 from aiprod.capacity.memory.placed_stages import (
@@ -55,7 +55,7 @@ def alone(stage: str, family: Family = MINIATURE, **changes: Any) -> list[list[P
 
 def holding(megabytes: float) -> GPUKind:
     """Return a card that holds so much of one process, with the margins."""
-    return GPUKind("T4", PROCESS_GB + MARGIN * megabytes / 1000)
+    return GPUKind("T4", CUDA_CONTEXT_GB + ALLOCATOR_OVERHEAD * megabytes / 1000)
 
 
 def test_weights_that_the_only_gpu_cannot_hold_are_refused(cards: Cards):

@@ -26,7 +26,7 @@ def by_definition(q: torch.Tensor, k: torch.Tensor, v: torch.Tensor, mask: torch
 @pytest.mark.parametrize("masked", [False, True])
 @pytest.mark.parametrize("longest_short", [0, 1024])
 def test_attention_is_that_of_the_definition(masked: bool, longest_short: int, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(kernel, "SHORT", longest_short)
+    monkeypatch.setattr(kernel, "MAX_MATMUL_KEYS", longest_short)
     q, k, v = torch.randn(2, 7, 3, 8), torch.randn(2, 5, 3, 8), torch.randn(2, 5, 3, 8)
     mask = torch.tensor([[True] * 5, [True, True, False, True, False]]) if masked else None
     torch.testing.assert_close(kernel.attention(q, k, v, mask=mask), by_definition(q, k, v, mask), rtol=1e-5, atol=1e-5)
@@ -141,7 +141,7 @@ def test_a_later_backend_is_chosen_only_when_it_is_clearly_faster(seconds: dict[
         now += seconds[name] + (100 if calls[name] <= 2 else 0)
         return by_definition(q, k, v, None)
 
-    monkeypatch.setattr(kernel, "TIMED", kernel.PROBE)
+    monkeypatch.setattr(kernel, "TIMING_SHAPE", kernel.PROBE_SHAPE)
     monkeypatch.setattr(kernel, "perf_counter", lambda: now)
     backends = {name: partial(attend, name) for name in seconds} | {"wrong": lambda q, k, v: v, "missing": lacks_kernels}
     assert kernel.fastest(backends, torch.device("cpu"), dtype=torch.float32) == chosen

@@ -6,24 +6,24 @@ from torch import nn
 
 from aiprod_components.kernels import float8
 from aiprod_components.kernels.float8 import (
-    NARROW,
+    FP8_DTYPE,
     Float8Linear,
     WidenedConv3d,
     WidenedLinear,
-    narrow_weight,
+    dequantize_weight,
+    quantize_weight,
     round_stochastically,
-    widen_weight,
 )
 
 
 def error_of(weight):
-    stored = widen_weight(*narrow_weight(weight), torch.float32)
+    stored = dequantize_weight(*quantize_weight(weight), torch.float32)
     return float((stored - weight).norm() / weight.float().norm())
 
 
 @pytest.mark.parametrize("deviation", [1e-5, 0.005, 0.02, 1000])
 def test_weights_of_any_size_lose_the_same_share(deviation, monkeypatch):
-    monkeypatch.setattr(float8, "AT_ONCE", 10_000)
+    monkeypatch.setattr(float8, "VALUES_AT_ONCE", 10_000)
     weight = torch.randn(256, 256, generator=torch.Generator().manual_seed(0)) * deviation
     weight[0] = 0
     assert error_of(weight.bfloat16()) == pytest.approx(0.026, abs=0.001)  # three bits after the first
@@ -31,8 +31,8 @@ def test_weights_of_any_size_lose_the_same_share(deviation, monkeypatch):
 
 def test_weights_that_were_float8_are_not_rounded_again():
     drawn = torch.randn(256, 256, generator=torch.Generator().manual_seed(0))
-    assert error_of((drawn * 0.02).to(NARROW).bfloat16()) == 0
-    scaled = (drawn * 90).to(NARROW).float() * 1.234e-4
+    assert error_of((drawn * 0.02).to(FP8_DTYPE).bfloat16()) == 0
+    scaled = (drawn * 90).to(FP8_DTYPE).float() * 1.234e-4
     assert error_of(scaled.bfloat16()) < torch.finfo(torch.bfloat16).eps / 2
 
 
@@ -66,12 +66,12 @@ def test_pytorch_s_product_in_float8_is_that_of_the_widened_numbers(monkeypatch:
     torch.manual_seed(0)
     layer, x = Float8Linear(nn.Linear(64, 48).requires_grad_(False)), torch.randn(2, 5, 64) * torch.logspace(-1, 1, 5)[:, None]
     widened = layer(x)
-    monkeypatch.setattr(float8, "multiplies", lambda device: True)
+    monkeypatch.setattr(float8, "supports_fp8_matmul", lambda device: True)
     torch.testing.assert_close(layer(x), widened, rtol=1e-4, atol=1e-4)  # the same products, added up in another order
 
 
 def test_stochastic_rounding_takes_the_two_neighbours_so_that_their_mean_is_the_number():
-    grid = torch.arange(127, dtype=torch.uint8).view(NARROW).float()  # from zero through the subnormal numbers to the largest
+    grid = torch.arange(127, dtype=torch.uint8).view(FP8_DTYPE).float()  # from zero through the subnormal numbers to the largest
     for low, high in ((grid[:-1], grid[1:]), (-grid[:-1], -grid[1:])):
         rounded = round_stochastically(torch.lerp(low, high, 0.25).expand(4096, -1), seed=0).float()
         assert ((rounded == low) | (rounded == high)).all()
@@ -79,6 +79,6 @@ def test_stochastic_rounding_takes_the_two_neighbours_so_that_their_mean_is_the_
 
 
 def test_stochastic_rounding_keeps_float8_s_own_numbers_and_stays_in_its_range():
-    grid = torch.arange(127, dtype=torch.uint8).view(NARROW).float().expand(1024, -1)
+    grid = torch.arange(127, dtype=torch.uint8).view(FP8_DTYPE).float().expand(1024, -1)
     assert torch.equal(round_stochastically(grid, seed=0).float(), grid)
     assert round_stochastically(torch.tensor([-1000.0, 470.0]), seed=0).float().tolist() == [-448, 448]

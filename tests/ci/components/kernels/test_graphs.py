@@ -130,7 +130,7 @@ def test_a_shape_beyond_the_limit_gets_graphs_only_in_place_of_an_idle_one(idle_
     monkeypatch.setattr(graphs, "IDLE_SECONDS", idle_seconds)
     block = Block()
     own = graphs_of(block)
-    for length in (*range(1, graphs.SHAPES + 2), graphs.SHAPES + 1):
+    for length in (*range(1, graphs.MAX_SHAPES + 2), graphs.MAX_SHAPES + 1):
         assert call(block, *[1.0] * length) == [3.0] * length
     assert own.replays == replays
 
@@ -139,7 +139,7 @@ def test_idle_shapes_do_not_pile_up(monkeypatch):
     monkeypatch.setattr(graphs, "IDLE_SECONDS", 0.0)
     block = Block()
     own = graphs_of(block)
-    for length in range(1, graphs.IDLE_SHAPES + 3):
+    for length in range(1, graphs.MAX_IDLE_SHAPES + 3):
         call(block, *[1.0] * length)
     call(block, 1.0, 1.0)
     assert own.replays == 1

@@ -66,7 +66,7 @@ def without_a_compiler(x):
 
 @pytest.mark.parametrize("stand_in", [without_a_compiler, torch.cos, lambda x: x * torch.nan])
 def test_a_kernel_that_fails_its_check_falls_back_with_one_line(stand_in, monkeypatch, caplog):
-    monkeypatch.setattr(fused, "WITH_TRITON", ("cpu",))
+    monkeypatch.setattr(fused, "TRITON_DEVICE_TYPES", ("cpu",))
     monkeypatch.setattr(fused.Kernel, "triton", staticmethod(stand_in))
     kernel = fused.Kernel(torch.sin, module="", trials=[lambda noise, tokens: (noise(tokens),)])
     x = torch.arange(3.0)

@@ -19,7 +19,7 @@ from aiprod_components.calls import EncodeFootage
 from aiprod_components.errors import CheckpointError, InvalidRequestError
 from aiprod_components.local import NoProgress
 from aiprod_components.media.output.encode import encode_mp4
-from aiprod_components.models.depth_model import UNUSED
+from aiprod_components.models.depth_model import OPTIONAL_WEIGHTS
 from aiprod_components.pipelines import parse_request
 from aiprod_components.tensors import Frames
 from aiprod_components.values import Footage, VideoShape
@@ -46,7 +46,7 @@ def published(tmp_path_factory: pytest.TempPathFactory) -> Path:
     place = tmp_path_factory.mktemp("dpt")
     config.save_pretrained(place)
     weights = DPTForDepthEstimation(config).state_dict()
-    torch.save({name: weight for name, weight in weights.items() if UNUSED not in name}, place / "pytorch_model.bin")
+    torch.save({name: weight for name, weight in weights.items() if OPTIONAL_WEIGHTS not in name}, place / "pytorch_model.bin")
     DPTImageProcessorPil(size={"height": 32, "width": 32}).save_pretrained(place)
     return place
 

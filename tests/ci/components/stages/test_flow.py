@@ -14,13 +14,13 @@ from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod.denoiser import PREVIEW_FRAMES, Denoiser, Refiner
 from aiprod_components.architectures.aiprod.network import Row
 from aiprod_components.architectures.aiprod.state import FlowState
-from aiprod_components.calls import EVALUATIONS, Denoise, Guidance, Guide, LoraUse, Pin, Projection, Refine, Sampling
+from aiprod_components.calls import EVALUATIONS_PER_STEP, Denoise, Guidance, Guide, LoraUse, Pin, Projection, Refine, Sampling
 from aiprod_components.errors import ConfigError, NumericalError
 from aiprod_components.local import NoProgress
 from aiprod_components.lora.files import save_lora
 from aiprod_components.media.frames import to_bytes
 from aiprod_components.stages.base import SteppedStage, run_steps
-from aiprod_components.stages.guided_step import Predicted
+from aiprod_components.stages.guided_step import RowPrediction
 from aiprod_components.tensors import Latents
 from aiprod_components.values import VideoShape
 from tests.support.components.stages.calls import SHAPE, SIGMAS, VIDEO, some_call, some_prompt
@@ -59,7 +59,7 @@ def test_guidance_moves_the_prediction_away_from_the_negative_prompt(denoiser: D
     torch.testing.assert_close(five - one, 2 * (three - one), rtol=1e-3, atol=1e-3)
 
 
-@pytest.mark.parametrize("sampler", EVALUATIONS)
+@pytest.mark.parametrize("sampler", EVALUATIONS_PER_STEP)
 def test_a_plan_counts_the_network_s_calls_and_progress_the_steps(sampler: str, denoiser: Denoiser, monkeypatch: pytest.MonkeyPatch):
     rows: list[int] = []
     predict = denoiser._network.predict
@@ -119,7 +119,7 @@ def test_a_faint_guide_is_as_noisy_as_the_latents_at_every_question(
     asked: list[tuple[float, float]] = []
     predict = denoiser._network.predict
 
-    def watched(rows: Sequence[Row], *, video: VideoShape) -> list[Predicted]:
+    def watched(rows: Sequence[Row], *, video: VideoShape) -> list[RowPrediction]:
         asked.extend((row.pictures.sigma.max().item(), row.guides.levels.max().item()) for row in rows if row.pictures)
         return predict(rows, video=video)
 
@@ -209,7 +209,7 @@ def test_compiled_blocks_are_captured_whole_and_follow_each_request_s_loras(deno
         compiled.step(states)
 
 
-@pytest.mark.parametrize("sampler", EVALUATIONS)
+@pytest.mark.parametrize("sampler", EVALUATIONS_PER_STEP)
 def test_a_request_goes_on_from_its_kept_state_as_if_nothing_had_happened(sampler: str, denoiser: Denoiser):
     call = replace(some_call(), sampling=Sampling(SIGMAS, Guidance(3.0), 1, sampler))
     (_, (_, second), (_, last)) = states_of(denoiser, call)
@@ -296,7 +296,7 @@ def test_a_preview_is_of_the_clean_latents_that_a_step_leads_to(denoiser: Denois
     assert last is not None and torch.equal(last, shown(denoiser, denoiser.finish(steps[-1][1]).video))
 
 
-@pytest.mark.parametrize("sampler", slow_but(EVALUATIONS, "euler", "euler_ancestral"))
+@pytest.mark.parametrize("sampler", slow_but(EVALUATIONS_PER_STEP, "euler", "euler_ancestral"))
 def test_no_sampler_s_own_noise_is_in_a_preview(sampler: str, denoiser: Denoiser):
     sigmas = (*tuple(1 - step / 10 for step in range(10)), 0.0)
     steps = states_of(denoiser, replace(some_call(), sampling=Sampling(sigmas, Guidance(), 1, sampler)))

@@ -84,7 +84,7 @@ def test_a_clip_of_any_size_has_a_flow_of_its_size(height: int, width: int, stag
 
 def test_tiles_and_batches_give_the_flow_of_the_whole(monkeypatch: pytest.MonkeyPatch):
     clip = clip_of(height=128, width=256)
-    monkeypatch.setitem(optical_flow.SIZES, "stand-in", FAMILY.load("raft").config)  # for torchvision's, which alone are tiled
+    monkeypatch.setitem(optical_flow.RAFT_CONFIGS, "stand-in", FAMILY.load("raft").config)  # for torchvision's, which alone are tiled
     stage = FlowEstimator(FAMILY, device=torch.device("cpu"))
     whole = stage.flow_of(clip.frames, both_ways=False, progress=NoProgress()).forward
     monkeypatch.setattr(optical_flow, "LARGEST_TILE", 20)

@@ -12,7 +12,7 @@ from aiprod_components.calls import AudioPin, Denoise, Guidance, Guide, LoraUse,
 from aiprod_components.diffusion.conditioning import guide_tokens
 from aiprod_components.diffusion.positions import grid_positions, guide_positions
 from aiprod_components.local import NoProgress
-from aiprod_components.models.aiprod_v2.backbone import Context, in_patches, tokens_of
+from aiprod_components.models.aiprod_v2.backbone import Context, merge_into_patches, tokens_of
 from aiprod_components.models.tiling import Tiling, decode_last, decode_stream, encode_stream
 from aiprod_components.tensors import AudioLatents, Latents, PromptEmbeds
 from aiprod_components.values import LatentGrid, VideoShape
@@ -85,7 +85,7 @@ def numbers_in(latents):
 def test_shared_noise_levels_give_the_result_of_the_reference(result_of, kind, columns, monkeypatch):
     expected = result_of(kind, columns, reference=True)
     torch.testing.assert_close(result_of(kind, columns), expected, **ROUNDING)
-    monkeypatch.setattr("aiprod_components.models.aiprod_v2.backbone.READ_AT_ONCE", [])  # as on a GPU
+    monkeypatch.setattr("aiprod_components.models.aiprod_v2.backbone.SYNCHRONOUS_DEVICE_TYPES", [])  # as on a GPU
     torch.testing.assert_close(result_of(kind, columns, precision="float32"), expected, **ROUNDING)
 
 
@@ -151,7 +151,7 @@ def tokens_for(latents, video, guides=None):
 def test_no_token_spans_two_rows_or_two_guides():
     video, image = video_of(3), video_of(3, num_frames=1)
     guide = guide_tokens(latents_of(image).video, guide_positions(image, video=video, frame=8, grid=GRID), patch=2)
-    tokens = in_patches(tokens_for(latents_of(video).video, video, guide), 2)
+    tokens = merge_into_patches(tokens_for(latents_of(video).video, video, guide), 2)
     rows = 3 * 2 + 2
     assert tokens.positions[0, :, 2].tolist() == [16.0, 40.0] * rows  # the middle of two latents, and of the last one alone
     assert tokens.positions[0, :, 1].tolist() == [8.0, 8.0, 24.0, 24.0] * (rows // 2)

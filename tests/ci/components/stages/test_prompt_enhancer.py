@@ -14,7 +14,7 @@ import torch
 from transformers import GPT2Config, GPT2LMHeadModel, LlamaForCausalLM, T5Config, T5EncoderModel
 
 from aiprod_components.architectures import make_family
-from aiprod_components.calls import ENHANCED_BYTES, ENHANCED_TOKENS, INSTRUCTION_BYTES, EncodePrompt, EnhancePrompt
+from aiprod_components.calls import MAX_ENHANCED_BYTES, MAX_ENHANCED_TOKENS, MAX_INSTRUCTION_BYTES, EncodePrompt, EnhancePrompt
 from aiprod_components.errors import CancelledError, CheckpointError, InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.local import LocalStages, NoProgress, run_plan
@@ -210,7 +210,7 @@ def test_an_enhancement_that_is_cancelled_stops_within_a_token(stage: PromptEnha
     watch = Counter(stop_at=3)
     with pytest.raises(CancelledError):
         stage.run(EnhancePrompt(FIRST), watch)
-    assert watch.seen == [(number, ENHANCED_TOKENS) for number in (1, 2, 3)]
+    assert watch.seen == [(number, MAX_ENHANCED_TOKENS) for number in (1, 2, 3)]
 
 
 def test_an_enhanced_prompt_is_what_the_text_encoder_reads(folder: Path) -> None:
@@ -223,16 +223,16 @@ def test_an_enhanced_prompt_is_what_the_text_encoder_reads(folder: Path) -> None
 
 
 def test_what_an_enhancement_costs_is_bounded_before_it_runs() -> None:
-    assert all(make_family(name, weights="random").limits.max_prompt_bytes <= ENHANCED_BYTES for name in ("miniature", "aiprod"))
+    assert all(make_family(name, weights="random").limits.max_prompt_bytes <= MAX_ENHANCED_BYTES for name in ("miniature", "aiprod"))
     longest = max(len(question("x", before=before)) for before in ((), ("x",)))
-    assert len(as_plain_text("")) + longest <= INSTRUCTION_BYTES
+    assert len(as_plain_text("")) + longest <= MAX_INSTRUCTION_BYTES
     grid = make_family("miniature").grid
     known, unknown = (EnhancePrompt("abc", before).work(grid) for before in (("de",), (Ref[str]("enhanced"),)))
     assert (known.tokens, unknown.tokens) == (
-        INSTRUCTION_BYTES + 5 + ENHANCED_TOKENS,
-        INSTRUCTION_BYTES + 3 + ENHANCED_BYTES + ENHANCED_TOKENS,
+        MAX_INSTRUCTION_BYTES + 5 + MAX_ENHANCED_TOKENS,
+        MAX_INSTRUCTION_BYTES + 3 + MAX_ENHANCED_BYTES + MAX_ENHANCED_TOKENS,
     )
-    assert EncodePrompt(Ref[str]("enhanced"), None).work(grid).tokens == ENHANCED_BYTES + 1
+    assert EncodePrompt(Ref[str]("enhanced"), None).work(grid).tokens == MAX_ENHANCED_BYTES + 1
 
 
 def test_without_a_language_model_an_enhancement_is_refused_with_the_way_out() -> None:

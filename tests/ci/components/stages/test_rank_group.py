@@ -16,7 +16,7 @@ from torch import Tensor
 
 from aiprod_components.errors import InvalidRequestError, RankRefusalError, UnavailableError
 from aiprod_components.stages.distributed.rank_group import Factory, RankGroup, Ranks, RankSetup, without_compiling
-from aiprod_components.stages.distributed.rank_votes import agree
+from aiprod_components.stages.distributed.rank_votes import vote_ready
 from tests.support.components.architectures.ltx2.rank_processes import CPU, RankProcess
 
 SOON = 30.0  # seconds, of a machine that does much else
@@ -40,14 +40,14 @@ class Adder:
             raise KeyError(label)
         total = torch.stack(numbers).sum(dim=0) * (self._rank + 1)
         self._fill(label, "before")
-        agree()
+        vote_ready()
         dist.all_reduce(total)
         self._fill(label, "after")
         return total, label
 
     def count_compiling(self) -> int:
         count = torch.compile(lambda zero: zero + int(torch.compiler.is_compiling()), backend="eager")(torch.zeros(1))
-        agree()
+        vote_ready()
         dist.all_reduce(count)
         return int(count)
 

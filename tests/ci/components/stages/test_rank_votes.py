@@ -12,7 +12,7 @@ import torch.distributed as dist
 from aiprod_components.architectures.hf.token_shards import Shards
 from aiprod_components.errors import InvalidRequestError, RankRefusalError, UnavailableError
 from aiprod_components.stages.distributed.rank_group import RankGroup, Ranks
-from aiprod_components.stages.distributed.rank_votes import in_half
+from aiprod_components.stages.distributed.rank_votes import run_on_half_of_ranks
 from tests.support.components.architectures.ltx2.rank_processes import CPU, RankProcess
 
 BLOCKS = 3
@@ -58,7 +58,7 @@ class Mixer:
 
     def mix_and_halve(self, tokens, *, blocks, faults):
         self.mix(tokens, blocks=blocks, faults=faults)
-        return in_half(lambda: self.mix(tokens, blocks=blocks, faults={}))
+        return run_on_half_of_ranks(lambda: self.mix(tokens, blocks=blocks, faults={}))
 
 
 def start(count):

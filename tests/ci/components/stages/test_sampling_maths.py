@@ -18,7 +18,7 @@ from aiprod_components.calls import AudioPin, Denoise, DenoiseAudio, Guidance, G
 from aiprod_components.diffusion.guiders import combine
 from aiprod_components.diffusion.samplers import SAMPLERS, STOCHASTIC, Point, advance
 from aiprod_components.local import LocalStages
-from aiprod_components.stages.guided_step import Predicted
+from aiprod_components.stages.guided_step import RowPrediction
 from aiprod_components.tensors import AudioLatents, Latents
 from aiprod_components.values import VideoShape
 from tests.support.aiprod.training.known_clips import CPU, noise
@@ -65,10 +65,10 @@ def asked(monkeypatch):
 
     def of_aiprod(network, rows, *, video):
         rows_seen.extend(rows)
-        return [Predicted(*(each and velocity(kind_of(row), *each) for each in (row.pictures, row.sound))) for row in rows]
+        return [RowPrediction(*(each and velocity(kind_of(row), *each) for each in (row.pictures, row.sound))) for row in rows]
 
     def of_ltx2(network, rows, *, video):
-        return [Predicted(*(velocity(row.kind, x, row.sigma) for x in (row.pictures, row.sound))) for row in rows]
+        return [RowPrediction(*(velocity(row.kind, x, row.sigma) for x in (row.pictures, row.sound))) for row in rows]
 
     monkeypatch.setattr(aiprod.FlowNetwork, "predict", of_aiprod)
     monkeypatch.setattr(ltx2.JointNetwork, "predict", of_ltx2)

@@ -26,7 +26,7 @@ from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.media.output.fragments import encode_fragment, header_bytes
 from aiprod_components.media.output.options import Encoding
 from aiprod_components.pipelines import parse_request
-from aiprod_components.pipelines.features.streams import with_parts
+from aiprod_components.pipelines.features.streams import with_stream_parts
 from aiprod_components.plan import fill, identify
 from aiprod_components.tensors import Waveform
 from deployments.api.grpc import servicer as grpc
@@ -97,7 +97,7 @@ def test_chunks_that_are_decoded_for_the_stream_alone_are_the_videos_with_its_wa
     family = replace(FAMILY, watermark="visible", chaining=replace(FAMILY.chaining, decoded_bytes=0))
     given = {"prompt": "a ball", "pipeline": "ti2vid_one_stage", "num_frames": 37, "height": 32, "width": 32, "num_inference_steps": 1}
     request, stages, made = parse_request(given | fields, family=family), LocalStages(family, device=torch.device("cpu")), {}
-    plan = with_parts(request.plan(family))
+    plan = with_stream_parts(request.plan(family))
     for step in plan.steps:
         made[step.name] = stages[step.stage_id].run(fill(step.call, made), NoProgress())
     stream = b"".join(made[step.name].added for step in plan.steps if isinstance(step.call, EncodePart))

@@ -13,7 +13,7 @@ import pytest
 import torch
 from torch import Tensor
 
-from aiprod_components.calls import EVALUATIONS
+from aiprod_components.calls import EVALUATIONS_PER_STEP
 from aiprod_components.diffusion.samplers import (
     SAMPLERS,
     Memory,
@@ -282,7 +282,7 @@ def test_a_step_asks_as_often_as_the_table_says_and_the_last_once(name: str):
         memory = advance(step, velocity=velocity).memory
         assert asked[0] == sigma and all(next_sigma <= each <= sigma for each in asked) and 0 not in asked
         counts.append(len(asked))
-    assert counts == [EVALUATIONS[name]] * 4 + [1]
+    assert counts == [EVALUATIONS_PER_STEP[name]] * 4 + [1]
 
 
 def test_an_error_of_the_network_is_not_taken_for_the_end_of_the_step():

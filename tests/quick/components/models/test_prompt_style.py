@@ -3,7 +3,7 @@
 import pytest
 
 from aiprod_components.architectures import make_family
-from aiprod_components.models.text.prompt_style import error_in, make_instruction, read_answer, repair_answer, shorter_forms
+from aiprod_components.models.text.prompt_style import find_answer_error, make_instruction, read_answer, repair_answer, shorter_forms
 
 MAX_BYTES = make_family("miniature").limits.max_prompt_bytes
 PROMPT = "a red ball bounces"
@@ -63,16 +63,16 @@ def test_a_description_may_begin_a_new_line_in_every_script() -> None:
 
 def test_an_answer_in_another_language_or_script_than_the_prompt_is_refused() -> None:
     french = "Style: documentaire, une petite boule orange est dans la rue avec un chien."
-    assert "not in English" in error_in(french, prompt="a small orange ball", max_bytes=MAX_BYTES)
+    assert "not in English" in find_answer_error(french, prompt="a small orange ball", max_bytes=MAX_BYTES)
     korean = "빨간 공이 튀고 있다"
-    assert error_in(f"Style: 영화, {korean}", prompt=korean, max_bytes=MAX_BYTES) is None
-    assert "script, HANGUL" in error_in("Style: cinematic, a red ball is bouncing", prompt=korean, max_bytes=MAX_BYTES)
+    assert find_answer_error(f"Style: 영화, {korean}", prompt=korean, max_bytes=MAX_BYTES) is None
+    assert "script, HANGUL" in find_answer_error("Style: cinematic, a red ball is bouncing", prompt=korean, max_bytes=MAX_BYTES)
 
 
 def test_an_answer_may_be_exactly_as_long_as_a_prompt() -> None:
     enhanced = "Style: cinematic, a red ball is in the grass and it is bouncing"
-    assert error_in(enhanced, prompt=PROMPT, max_bytes=len(enhanced)) is None
-    assert "and a prompt at most" in (error_in(enhanced, prompt=PROMPT, max_bytes=len(enhanced) - 1) or "")
+    assert find_answer_error(enhanced, prompt=PROMPT, max_bytes=len(enhanced)) is None
+    assert "and a prompt at most" in (find_answer_error(enhanced, prompt=PROMPT, max_bytes=len(enhanced) - 1) or "")
 
 
 def test_line_breaks_of_a_prompt_become_spaces() -> None:

@@ -15,7 +15,7 @@ from aiprod_components.local import NoProgress
 from aiprod_components.models.tiny_decoder import read_tiny_decoder, write_tiny_decoder
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.pipelines import parse_request
-from aiprod_components.pipelines.features.streams import with_parts
+from aiprod_components.pipelines.features.streams import with_stream_parts
 from aiprod_components.plan import cost_of, describe, fill, identify
 from aiprod_components.stages import make_stage
 from aiprod_components.stages.tiny_decoder import TinyDecoderRunner
@@ -154,7 +154,7 @@ def test_a_draft_spends_on_sampling_what_the_tiny_decoder_saves(family):
 
 
 def test_a_long_video_and_its_stream_show_each_frame_once_and_all_from_the_tiny_decoder(family):
-    plan = with_parts(plan_of(family, pipeline="distilled", acceleration="regular", num_frames=57))
+    plan = with_stream_parts(plan_of(family, pipeline="distilled", acceleration="regular", num_frames=57))
     video, decoder = plan.steps[-1].call, make_stage("vae_decoder", family, device=CPU)
     clips = {ref.step: Latents(noise(ref.step, 1, 64, 9, 1, 1)) for ref in video.clips}
     first, second = (decoded_whole(family, each.video) for each in clips.values())

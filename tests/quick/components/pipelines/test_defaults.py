@@ -6,7 +6,7 @@ from typing import Any, cast
 import pytest
 
 from aiprod_components.architectures.ltx2.family import ltx2_without_weights
-from aiprod_components.calls import EVALUATIONS, DecodeAudio, Denoise, Guidance
+from aiprod_components.calls import EVALUATIONS_PER_STEP, DecodeAudio, Denoise, Guidance
 from aiprod_components.diffusion import samplers
 from aiprod_components.errors import AiprodError
 from aiprod_components.families.base import Family
@@ -122,7 +122,7 @@ def test_an_audio_alone_is_one_chunk() -> None:
 
 
 def test_a_request_may_name_every_sampler_that_there_is() -> None:
-    assert tuple(samplers.SAMPLERS) == tuple(EVALUATIONS)
+    assert tuple(samplers.SAMPLERS) == tuple(EVALUATIONS_PER_STEP)
 
 
 def test_a_scheduler_whose_levels_all_round_to_pure_noise_is_refused_with_one_that_works():

@@ -16,7 +16,7 @@ from aiprod_components.media.output.encode import encode_chunks
 from aiprod_components.media.output.encoders import Encoder
 from aiprod_components.media.output.options import Encoding
 from aiprod_components.pipelines import parse_request
-from aiprod_components.pipelines.features.streams import with_parts
+from aiprod_components.pipelines.features.streams import with_stream_parts
 from aiprod_components.pipelines.request.derived import extend_request
 from aiprod_components.plan import fill
 from aiprod_components.stages import preserved_source
@@ -93,7 +93,7 @@ def test_an_extension_keeps_the_given_audio_and_goes_on_with_its_own(pipeline):
 
 
 def test_the_parts_of_a_stream_keep_the_same():
-    plan = with_parts(retake(clip(57), from_seconds=2.6, to_seconds=3).plan(FAMILY))
+    plan = with_stream_parts(retake(clip(57), from_seconds=2.6, to_seconds=3).plan(FAMILY))
     data = b"".join(finished(plan, step.call).added for step in plan.steps if isinstance(step.call, EncodePart))
     with av.open(io.BytesIO(data)) as file:
         levels = [frame.to_ndarray(format="rgb24").mean() for frame in file.decode(video=0)]

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import torch
 
 from aiprod_components.stages.activity import Activity
-from aiprod_components.stages.distributed.subgroup_steps import Stepped
+from aiprod_components.stages.distributed.subgroup_steps import SteppedState
 from aiprod_components.stages.offloaded_state import OffloadedState
 from deployments.replica.execution import subgroup_tasks
 from deployments.replica.execution.stage_thread import StageThread
@@ -35,7 +35,7 @@ class TwoRanks(Counter):
         self._held[ranks] = replace(before, done=before.done + 1)
         if needs_values:
             self.sent.append(self._held[ranks])
-        return Stepped(OffloadedState(self._held[ranks], has_values=needs_values), is_whole=needs_values)
+        return SteppedState(OffloadedState(self._held[ranks], has_values=needs_values), is_whole=needs_values)
 
     def release(self, ranks, *, is_wanted):
         state = self._held.pop(ranks)

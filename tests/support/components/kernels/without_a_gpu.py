@@ -16,7 +16,7 @@ META = torch.device("meta")
 
 def interpret():
     os.environ["TRITON_INTERPRET"] = "1"  # before Triton is imported
-    fused.WITH_TRITON = (CPU.type,)
+    fused.TRITON_DEVICE_TYPES = (CPU.type,)
     from triton.runtime import interpreter
 
     def to_float8(builder, source, dtype, rounding):
@@ -106,7 +106,7 @@ def backbone_errors() -> list[float]:
 def compiled_by_size(model, heads, capability):
     """Return how many binaries a transformer of true width has after each of three videos."""
     binaries = compile_for(capability)
-    fused.WITH_TRITON = (META.type,)
+    fused.TRITON_DEVICE_TYPES = (META.type,)
     fused.Kernel.works = lambda *_: True  # the meta device has no numbers to check
     torch.set_default_dtype(torch.bfloat16)
     with META, torch.no_grad():

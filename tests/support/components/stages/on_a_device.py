@@ -17,11 +17,11 @@ from aiprod_components.architectures.ltx2 import text_encoder
 from aiprod_components.calls import EnhancePrompt, LoraUse
 from aiprod_components.families.base import Family
 from aiprod_components.kernels import attention
-from aiprod_components.kernels.convolution import WITH_ONEDNN
+from aiprod_components.kernels.convolution import ONEDNN_DEVICE_TYPES
 from aiprod_components.local import LocalStages, NoProgress
 from aiprod_components.media.decode import decode_video
 from aiprod_components.media.output.encode import encode_chunks
-from aiprod_components.models.aiprod_v2.backbone import READ_AT_ONCE
+from aiprod_components.models.aiprod_v2.backbone import SYNCHRONOUS_DEVICE_TYPES
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.stages.base import SteppedStage, run_steps
@@ -38,9 +38,9 @@ from tests.support.video_reward import make_video_reward
 
 # It computes as the CPU does, also where the product chooses by the kind of device.
 attention.BACKENDS[PRETEND.type] = attention.BACKENDS["cpu"]
-READ_AT_ONCE.append(PRETEND.type)
-if WITH_ONEDNN:
-    WITH_ONEDNN.append(PRETEND.type)
+SYNCHRONOUS_DEVICE_TYPES.append(PRETEND.type)
+if ONEDNN_DEVICE_TYPES:
+    ONEDNN_DEVICE_TYPES.append(PRETEND.type)
 load_part = FolderFamily.load
 
 

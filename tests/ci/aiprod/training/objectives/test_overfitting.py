@@ -16,7 +16,7 @@ from aiprod.training.finetune.flow import Flow
 from aiprod.training.objectives.sources import Pair
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import (
-    EVALUATIONS,
+    EVALUATIONS_PER_STEP,
     AudioPin,
     DecodeAudio,
     DecodeClip,
@@ -124,7 +124,7 @@ def test_every_objective_for_footage_is_overfitted():
 
 
 @overfits(known.FlowObjective)
-@pytest.mark.parametrize("sampler", EVALUATIONS)
+@pytest.mark.parametrize("sampler", EVALUATIONS_PER_STEP)
 def test_a_denoiser_gives_back_the_clip_of_each_caption(sampler, served):
     for text, clip in zip(TEXTS, LATENTS, strict=True):
         assert distance(served.denoise(text, replace(SAMPLING, sampler=sampler)).video, clip) < NEAR

@@ -49,7 +49,7 @@ def test_cogvideox_shows_what_its_scheduler_expects(folder_of):
     (state,) = denoiser.step([start := denoiser.start(draft_of(served))])
     _, expected = state.carried["stepped"]
     scale = served.whole().vae_scaling_factor_image
-    assert torch.allclose(latents_in(denoiser.foresee(start, state)), expected.permute(0, 2, 1, 3, 4) / scale)
+    assert torch.allclose(latents_in(denoiser.predict_result(start, state)), expected.permute(0, 2, 1, 3, 4) / scale)
 
 
 @pytest.mark.slow

@@ -37,7 +37,7 @@ def bytes_of(networks: Iterable[nn.Module]) -> int:
 @pytest.fixture(autouse=True)
 def _any_width(monkeypatch: pytest.MonkeyPatch) -> None:
     """Cards multiply layers in float8 whose widths are multiples of 16, as the real ones are and few of the tiny ones."""
-    monkeypatch.setattr(placement, "MULTIPLE", 1)
+    monkeypatch.setattr(placement, "FP8_DIM_MULTIPLE", 1)
 
 
 # Quick: UMT5; T5 beside CLIP; Qwen with eyes, whose first layer is no embedding.

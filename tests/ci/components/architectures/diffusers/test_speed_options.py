@@ -179,7 +179,7 @@ def test_hunyuan_video_s_prompts_of_two_lengths_take_no_square_memory(attention:
 
 @pytest.fixture
 def captured(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    monkeypatch.setattr(placement, "MULTIPLE", 1)  # few tiny layers have the widths that cards multiply in float8
+    monkeypatch.setattr(placement, "FP8_DIM_MULTIPLE", 1)  # few tiny layers have the widths that cards multiply in float8
     with captured_only():
         yield
 

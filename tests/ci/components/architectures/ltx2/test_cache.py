@@ -20,7 +20,7 @@ from aiprod_components.architectures.ltx2.state import JointState
 from aiprod_components.calls import LoraUse, Pass
 from aiprod_components.errors import CancelledError, ConfigError
 from aiprod_components.stages.base import run_steps
-from aiprod_components.stages.block_cache import BlockRunner, Computed, Streams
+from aiprod_components.stages.block_cache import BlockResiduals, BlockRunner, Streams
 from aiprod_components.tensors import Latents
 from deployments.config.serve_config import check_config
 from deployments.config.settings import FamilyArgs
@@ -157,7 +157,7 @@ def test_a_step_leaves_its_state_as_it_was(cached: Cached):
 
 @pytest.mark.parametrize("last", [3, 99])
 def test_what_was_remembered_ends_with_its_request(last: int, cached: Cached):
-    here, kept = cached(SOME), list[weakref.ref[Computed]]()
+    here, kept = cached(SOME), list[weakref.ref[BlockResiduals]]()
 
     def watch(_before: JointState, after: JointState) -> None:
         kept.extend(map(weakref.ref, after.block_cache.values()))

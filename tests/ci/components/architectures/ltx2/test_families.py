@@ -87,8 +87,8 @@ def test_defaults_are_those_that_the_model_is_best_at(folder_of: FolderOf):
     )
     assert (two_stages.width, two_stages.height) == (1536, 1024), "whose draft has the size of the other"
     assert (one_stage.width, one_stage.height) == (768, 512)
-    assert two_stages.negative == one_stage.negative == DEFAULT_NEGATIVE_PROMPT
-    assert parse_request({**PROMPT, "negative_prompt": ""}, family=family).negative == ""
+    assert two_stages.effective_negative_prompt == one_stage.effective_negative_prompt == DEFAULT_NEGATIVE_PROMPT
+    assert parse_request({**PROMPT, "negative_prompt": ""}, family=family).effective_negative_prompt == ""
 
 
 def test_a_prompt_that_is_cut_is_said_to_be(folder_of: FolderOf):

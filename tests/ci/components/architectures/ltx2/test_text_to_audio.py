@@ -62,7 +62,7 @@ def by_hand(here: Desk, *, height: int = 64, **fields: Any) -> torch.Tensor:
     guidance = call.sampling.guidance
     sampling = Sampling(call.sampling.sigmas, guidance, request.seed, audio_guidance=guidance)
     asked: dict[str, Any] = {"prompt": request.prompt, "height": height, "width": 64, "num_frames": request.num_frames}
-    negative = {} if request.negative is None else {"negative_prompt": request.negative}
+    negative = {} if request.effective_negative_prompt is None else {"negative_prompt": request.effective_negative_prompt}
     return monolith.text_to_video(sampling, draws, **asked, **negative).audio
 
 

@@ -20,7 +20,7 @@ from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.training import TRAINING, LTX2Network
 from aiprod_components.errors import AiprodError
 from aiprod_components.families.training import Placement
-from aiprod_components.kernels.float8 import NARROW
+from aiprod_components.kernels.float8 import FP8_DTYPE
 from aiprod_components.lora.files import read_lora, weight_shapes
 from aiprod_components.tensors import PromptEmbeds
 from testbed.models.tiny_ltx2 import AUDIO_WIDTH, WIDTH
@@ -86,7 +86,7 @@ def test_recomputing_blocks_and_keeping_weights_otherwise_leave_gradients_as_the
     ):
         family = family_of(folder_of(version), precision=precision)
         network = LTX2Network(family, Placement(CPU, checkpointing, offloaded))
-        assert (cast(Any, network.module).transformer_blocks[0].attn1.to_q.weight.dtype == NARROW) == (precision == "float8")
+        assert (cast(Any, network.module).transformer_blocks[0].attn1.to_q.weight.dtype == FP8_DTYPE) == (precision == "float8")
         torch.manual_seed(0)
         adapters = Adapters(network.module, modules=LAYERS, rank=2)
         with torch.enable_grad():

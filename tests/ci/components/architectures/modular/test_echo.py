@@ -94,7 +94,7 @@ def test_a_draft_and_a_preview_show_what_a_step_predicts(echo, served_echo, orig
     denoiser = Served(echo).stages["denoiser"]
     before = denoiser.start(call_of(served_echo))
     (after,) = denoiser.step([before])
-    assert torch.equal(denoiser.foresee(before, after).open(CPU)["latents"], run_original(original, sigmas=[1.0, 0.0])["latents"])
+    assert torch.equal(denoiser.predict_result(before, after).open(CPU)["latents"], run_original(original, sigmas=[1.0, 0.0])["latents"])
     assert denoiser.preview(before, after).shape == (3, 2, 3, 3)
 
 

@@ -123,7 +123,7 @@ def test_a_draft_and_a_preview_show_where_a_step_heads(h3, served, monkeypatch, 
     denoiser = Served(h3).stages["denoiser"]
     before = denoiser.start(draft_of(served(), **BODY))
     (after,) = denoiser.step([before])
-    assert distance(denoiser.foresee(before, after).open(CPU)["latents"], latents_of(served(), num_inference_steps=1)) < ROUNDING
+    assert distance(denoiser.predict_result(before, after).open(CPU)["latents"], latents_of(served(), num_inference_steps=1)) < ROUNDING
     assert denoiser.preview(before, after).shape == (preview.MAX_FRAMES, 4, 6, 3)
 
 

@@ -21,7 +21,7 @@ from aiprod_components.devices.detection import CPU
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.local import NoProgress
 from aiprod_components.media.footage import probe_footage
-from aiprod_components.pipelines.features.moderation import with_checks
+from aiprod_components.pipelines.features.moderation import with_moderation_checks
 from aiprod_components.pipelines.request.storage import dump_request
 from aiprod_components.plan import describe
 from aiprod_components.values import Footage, FootageShape
@@ -258,7 +258,7 @@ def test_a_request_with_images_alone_stores_and_plans_no_videos_or_audios(model)
 
 def test_moderation_sees_every_image_and_video(model):
     asked = planned(model, mixed())
-    check = with_checks(asked.plan, asked.request, of_text=False, of_images=True).steps[0].call
+    check = with_moderation_checks(asked.plan, asked.request, of_text=False, of_images=True).steps[0].call
     assert [each.data for each in check.uploads] == [*mixed()[IMAGES], *mixed()[VIDEOS]]
 
 

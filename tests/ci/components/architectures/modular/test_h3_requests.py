@@ -9,7 +9,7 @@ from aiprod_components.architectures import make_family, name_family
 from aiprod_components.devices.detection import CPU
 from aiprod_components.errors import CheckpointError, ConfigError, InvalidRequestError
 from aiprod_components.hub.catalogue import CATALOGUE
-from aiprod_components.pipelines.features.first_frame import makes_stills
+from aiprod_components.pipelines.features.first_frame import can_generate_images
 from aiprod_components.pipelines.features.step_skipping import warn_of_acceleration
 from aiprod_components.stages import make_stage
 from aiprod_components.values import VideoShape
@@ -60,7 +60,7 @@ def test_a_prompt_with_a_reserved_token_fails_as_the_clients_fault(served):
 def test_it_offers_no_stills_and_skips_passes_only_with_a_table(served):
     family = served().family
     (warning,) = warn_of_acceleration(served().read(acceleration="regular").plan, family)
-    assert not makes_stills(family) and "aiprod calibrate" in warning
+    assert not can_generate_images(family) and "aiprod calibrate" in warning
 
 
 @pytest.mark.parametrize("args", [{"compile": True}, {"tiling": "never"}, {"transformer_2": "a.safetensors"}, {"workflow": "all"}])

@@ -96,7 +96,7 @@ def test_a_changed_file_gets_a_new_entry(folder_of, cache, tmp_path):
 
 @pytest.mark.parametrize("precision", PRECISIONS[1:])
 def test_scaled_float8_is_not_rounded_a_second_time(precision, folder_of, cache, tmp_path, monkeypatch):
-    monkeypatch.setattr("aiprod_components.architectures.hf.placement.MULTIPLE", 1)
+    monkeypatch.setattr("aiprod_components.architectures.hf.placement.FP8_DIM_MULTIPLE", 1)
     file = write_scaled(tmp_path / "fp8.safetensors", load_file(folder_of("wan-2.1") / WEIGHTS), scale="weight_scale")
     family = make_family("it", weights=str(folder_of("wan-2.1")), transformer=file, precision=precision)
     stored = load_file(file)

@@ -77,7 +77,7 @@ def test_the_encoder_differs_by_rounding_wherever_empty_frames_end(vae: Any, sho
 
 @pytest.mark.slow
 def test_empty_frames_take_less_than_half_of_the_work(vae: Any, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(frame_convolution, "WITH_ONEDNN", ())  # which the counter does not know
+    monkeypatch.setattr(frame_convolution, "ONEDNN_DEVICE_TYPES", ())  # which the counter does not know
     video = noise(1, 3, 81, 16, 16)
     with FlopCounterMode(display=False) as full:
         WanEncoder(vae)(video)

@@ -15,7 +15,7 @@ from aiprod_components.architectures.hf import fusion
 from aiprod_components.architectures.hf.fusion import preserved_fraction
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.network import JointNetwork
-from aiprod_components.kernels.float8 import narrow_weight, widen_weight
+from aiprod_components.kernels.float8 import dequantize_weight, quantize_weight
 from aiprod_components.lora.weight_changes import LowRank
 from tests.support.components.architectures.ltx2.fixtures import FolderOf
 from tests.support.threads import torch_threads
@@ -26,7 +26,7 @@ Write = Callable[..., tuple[Tensor, Tensor]]
 
 
 def rounded(weight):
-    return widen_weight(*narrow_weight(weight), torch.float32)
+    return dequantize_weight(*quantize_weight(weight), torch.float32)
 
 
 @pytest.fixture
@@ -92,7 +92,7 @@ def test_a_row_that_outgrows_its_scale_is_not_cut_off():
     weight[-1] = 0
     up = torch.full((256, 1), 1e-3)
     lora = fusion.Fusion(["0"], lambda _: LowRank(torch.ones(1, 256), up, 1.0), weight.device, lora="ones")
-    fused = widen_weight(*lora.fuse_in_float8("0", weight), torch.float32)
+    fused = dequantize_weight(*lora.fuse_in_float8("0", weight), torch.float32)
     assert (fused == weight).float().mean() > 0.9  # so it was rounded on its own grid
     assert fused[-1].mean() == pytest.approx(1e-3, rel=0.02)
 
