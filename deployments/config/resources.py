@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from deployments.config.view import ServeConfig
 
-NOUNS = {"CPU": "CPUs", "GPU": "GPUs"}  # how messages name Ray's resources
+RESOURCE_NOUNS = {"CPU": "CPUs", "GPU": "GPUs"}  # how messages name Ray's resources
 
 
 def lacking_resources(config: ServeConfig, available: Mapping[str, float]) -> Iterator[str]:
@@ -25,4 +25,4 @@ def lacking_resources(config: ServeConfig, available: Mapping[str, float]) -> It
             largest_first = [f"{name} {amount:g}" for name, amount in sorted(by_deployment.items(), key=lambda user: -user[1])]
             ellipsis = ["…"] if len(largest_first) > 3 else []
             shown = ", ".join([*largest_first[:3], *ellipsis])
-            yield f"the config asks for {needed:g} {NOUNS.get(resource, resource)} ({shown}), and there are {supply:g}"
+            yield f"the config asks for {needed:g} {RESOURCE_NOUNS.get(resource, resource)} ({shown}), and there are {supply:g}"
