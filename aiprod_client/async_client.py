@@ -21,7 +21,9 @@ from aiprod_client.retries import DEFAULT_RETRIES, NO_RETRIES, Deadline, Retries
 from aiprod_client.settings import VideoSettings
 from aiprod_client.video import Content, Event, GeneratedVideo, VideoEvent, VideoJob, VideoLinks, VideoPage, time_of
 
-RUNNING, DEPLOY_FAILED = "RUNNING", "DEPLOY_FAILED"  # Ray Serve's statuses of an application
+# Ray Serve's statuses of an application.
+RUNNING = "RUNNING"
+DEPLOY_FAILED = "DEPLOY_FAILED"
 CANCEL_SECONDS = 10.0  # the timeout of a cancellation; the server responds only once the work has stopped
 
 log = logging.getLogger("aiprod_client")

@@ -16,7 +16,8 @@ from aiprod_client.routes import VIDEOS, id_of
 from aiprod_client.settings import Media, read_media
 from aiprod_client.video import JobError, VideoJob
 
-MAX_LINES, MAX_BATCH_BYTES = 50_000, 200_000_000  # the server's limits on the requests and bytes of one batch
+MAX_LINES = 50_000  # the server's limit on the requests of one batch
+MAX_BATCH_BYTES = 200_000_000  # the server's limit on the size of a batch's file
 FINAL_STATUSES = ("completed", "expired", "failed", "cancelled")  # the final statuses of a batch
 POLL_SECONDS = 1.0  # between two checks of a batch's progress
 

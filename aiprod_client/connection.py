@@ -39,7 +39,8 @@ class Connection:
     """Sends requests to one server through an async or blocking backend. The other arguments are those of `Client`."""
 
     def __init__(self, backend: type[Backend], base_url: str | None, *, api_key: str | None, timeout: float, retries: Retries) -> None:
-        self.server = (os.environ.get("AIPROD_SERVER") or DEFAULT_SERVER) if base_url is None else base_url
+        default_server = os.environ.get("AIPROD_SERVER") or DEFAULT_SERVER
+        self.server = default_server if base_url is None else base_url
         self.backend = backend(http_options(self.server, api_key=api_key, timeout=timeout))
         self.retries = retries
         self._timeout = timeout or math.inf

@@ -19,7 +19,9 @@ from aiprod_client.retries import NO_DEADLINE, NO_RETRIES, Deadline, is_outage, 
 from aiprod_client.video import Event, VideoEvent, VideoJob
 
 POLL_SECONDS = 1.0  # between two polls, unless the server asks for another interval
-MIN_POLL_SECONDS, MAX_POLL_SECONDS = 0.1, 60.0  # bounds on the interval that the server asks for, in seconds
+# Bounds on the interval that the server asks for.
+MIN_POLL_SECONDS = 0.1
+MAX_POLL_SECONDS = 60.0
 
 log = logging.getLogger("aiprod_client")
 
@@ -49,7 +51,7 @@ async def follow(
                         last = event.job
                     yield event
         except AiprodClientError as error:
-            if last is None or not is_server_down(error):  # `is_server_down`: the server is down, starting or stopping
+            if last is None or not is_server_down(error):
                 raise
             now = time.monotonic()
             if down_since is None and patience:

@@ -16,7 +16,8 @@ from aiprod_client.errors import AiprodClientError
 from aiprod_client.retries import pause_for
 from aiprod_client.settings import VideoSettings
 
-IN_FLIGHT, MAX_IN_FLIGHT = 100, 1000  # how many videos are followed at once: the default, and the server's limit
+IN_FLIGHT = 100  # how many videos are followed at once by default
+MAX_IN_FLIGHT = 1000  # the server's limit on that number
 MAX_KEY_LENGTH = 200  # the most characters of the user's idempotency key; an index is appended, and the server allows 255
 DEFAULT_PATIENCE = 300.0  # the default `patience`: seconds to wait for a stopped server to come back
 GATHER_SECONDS = 1.0  # how long `follow` collects ids from the iterable before it asks about them
@@ -138,7 +139,8 @@ class _Source:
         try:
             item = await anext(self._items) if self._is_async else next(self._items)
         except Exception as error:  # noqa: BLE001 `each_result` raises it
-            self.has_ended, self.error = True, None if isinstance(error, StopIteration | StopAsyncIteration) else error
+            self.has_ended = True
+            self.error = None if isinstance(error, StopIteration | StopAsyncIteration) else error
             return None
         self._index += 1
         return self._index, item

@@ -50,14 +50,16 @@ def _encode(body: Mapping[str, Any]) -> tuple[bytes, str]:
     """Return the encoded body and its content type: JSON, or a multipart form if videos and audio make the JSON too large."""
     # httpx2's JSON encoding is not used, because it raises on NaN. The server's error for NaN is better: it names the field.
     content = dumps(body).encode()
-    if len(content) <= MAX_JSON_BYTES or not (files := dict(_large_files(body))):
+    files = {} if len(content) <= MAX_JSON_BYTES else dict(_large_files(body))
+    if not files:
         return content, JSON
-    del content
+    del content  # frees its memory before the form is built
     fields = {name: value for name, value in body.items() if name not in files}
     # In a list, each file that became a part of the form is replaced by that part's name.
     for name in FILE_LISTS:
         if isinstance(listed := body.get(name), list):
-            fields[name] = [{"file": at} if (at := f"{name}.{index}") in files else each for index, each in enumerate(listed)]
+            entries = {f"{name}.{index}": entry for index, entry in enumerate(listed)}
+            fields[name] = [{"file": part} if part in files else entry for part, entry in entries.items()]
     return _encode_form(fields, files)
 
 

@@ -136,7 +136,8 @@ class VideoSettings:
     def body(self, prompt: str) -> dict[str, Any]:
         """Return the JSON body of a request for this video. Raises ValueError if `more` repeats a setting."""
         plain = [setting.name for setting in fields(self) if setting.name not in _CONVERTED]
-        body: dict[str, Any] = {"prompt": prompt, **{name: value for name in plain if (value := getattr(self, name)) is not None}}
+        values = {name: getattr(self, name) for name in plain}
+        body: dict[str, Any] = {"prompt": prompt, **{name: value for name, value in values.items() if value is not None}}
         for setting, (name, key) in FILES.items():
             if (media := getattr(self, setting)) is not None:
                 body[name] = {key: data_url(media, key)}

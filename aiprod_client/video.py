@@ -253,7 +253,8 @@ class GeneratedVideo:
 
 def as_html(data: bytes, media_type: str) -> str:
     """Return the element that plays or shows a file."""
-    source = f'src="{escape(f"data:{media_type};base64,{base64.b64encode(data).decode()}")}"'
+    url = f"data:{media_type};base64,{base64.b64encode(data).decode()}"
+    source = f'src="{escape(url)}"'
     match media_type.partition("/")[0]:
         case "image":
             return f"<img {source}>"

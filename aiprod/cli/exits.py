@@ -5,7 +5,7 @@ import json
 import os
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, redirect_stdout
 from typing import Annotated, Any, NoReturn
 
@@ -18,7 +18,9 @@ from aiprod_client.errors import AiprodClientError, NoAnswerError
 from aiprod_components.errors import AiprodError, ConfigError, ConflictError, InvalidRequestError, Subcode, with_hint
 from aiprod_components.extras import explain_import
 
-BAD_INPUT, FAILED = 2, 1  # exit codes
+# The exit codes.
+FAILED = 1
+BAD_INPUT = 2
 HIDE_BARS_VARIABLE = "HF_HUB_DISABLE_PROGRESS_BARS"  # the environment variable that hides the progress bars of downloads
 RESTART_WAIT_SECONDS = 600.0  # how long a command waits for its server to restart in the middle of a job
 
@@ -43,6 +45,11 @@ ServerUrl = Annotated[str | None, typer.Option("--server", help=f"The server's U
 def warn(text: str) -> None:
     """Print a line on stderr, also with --quiet."""
     (Terminal(stderr=True) if err.quiet else err).say(text)
+
+
+def first_given_option(options: Mapping[str, object]) -> str | None:
+    """Return the name of the first option whose value is not None, False or empty, for an error message."""
+    return next((name for name, value in options.items() if value), None)
 
 
 def report(text: str) -> None:

@@ -242,11 +242,17 @@ def job_lines(events: Path | None, *, console: Terminal) -> Iterator[None]:
         yield
 
 
+def _status_cell(job: VideoJob) -> str:
+    if not job.is_final:
+        return f"{job.status} {job.progress} %"
+    return "draft" if job.draft and job.status == "completed" else job.status
+
+
 def print_jobs(jobs: Iterable[VideoJob]) -> None:
     rows = [
         (
             job.id,
-            ("draft" if job.draft and job.status == "completed" else job.status) if job.is_final else f"{job.status} {job.progress} %",
+            _status_cell(job),
             "" if job.created_at is None else format_time(job.created_at),
             job.model or "",
             job.size or "",
@@ -258,7 +264,7 @@ def print_jobs(jobs: Iterable[VideoJob]) -> None:
 
 
 def job_fields(job: VideoJob) -> list[tuple[str, str]]:
-    """Describe a job, one fact a line."""
+    """Return a job's fields as (name, text) pairs, for `print_fields`."""
     plain, times = ({name: getattr(job, name) for name in names} for names in (PLAIN_FIELDS, TIME_FIELDS))
     facts = {name: str(value) for name, value in plain.items() if value is not None}
     facts |= {name: format_time(value) for name, value in times.items() if value is not None}

@@ -39,7 +39,8 @@ def split_model(model: str, weights: str | None = None) -> tuple[str, str]:
         return model, ""
     name, slash, pipeline = model.rpartition("/")
     # The last part is a pipeline if `weights` are given separately, if the first part is a known model, or if a pipeline has that name.
-    return (name, pipeline) if slash and (weights or name in (*FAMILIES, *CATALOGUE) or pipeline in PIPELINES) else (model, "")
+    ends_in_pipeline = weights or name in (*FAMILIES, *CATALOGUE) or pipeline in PIPELINES
+    return (name, pipeline) if slash and ends_in_pipeline else (model, "")
 
 
 def holds_model(folder: str) -> bool:

@@ -13,9 +13,8 @@ def hooks_of(family: Family) -> Training[Family]:
     hooks = None if family.architecture.training is None else family.architecture.training.load()
     error = hooks and hooks.find_error(family)
     if hooks is None or error:
-        raise InvalidRequestError(
-            f"{family.name} can be served but not trained here{f': {error}' if error else ''}; {trainable_models_hint()}", field="model"
-        )
+        reason = f": {error}" if error else ""
+        raise InvalidRequestError(f"{family.name} can be served but not trained here{reason}; {trainable_models_hint()}", field="model")
     return hooks
 
 

@@ -83,7 +83,8 @@ class _Remote:
     def digest_of(self, name: str) -> str | None:
         if name in self._files and (large := self._files[name].lfs) is not None:
             return large.sha256
-        return None if (content := self._read(name)) is None else _digest_of(content)
+        content = self._read(name)
+        return None if content is None else _digest_of(content)
 
     def _read(self, name: str) -> bytes | None:
         if name not in self._files:

@@ -50,7 +50,8 @@ def begin_run(settings: dict[str, Any], *, folder: Path, output: Path, step: int
             then["output"] = now["output"]
         # The schedule may change as long as steps are left.
         changeable = ("schedule",) if step < settings["schedule"]["steps"] else ()
-        if name := next((name for name in now if name not in changeable and then.get(name, now[name]) != now[name]), None):
+        changed = (name for name in now if name not in changeable and then.get(name, now[name]) != now[name])
+        if name := next(changed, None):
             message = f"{folder} has taken {step} steps with {name} {then[name]}, and not {now[name]}; name another --folder"
             raise InvalidRequestError(message, field="folder")
     folder.mkdir(parents=True, exist_ok=True)

@@ -26,7 +26,8 @@ from deployments.config.settings import ApiArgs
 from deployments.version import find_version
 
 PACKAGES = ("torch", "ray", "av", "transformers", "diffusers", "xformers")  # the packages whose versions are reported
-MEGABYTE, GIGABYTE = 1e6, 1e9  # in bytes
+MEGABYTE = 1e6  # in bytes
+GIGABYTE = 1e9
 # The media decoders that are tested in the sandbox: each function's name, with its arguments.
 # Uploads, `aiprod data check` and `aiprod data split` use these decoders.
 SANDBOX_DECODERS: dict[str, dict[str, object]] = {

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from aiprod.cli.exits import FAILED, AsJson, err, print_json
+from aiprod.cli.exits import FAILED, AsJson, err, first_given_option, print_json
 from aiprod.cli.models.named_models import FamilyArg, family_args, split_model
 from aiprod.cli.sizing.options import typical_request
 from aiprod.cli.terminal import print_fields
@@ -32,9 +32,9 @@ def doctor(
     request: Annotated[list[str] | None, typer.Option(metavar="FIELD=VALUE", help=REQUEST_HELP)] = None,
 ) -> None:
     """Show what this machine has: device, memory, disk, a running server, extras and versions."""
-    # Refuse options that have no effect without --model. The check for --gpu below does the same.
-    if not model and (dependent_option := "--arg" if arg else "--request" if request else None):
-        raise InvalidRequestError(f"{dependent_option} needs --model; add that, or leave it out", field="model")
+    model_option = first_given_option({"--arg": arg, "--request": request})
+    if model_option and not model:
+        raise InvalidRequestError(f"{model_option} needs --model; add that, or leave it out", field="model")
     if gpu:
         from aiprod.cli.gpu_check import default_report_path
 
@@ -43,8 +43,8 @@ def doctor(
         named = _fetch_model(model, arg or [], request or []) if model else None
         _check_gpus(file, only=only or "", model=named, as_json=as_json)
         return
-    if dependent_option := "--out" if out else "--only" if only else "--model" if model else None:
-        raise InvalidRequestError(f"{dependent_option} needs --gpu; add that, or leave it out", field="gpu")
+    if gpu_option := first_given_option({"--out": out, "--only": only, "--model": model}):
+        raise InvalidRequestError(f"{gpu_option} needs --gpu; add that, or leave it out", field="gpu")
     from aiprod.cli.diagnosis.doctor import examine_machine, format_report
 
     report = examine_machine()

@@ -52,7 +52,8 @@ class Report:
 
     def add(self, result: Result) -> None:
         self.checks.append(result)
-        if self.card is None and (result.name, result.verdict) == (SPEEDS_CHECK, PASSED):
+        has_speeds = result.name == SPEEDS_CHECK and result.verdict == PASSED
+        if self.card is None and has_speeds:
             self.card = MeasuredGPU.model_validate(result.figures)
 
     def summary(self) -> str:
@@ -61,7 +62,9 @@ class Report:
 
     def record(self) -> dict[str, Any]:
         """Return the report as JSON, without the user's folder, the machine's name and the secrets of the environment."""
-        record = _redacted(asdict(self) | {"card": None if self.card is None else self.card.model_dump()})
+        gpu_speeds = None if self.card is None else self.card.model_dump()
+        record = _redacted(asdict(self) | {"card": gpu_speeds})
+        # The checksum tells a later run whether the user has edited the file.
         return record | {"checksum": _checksum(record)}
 
 
@@ -127,7 +130,7 @@ def check_gpus(
 def _run(process: "_CheckerProcess", names: list[str], machine: Machine, *, show: Callable[[str], None]) -> Iterator[Result]:
     kinds = [gpu.name for gpu in machine.cards]
     for gpu in sorted({kinds.index(kind) for kind in kinds}):
-        show(f"card {gpu}: {kinds[gpu]}")
+        show(f"GPU {gpu}: {kinds[gpu]}")
         for name in names:
             try:
                 result: Result = process.ask(gpu, "run", name, longer=MODEL_TIMEOUT_FACTOR if name.startswith(MODEL_PREFIX) else 1)
@@ -175,4 +178,5 @@ def _redacted(value: Any) -> Any:
             value = value.replace(secret, f"${name}")
     for folder, word in ((sys.prefix, "PYTHON"), (str(Path.home()), "~")):
         value = value.replace(f"{folder}/", f"{word}/") if len(folder) > 1 else value
-    return re.sub(rf"\b{re.escape(host)}\b", "HOST", value) if len(host := platform.node()) >= MIN_SECRET_LENGTH else value
+    host = platform.node()
+    return re.sub(rf"\b{re.escape(host)}\b", "HOST", value) if len(host) >= MIN_SECRET_LENGTH else value

@@ -98,8 +98,8 @@ class Kernel:
     reference: str = "plain PyTorch"
 
     def prepare(self, context: CheckContext) -> tuple[Computation, Computation]:
-        own, plain = self.forms(context)
-        return lambda: iter([("result", own())]), lambda: iter([("result", plain())])
+        optimized, plain = self.forms(context)
+        return lambda: iter([("result", optimized())]), lambda: iter([("result", plain())])
 
 
 def _fused(kernel: fused.Kernel[..., Any], context: CheckContext) -> tuple[Callable[[], Tensor], Callable[[], Tensor]]:
@@ -208,13 +208,15 @@ class RequestCheck:
     def reference(self) -> str:
         precision = self.both.get("precision", "float32")
         plain = "reference: true in" if self.both.get("reference") else "plain"
-        return "the CPU" if self.on_cpu else "one card" if self.shared else f"{plain} {precision}"
+        if self.on_cpu:
+            return "the CPU"
+        return "one GPU" if self.shared else f"{plain} {precision}"
 
     def prepare(self, context: CheckContext) -> tuple[Computation, Computation]:
         model = MODELS[self.model]
         heads = 8 if context.is_large else 2
         if self.shared and context.num_gpus < 2:
-            raise CannotRunError("this needs two cards")
+            raise CannotRunError("this needs two GPUs")
         if self.own.get("compile") and context.device.type not in COMPILABLE_DEVICES:
             raise CannotRunError(
                 f"PyTorch does not compile for {context.device.type}; with {DEVICE_VARIABLE}=cpu this is checked on the CPU"
@@ -223,7 +225,12 @@ class RequestCheck:
             _need_diffusers()
         weights = {} if self.model == "miniature" else {"weights": str(small_model(self.folder or self.model, context.folder, heads=heads))}
         plain, own = (make_family(self.model, **weights, **{**model.plain, **self.both, **more}) for more in ({}, self.own))
-        video = model.tiled if "tiling" in self.both else model.large if context.is_large and not self.on_cpu else model.small
+        if "tiling" in self.both:
+            video = model.tiled
+        elif context.is_large and not self.on_cpu:
+            video = model.large
+        else:
+            video = model.small
         fields = {"prompt": PROMPT, "seed": 0, **model.fields, **self.fields}
         plan = parse_request(fields | dict(zip(("num_frames", "height", "width"), video, strict=True)), family=own).plan(own)
         count = 2 ** int(math.log2(min(context.num_gpus, heads, self.max_ranks)))
@@ -467,7 +474,8 @@ def _time(work: Computation, context: CheckContext) -> tuple[dict[str, Tensor], 
     with torch.no_grad():
         for name, results[name] in work():
             torch.get_device_module(context.device).synchronize()
-            seconds[name], began = round(perf_counter() - began, 6), perf_counter()
+            seconds[name] = round(perf_counter() - began, 6)
+            began = perf_counter()
     return results, seconds
 
 

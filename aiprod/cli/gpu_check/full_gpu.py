@@ -46,7 +46,7 @@ class AllocationFailure:
 
     @property
     def error(self) -> str | None:
-        return None if self.is_recognised else f"a full card says {self.words!r}, which stages do not take for a lack of memory"
+        return None if self.is_recognised else f"a full GPU raises {self.words!r}, which stages do not recognize as out of memory"
 
     def __str__(self) -> str:
         return f"fails with {self.words.partition('. ')[0]!r}, which is recognised"
@@ -66,7 +66,7 @@ def _check_allocation(context: CheckContext) -> Measured:
     with _filled_gpu(leaving=FREE_BYTES):
         failure = _catch_allocation_failure(partial(torch.empty, int(2 * FREE_BYTES), dtype=torch.uint8, device="cuda"))
     if failure is None:
-        return Measured("succeeds, so the driver moves tensors to main memory, where they are slow", {"refusal": None})
+        return Measured("succeeds, so the driver moves tensors to RAM, where they are slow", {"refusal": None})
     return Measured(str(failure), {"refusal": asdict(failure)}, error=failure.error)
 
 
@@ -97,7 +97,7 @@ def _check_convolution(layout: torch.memory_format, context: CheckContext) -> Me
 def _require_dedicated_memory(context: CheckContext) -> None:
     require_cuda(context)
     if torch.cuda.get_device_properties(context.device).is_integrated:
-        raise CannotRunError("this card has no memory of its own, and filling it would fill the main memory")
+        raise CannotRunError("this GPU has no memory of its own, and filling it would fill the RAM")
 
 
 @contextmanager

@@ -158,6 +158,6 @@ def _describe(gpu: MeasuredGPU) -> str:
         f"products in TFLOP/s: {products}",
         f"attention in TFLOP/s: {attention or 'no fused backend'}",
         f"convolution {gpu.convolution:g} TFLOP/s, GPU memory {gpu.bandwidth:g} GB/s",
-        f"copies to the card {gpu.copy_speed:g} GB/s, a launch {1e6 * gpu.launch_seconds:.1f} microseconds",
+        f"copies to the GPU {gpu.copy_speed:g} GB/s, a launch {1e6 * gpu.launch_seconds:.1f} microseconds",
     )
     return "\n".join(lines)

@@ -146,7 +146,7 @@ def require_triton(kernel: AnyKernel, context: CheckContext) -> None:
     if find_spec("triton") is None:
         raise CannotRunError(f"this needs triton; install it with: {install_command('gpu')}")
     if torch.cuda.get_device_capability()[0] < fused.MIN_COMPUTE_CAPABILITY:
-        raise CannotRunError(f"Triton needs a card of compute capability {fused.MIN_COMPUTE_CAPABILITY}.0 or later")
+        raise CannotRunError(f"Triton needs a GPU of compute capability {fused.MIN_COMPUTE_CAPABILITY}.0 or later")
     if kernel is float8.narrow and not float8.supports_fp8_matmul(context.device):
         raise CannotRunError(NO_FLOAT8_REASON)
 

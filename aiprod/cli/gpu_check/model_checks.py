@@ -120,7 +120,7 @@ class ModelChecks:
         except (DeviceMemoryError, RuntimeError) as error:
             if not (isinstance(error, DeviceMemoryError) or is_out_of_memory(error)):
                 raise
-            raise CannotRunError("reference: true does not fit on this card; ask for a smaller video with --request") from error
+            raise CannotRunError("reference: true does not fit on this GPU; ask for a smaller video with --request") from error
         return compare_frames(own, plain)
 
     def _load(self, plan: Plan, context: CheckContext) -> DeviceStages:

@@ -30,7 +30,9 @@ class NamedModel:
 
     def plan(self, family: Family, **more: Any) -> Plan:
         """Plan the request, with additional fields. Raises InvalidRequestError."""
-        ((planned, _),) = plan_requests([({"seed": 0, **self.request, **more}, 1.0)], [family])  # 1.0 is its traffic weight
+        body = {"seed": 0, **self.request, **more}
+        traffic_weight = 1.0
+        ((planned, _),) = plan_requests([(body, traffic_weight)], [family])
         # `step.other` is set on a step that calls a stage of another model.
         if other := next((step.stage_id for step in planned.plan.steps if step.other is not None), None):
             raise InvalidRequestError(f"{other} is another model's stage, and only one model is checked", field="request")

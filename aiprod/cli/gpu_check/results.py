@@ -4,7 +4,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"  # the values of `Result.verdict`
+# The values of `Result.verdict`.
+PASSED = "passed"
+FAILED = "failed"
+SKIPPED = "skipped"
 SPEEDS_CHECK = "card speeds"  # the name of the check whose figures are a `MeasuredGPU`
 MODEL_PREFIX = "model "  # the prefix of the names of the checks for --model
 INDENT = 10 * " "  # for the continuation lines of a summary

@@ -39,7 +39,9 @@ def _wan(heads: int, *, expand_timesteps: bool = False) -> Any:
 
 def _ltx2(heads: int) -> Any:
     """Build a small diffusers pipeline of LTX-2, whose transformer has `heads` attention heads."""
-    diffusers, transformers, parts = (import_module(name) for name in ("diffusers", "transformers", "diffusers.pipelines.ltx2"))
+    diffusers = import_module("diffusers")
+    transformers = import_module("transformers")
+    parts = import_module("diffusers.pipelines.ltx2")
     tokens = ("<pad>", "<eos>", "<bos>", "<unk>", "<mask>", *(f"<0x{byte:02X}>" for byte in range(256)))
     size = {"hidden_size": TEXT_WIDTH, "intermediate_size": 2 * TEXT_WIDTH, "num_hidden_layers": LAYERS, "num_attention_heads": 2}
     gemma = transformers.Gemma3Config(

@@ -57,8 +57,9 @@ def select(server: ApiServer, who: str, *, namespace: str, name: str) -> Selecti
     pools = deployment_pools or [who]
     is_own_pool = service is not None and pools[0] in (HEAD, *(each.name for each in service.pools))
     pods = service.pods if service and is_own_pool else all_pods
-    # A gated pod has not been scheduled yet, so it has no log.
-    if chosen := [pod for pod in pods if (who == pod.name or pod.pool in pools) and not pod.is_gated]:
+    # A pod that a scheduling gate holds back has no node yet, and so no log.
+    matching = [pod for pod in pods if who == pod.name or pod.pool in pools]
+    if chosen := [pod for pod in matching if not pod.is_gated]:
         return Selection(chosen, _deployment_filter(service, who) if service and deployment_pools else None)
     if is_own_pool:
         problem = f"pool {' or '.join(pools)} of RayService {name} has no pod now"

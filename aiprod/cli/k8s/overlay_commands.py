@@ -183,7 +183,7 @@ def _read_pools(gpus: str | None, file: Path | None) -> "Pools":
         raise InvalidRequestError("give either --gpus, such as H100:8,L4:2, or --pools", field="gpus")
     for pool in given.pools:
         if is_report(pool.accelerator or ""):
-            problem = f"{pool.accelerator} is a report, and Kubernetes finds nodes by the name of their card"
+            problem = f"{pool.accelerator} is a report, and Kubernetes finds nodes by the name of their GPU"
             raise InvalidRequestError(f"{problem}; name it, such as H100", field="gpus")
     return given
 

@@ -45,7 +45,8 @@ class Rollout:
         while True:
             service, verdict = self._poll(applied)
             # Give up at the deadline. But an unchanged "serves" or "fails" gets up to POLLS_TO_CONFIRM more polls to be confirmed.
-            if monotonic() >= deadline and (verdict.outcome == "waits" or last_outcome not in (None, verdict.outcome)):
+            has_changed = last_outcome not in (None, verdict.outcome)
+            if monotonic() >= deadline and (verdict.outcome == "waits" or has_changed):
                 state = "; ".join([verdict.reason, *verdict.problems])
                 way_out = "KubeRay goes on: see `aiprod k8s status`, or apply again with a longer --timeout"
                 raise KubernetesError(f"gave up waiting for RayService {self._name} after {seconds:g} s: {state}; {way_out}")

@@ -53,9 +53,8 @@ def pull(
     if as_json:
         print_json({**args, "folder": str(family.weights)})
     else:
-        err.say(
-            f"{family.name} is in {family.weights}; serve it with: aiprod serve {model}{''.join(f' --arg {each}' for each in arg or ())}"
-        )
+        options = "".join(f" --arg {each}" for each in arg or ())
+        err.say(f"{family.name} is in {family.weights}; serve it with: aiprod serve {model}{options}")
         typer.echo(family.weights)
 
 

@@ -1,6 +1,6 @@
 """Implement `aiprod drain`, which tells a cluster's dispatchers to finish their jobs and claim no new ones.
 
-The drain request ("order") normally goes through the HTTP API. On a node of the Ray cluster it can go through Ray instead,
+The drain request normally goes through the HTTP API. On a node of the Ray cluster it can go through Ray instead,
 and then needs no API key.
 """
 
@@ -23,13 +23,13 @@ from aiprod_components.errors import UnavailableError
 if TYPE_CHECKING:
     from deployments.head.drain import DrainState
 
-CONFIRM_SECONDS = 60.0  # time for all dispatchers to confirm the order
+CONFIRM_SECONDS = 60.0  # time for all dispatchers to confirm the request
 API_SECONDS = 15.0  # the timeout of one HTTP request
 POLL_SECONDS = 1.0  # between two checks of the dispatchers' state
 RAY_NODE_VARIABLES = ("RAY_ADDRESS", "RAY_AUTH_MODE", "RAY_AUTH_TOKEN")  # environment variables that indicate a node of a Ray cluster
 THIS_MACHINE = ("auto", "localhost", "127.0.0.1", "::1")  # the hosts, in a URL or a Ray address, that mean this machine
 
-# Returns how many jobs the dispatchers are still working on, or None until all of them have confirmed the order.
+# Returns how many jobs the dispatchers are still working on, or None until all of them have confirmed the request.
 CountJobs = Callable[[], int | None]
 
 
@@ -119,7 +119,7 @@ def _drain_through_ray(is_draining: bool) -> Iterator[CountJobs]:
 
 
 def _wait_for_job_count(count_jobs: CountJobs) -> int:
-    """Wait until all dispatchers follow the order, and return how many jobs they hold."""
+    """Wait until all dispatchers have confirmed the request, and return how many jobs they hold."""
     deadline = time.monotonic() + CONFIRM_SECONDS
     while time.monotonic() < deadline:
         if (jobs := count_jobs()) is not None:

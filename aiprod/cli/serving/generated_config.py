@@ -82,7 +82,8 @@ def find_gpus() -> list[GPUKind]:
         [sys.executable, "-P", "-c", FIND_GPUS_SCRIPT], env=child_environment(), capture_output=True, text=True, check=False
     )
     if child.returncode:
-        raise ServerError(f"torch cannot say which GPUs there are: {(child.stderr.strip().splitlines() or ['it ended'])[-1]}")
+        error_lines = child.stderr.strip().splitlines() or ["it ended"]
+        raise ServerError(f"torch cannot say which GPUs there are: {error_lines[-1]}")
     found = json.loads(child.stdout.splitlines()[-1])
     return [GPUKind(name, memory / 1e9, has_bfloat16=has_bfloat16, nvlink=link_of(name)) for name, memory, has_bfloat16 in found]
 

@@ -63,7 +63,8 @@ def create_key(
     seconds = None if expires_in is None else read_expires_in(expires_in)
     storage = open_storage(config)
     notice = _admit_tenant(storage, tenant, is_returning=returning)  # a notice for the user, or None
-    secret, record = storage.keys.create(tenant, name, [one.value for one in scope or (Scope.READ, Scope.WRITE)], seconds)
+    scopes = [one.value for one in scope or (Scope.READ, Scope.WRITE)]
+    secret, record = storage.keys.create(tenant, name, scopes, seconds)
     if notice is not None:
         warn(notice)
     if as_json:

@@ -147,7 +147,8 @@ def running_server(
         settings, families = _config_for(config, host=address, port=port, grpc_port=grpc_port, api_args=api_args)
         chosen = settings.proxies.http_options.port
         grpc = settings.proxies.grpc_options.port if settings.content.get("grpc_options") else None
-        reached = ("::1" if ":" in address else LOOPBACK) if is_wildcard(address) else address
+        loopback = "::1" if ":" in address else LOOPBACK
+        reached = loopback if is_wildcard(address) else address
         url = f"http://{join_address(reached, chosen)}"
         _bypass_proxies(reached)
         args = settings.api.args

@@ -53,12 +53,13 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
     if (size := sum(each.weights for each in fullest)) > gpu.memory_gb * 1e9:
         raise ServerError(
             f"{describe_group(fullest)}: {size / 1e9:.0f} GB of weights do not fit on {gpu.name} with {gpu.memory_gb:.0f} GB; "
-            "see `aiprod fit` for the options and the cards with which they do"
+            "see `aiprod fit` for the options and the GPUs with which they do"
         )
     if (minimum := ram_of(placed, gpu).min_bytes) > host_memory.total_bytes():
         raise ServerError(_ram_shortage(f"at least {format_bytes(minimum)}", families))
     # Rehearse the groups that leave little memory for activations. The findings are the reasons why no video fits, by family.
-    if tight := [group for group in groups if _max_weights(group, families) + MIN_WORKING_BYTES > gpu.memory_gb * 1e9]:
+    tight = [group for group in groups if _max_weights(group, families) + MIN_WORKING_BYTES > gpu.memory_gb * 1e9]
+    if tight:
         with start_rehearsal(REFUSALS, _rehearsal_inputs(config, tight, gpu), is_urgent=True) as findings:
             refusals = findings()
         # The server starts if at least one family fits.
@@ -73,7 +74,8 @@ def memory_warnings(config: ServeConfig, families: Sequence[Family], gpu: GPUKin
     placed = find_placed_stages(config, families)
     _, waiting, loading = ram_of(placed, gpu)  # bytes of RAM: for offloaded weights, and more while loading
     if waiting > host_memory.ram_for_weights():
-        warn(f"warning: {_ram_shortage(f'up to {format_bytes(waiting)}', families)}")
+        shortage = _ram_shortage(f"up to {format_bytes(waiting)}", families)
+        warn(f"warning: {shortage}")
     elif waiting + loading > host_memory.ram_for_weights():
         warn(f"warning: {_ram_shortage_while_loading(waiting + loading)}")
     with start_rehearsal(WARNINGS, _rehearsal_inputs(config, likely_groups(placed), gpu), is_urgent=False) as findings:

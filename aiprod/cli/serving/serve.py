@@ -10,7 +10,7 @@ from typing import Annotated, Any
 
 import typer
 
-from aiprod.cli.exits import err, report, warn
+from aiprod.cli.exits import err, first_given_option, report, warn
 from aiprod.cli.models import named_models
 from aiprod.cli.serving.local_server import START_SECONDS, ServerError, log_hint, running_server
 from aiprod.cli.serving.log_rotation import rotating
@@ -56,7 +56,7 @@ def serve(
     # The args of each model that the command names. If there are any, a config is generated for them.
     families = _families_to_serve(names or (), model=model, weights=weights, more=arg or (), config=config, save=save)
     if not families and (pools or request or slo is not None):
-        option = "--pools" if pools else "--request" if request else "--slo"
+        option = first_given_option({"--pools": pools, "--request": request}) or "--slo"
         raise InvalidRequestError(f"{option} needs --model, such as --model ltx2", field="model")
     args = _api_args(keys=keys, origins=allow_origin, data=data, moderation=moderation)
     key_command = _key_command(config, data)
@@ -113,7 +113,9 @@ def _check_data_is_free(data: Path | None) -> None:
 
 def _key_command(config: Path | None, data: Path | None) -> str:
     """Return the command that creates an API key for this server."""
-    command = f"aiprod keys create TENANT{'' if config is None else f' --config {shlex.quote(str(config))}'}"
+    command = "aiprod keys create TENANT"
+    if config is not None:
+        command += f" --config {shlex.quote(str(config))}"
     return command if data is None else f"AIPROD_DATA={shlex.quote(str(data.absolute()))} {command}"
 
 
@@ -128,8 +130,8 @@ def _families_to_serve(
     if name is not None and weights is not None:
         raise InvalidRequestError(f"{name} and --weights both name the weights; leave one out, or write --model {name}", field="weights")
     if model is None and name is None:
-        if needing := "--weights" if weights else "--save" if save else "--arg" if more else None:
-            raise InvalidRequestError(f"{needing} needs --model, such as --model ltx2", field="model")
+        if option := first_given_option({"--weights": weights, "--save": save, "--arg": more}):
+            raise InvalidRequestError(f"{option} needs --model, such as --model ltx2", field="model")
         return []
     if config is not None:
         raise InvalidRequestError(f"{'--model' if model else name} makes a config of its own; leave out --config", field="config")

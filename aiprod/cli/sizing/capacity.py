@@ -73,10 +73,10 @@ def plan(
         check_output(output)
         check_unedited(output)
     if gpus is not None:
-        _refuse("and --gpus both name the cards; leave one out", pools=pools != POOLS)
+        _refuse("and --gpus both name the GPUs; leave one out", pools=pools != POOLS)
     hardware = read_model(pools, Pools) if gpus is None else Pools(pools=parse_gpus(gpus))
     if any(pool.stages for pool in hardware.pools):
-        _refuse("needs cards, such as --gpus H100:8", model=model, arg=arg, request=request, server=server)
+        _refuse("needs GPUs, such as --gpus H100:8", model=model, arg=arg, request=request, server=server)
         _simulate(traffic, SLO if slo is None else slo, hardware, times=times, config=config, output=output, as_json=as_json)
         return
     goal = None if slo is None else parse_slo(slo)
@@ -158,7 +158,7 @@ def _simulate(
     as_json: bool,
 ) -> None:
     if traffic is None:
-        way_out = f"name a file with --traffic, such as {EXAMPLES / 'traffic.yaml'}, or cards with --gpus"
+        way_out = f"name a file with --traffic, such as {EXAMPLES / 'traffic.yaml'}, or GPUs with --gpus"
         raise InvalidRequestError(f"traffic is missing; {way_out}", field="traffic")
     with err.status("simulating"):
         from aiprod.capacity.plan import make_plan

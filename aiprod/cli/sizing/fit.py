@@ -175,7 +175,7 @@ def _print(report: dict[str, Any], layout: list[str]) -> None:
             format_bytes(1e9 * stage["peak_gb"]),
             f"{_count(stage['tflop'])} TFLOP",
             "" if stage["seconds"] is None else f"{stage['seconds']:.2f} s",
-            ", ".join(stage["cards"]) or "no card alone",
+            ", ".join(stage["cards"]) or "no GPU alone",
         )
         for stage in report["stages"]
     )
@@ -189,14 +189,14 @@ def _print(report: dict[str, Any], layout: list[str]) -> None:
     if ram := sum(stage["main_memory_gb"] for stage in report["stages"]):
         console.say(f"offloading takes {format_bytes(1e9 * ram)} of RAM")
     if host := sum(stage["host_cpu_seconds"] for stage in report["stages"]):
-        console.say(f"encoding takes about {host:.1f} CPU seconds beside the card")
+        console.say(f"encoding takes about {host:.1f} CPU seconds beside the GPU")
     _print_together(report["shared_process"], console)
     if lone := report["lone_video"]:
         moving = f", of which {lone['moving_seconds']:.1f} s move {format_bytes(1e9 * lone['moved_gb'])} of weights"
         console.say(f"a lone video takes {lone['seconds']:.1f} s there{moving if lone['moved_gb'] else ''}")
     console.say(f"{report['family']}; {report['pipeline']}, {report['video']}")
     if "precision" in report:
-        console.say(f"the card has no bfloat16, so all figures are for precision: {report['precision']}")
+        console.say(f"the GPU has no bfloat16, so all figures are for precision: {report['precision']}")
     for line in layout:
         console.say(line)
     if report["stages"][0]["seconds"] is not None and not layout:
@@ -211,7 +211,7 @@ def _print_wait(stage: dict[str, Any], console: Terminal) -> None:
     if stage["seconds"] is not None and stage["seconds"] - stage["card_seconds"] >= MIN_IDLE_SECONDS:
         is_offloading = stage["offload_seconds"] > stage["launch_seconds"]
         cause = "its offloaded weights" if is_offloading else f"the host to launch {stage['launches']:,} kernels"
-        console.say(f"{stage['stage']} waits for {cause}; the card computes for {stage['card_seconds']:.2f} s")
+        console.say(f"{stage['stage']} waits for {cause}; the GPU computes for {stage['card_seconds']:.2f} s")
 
 
 def _print_together(together: dict[str, Any], console: Terminal) -> None:

@@ -274,7 +274,8 @@ def together(remarks: Mapping[str, str]) -> Iterator[str]:
     """Yield each remark once, with the first clip that it is about."""
     for remark, count in Counter(remarks.values()).items():
         name = next(name for name, said in remarks.items() if said == remark)
-        yield f"{name}{f' and {count - 1} more' if count > 1 else ''}: {remark}"
+        others = f" and {count - 1} more" if count > 1 else ""
+        yield f"{name}{others}: {remark}"
 
 
 def show_clips(clips: "list[Clip]") -> None:
@@ -282,7 +283,8 @@ def show_clips(clips: "list[Clip]") -> None:
     header = ("clip", "size", "frames", "a second", "seconds", "notes")
     print_rows(header, [(clip.row.name, *_trained_as(clip), clip.reason or "; ".join(clip.notes)) for clip in clips])
     sizes = Counter(f"{size}, {frames} frames" for size, frames, *_ in map(_trained_as, clips) if frames)
-    Terminal().say(f"sizes: {'; '.join(f'{size}: {count}' for size, count in sizes.most_common())}")
+    size_counts = "; ".join(f"{size}: {count}" for size, count in sizes.most_common())
+    Terminal().say(f"sizes: {size_counts}")
 
 
 def _trained_as(clip: "Clip") -> tuple[str, str, str, str]:

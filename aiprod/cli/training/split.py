@@ -43,14 +43,14 @@ def split(
     with interruptible(), full_disk_errors(output), err.status("dividing") as status:
 
         def watch(seconds: float) -> None:
-            status.update(f"dividing: {len(results)} of {len(films)} films, {duration(seconds)} read")
+            status.update(f"dividing: {len(results)} of {len(films)} videos, {duration(seconds)} read")
 
         with closing(split_films(films, output, below=root, longest=longest, side=side, watch=watch, workers=ray_workers)) as split_results:
             for result in split_results:
                 if result.error is not None and not film.is_dir():
                     raise result.error
                 results.append(result)
-                status.update(f"dividing: {len(results)} of {len(films)} films")
+                status.update(f"dividing: {len(results)} of {len(films)} videos")
                 # `was_done` means that an earlier run split this video, and has printed its remarks.
                 remarks = [] if result.outcome is None or result.was_done else _remarks_on(result.outcome, shortest=SHORTEST)
                 for remark in [result.error.message] if result.error is not None else remarks:
@@ -58,10 +58,12 @@ def split(
     clips = [clip for result in sorted(results, key=lambda result: result.film) for clip in result.clips]
     errors = {readable(result.film): readable(result.error.message) for result in results if result.error is not None}
     if not clips:
-        raise InvalidRequestError(f"{film} has no part of {SHORTEST:g} s or more that shows something; name another film", field="film")
+        raise InvalidRequestError(f"{film} has no part of {SHORTEST:g} s or more that shows something; name another video", field="film")
     scenes = sum(result.outcome.scenes for result in results if result.outcome is not None)
     earlier = sum(len(result.clips) for result in results if result.was_done)
-    made = f"{len(clips)} clip{'s' * (len(clips) > 1)} of {scenes} scene{'s' * (scenes > 1)}"
+    clip_noun = "clips" if len(clips) > 1 else "clip"
+    scene_noun = "scenes" if scenes > 1 else "scene"
+    made = f"{len(clips)} {clip_noun} of {scenes} {scene_noun}"
     there = f", of which {earlier} were there" if earlier else ""
     err.say(f"{output}: {made}{there}; next: aiprod data caption {shlex.quote(str(output))}")
     print_result(output, {"output": str(output), "scenes": scenes, "clips": list(map(str, clips)), "faults": errors}, as_json=as_json)
@@ -81,4 +83,6 @@ def _remarks_on(outcome: "Outcome", *, shortest: float) -> Iterator[str]:
 
 def _scenes_at(times: Sequence[float]) -> str:
     more = f" and {len(times) - MAX_TIMES} more" if len(times) > MAX_TIMES else ""
-    return f"the scene{'s' * (len(times) > 1)} at {', '.join(f'{at:.2f} s' for at in times[:MAX_TIMES])}{more}"
+    noun = "scenes" if len(times) > 1 else "scene"
+    listed = ", ".join(f"{at:.2f} s" for at in times[:MAX_TIMES])
+    return f"the {noun} at {listed}{more}"

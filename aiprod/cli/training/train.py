@@ -294,13 +294,15 @@ def _show(run: "Run") -> None:
     noises = " and then ".join(f"for {expert.noise} noise" for expert in run.experts if expert.noise)
     ways = {f"weights in {recipe.stored_as}": recipe.stored_as, "offloaded": recipe.offloaded, "sharded": recipe.sharded}
     memory = f"{run.needs.memory / 1e9:.1f} GB" if run.needs.memory >= 1e9 else f"{ceil(run.needs.memory / 1e6)} MB"
+    size_counts = "; ".join(f"{size}: {count}" for size, count in sizes.most_common(4))
+    for_noises = f" {noises}" if noises else ""
     facts = [
-        ("clips", f"{len(run.used)} of {len(run.clips)}; {'; '.join(f'{size}: {count}' for size, count in sizes.most_common(4))}"),
+        ("clips", f"{len(run.used)} of {len(run.clips)}; {size_counts}"),
         *(("left out", line) for line in together({clip.row.name: clip.reason for clip in run.clips if clip.bucket is None})),
         *([("sound", f"of {sum(clip.with_audio for clip in run.used)} of {_count(len(run.used), 'clip')}")] if recipe.sound else []),
         ("trained", f"{trained}, for {recipe.model}"),
         *(("begins with", lora) for lora in recipe.from_lora),
-        ("steps", f"{recipe.steps} with {_count(of_step, 'clip')}{f' {noises}' if noises else ''}, so {seen}"),
+        ("steps", f"{recipe.steps} with {_count(of_step, 'clip')}{for_noises}, so {seen}"),
         ("memory", ", ".join([f"about {memory} on {recipe.device}", *(way for way, is_chosen in ways.items() if is_chosen)])),
         ("time", f"about {duration(run.needs.seconds)}, samples not counted, on {run.needs.timed_on}"),
         ("folder", str(run.folder)),

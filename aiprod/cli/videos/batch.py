@@ -27,8 +27,8 @@ from aiprod_client.errors import AiprodClientError
 from aiprod_client.retries import Retries
 from aiprod_client.settings import VideoSettings
 
-# ONE_RETRY gives up after one retry. RETRIES_FOR_RESTART retries for long enough that the server can restart.
 ONE_RETRY = Retries(most=1)
+# Retries for long enough that the server can restart.
 RETRIES_FOR_RESTART = Retries(most=round(RESTART_WAIT_SECONDS / Retries.longest_delay))
 SHOWN_MESSAGES = 5  # the most errors or warnings printed; results.csv has all
 # The most media files, and their total bytes, that one batch may upload: half of what a tenant may store by default.

@@ -33,9 +33,10 @@ class WrittenFiles:
 
     def check(self, names: Iterable[str]) -> None:
         """Raise InvalidRequestError if one of these files must not be replaced."""
-        obstacles = [f"{self._folder / name} {reason}" for name in names if (reason := self._obstacle(name))]
+        reasons = ((name, self._obstacle(name)) for name in names)
+        obstacles = [f"{self._folder / name} {reason}" for name, reason in reasons if reason]
         if obstacles:
-            more = f", as would {len(obstacles) - 1} more" if obstacles[1:] else ""
+            more = f", as would {len(obstacles) - 1} more" if len(obstacles) > 1 else ""
             message = f"{obstacles[0]}, and would be replaced{more}; name another folder with -o, or rename what is in the way"
             raise InvalidRequestError(message, field="output")
 

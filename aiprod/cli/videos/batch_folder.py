@@ -65,12 +65,15 @@ class BatchFolder:
         recorded = [Outcome(**line) for line in read_journal(self._journal)]
         self._outcomes = {outcome.id: outcome for outcome in recorded}
         # The files that earlier runs have written: the videos in the journal, and the table.
-        listed = {outcome.file for outcome in recorded} | ({RESULTS_TABLE} if recorded or self._pending.exists() else set[str]())
+        listed = {outcome.file for outcome in recorded}
+        if recorded or self._pending.exists():
+            listed.add(RESULTS_TABLE)
         self.files = WrittenFiles(path, listed=listed, inputs=inputs)
 
     def check(self, rows: Iterable[Row]) -> None:
         """Raise InvalidRequestError if writing the table, or a video that is still missing, would overwrite a user's file."""
-        sent = pending.digests if (pending := self.read_pending()) else {}
+        pending = self.read_pending()
+        sent = pending.digests if pending else {}
         missing = (row for row in rows if not self.has_video(row.id, row.digest) and sent.get(row.id) != row.digest)
         self.files.check([*(video_file_name(row.id, _likely_suffix(row)) for row in missing), RESULTS_TABLE])
 

@@ -14,7 +14,7 @@ INLINE_DIGEST_LENGTH = 16  # the hex digits of `Row.inline_digest`, the request 
 
 @dataclass(frozen=True)
 class MediaPlaceholder:
-    """Is a placeholder for a media file in a request body, until the file is uploaded. Files with the same content compare equal."""
+    """Stands for a media file in a request body, until the file is uploaded. Files with the same content compare equal."""
 
     digest: str  # the hash of the content
     size: int  # in bytes

@@ -254,7 +254,7 @@ def _check_own_column(column: str, cell: Any, *, beside: Fields) -> None:
     otherwise = _how_to_ignore(column)
     if names_image(column, cell):
         way_out = f"if it is the first frame, add --image-column {shown(column)}. If not, rename the column to its field, or {otherwise}"
-        raise InvalidRequestError(f"names a picture in {shown(column)}: {way_out}")
+        raise InvalidRequestError(f"names an image in {shown(column)}: {way_out}")
     if not PROMPT_LIKE_COLUMN.fullmatch(column) and (meant := resembled_field(field_of(column), beside=beside)):
         raise InvalidRequestError(f"has {shown(column)}: did you mean {meant}? If not, {otherwise}")
 

@@ -80,7 +80,7 @@ def generate(
         settings = with_format_of_path(settings, output)
     settings = with_image_defaults(settings)
     # The option that forces the video to be made in this process, if any.
-    local_option = "--local" if local else "--weights" if weights else "--arg" if arg else None
+    local_option = exits.first_given_option({"--local": local, "--weights": weights, "--arg": arg})
     if settings.model and named_models.is_path(settings.model):
         local_option = "a folder as --model"
     if server and local_option:
@@ -108,7 +108,8 @@ def generate(
     warn(video.warnings)
     if settings.draft:
         again = f"only a server can go on from it, so ask again without --draft and with --seed {video.seed}"
-        err.say(f"this is a draft; {again if video.id is None else f'finish it with: aiprod jobs finish {video.id}'}")
+        next_step = again if video.id is None else f"finish it with: aiprod jobs finish {video.id}"
+        err.say(f"this is a draft; {next_step}")
     if not is_stdout(output):
         facts = {name: value for name, value in asdict(video).items() if name != "data"}
         print_result(output, {"output": str(output), "server": server_url, **facts}, as_json=as_json)

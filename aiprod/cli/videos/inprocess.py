@@ -32,7 +32,8 @@ def family_named(name: str, *, hint: str = "") -> Family:
     if names_weights(name):
         return build_family(family_args(name, None))
     # The built-in model and the published ones of the CATALOGUE know their own weights. Any other family gets random ones.
-    return family_without_weights(name, hint=hint) or make_family(name, weights=None if name in (DEFAULT_FAMILY, *CATALOGUE) else RANDOM)
+    weights = None if name in (DEFAULT_FAMILY, *CATALOGUE) else RANDOM
+    return family_without_weights(name, hint=hint) or make_family(name, weights=weights)
 
 
 def models() -> list[dict[str, Any]]:

@@ -118,7 +118,8 @@ def with_settings(command: Callable[..., None]) -> Callable[..., None]:
         chosen["keyframes"] = tuple(map(_keyframe, chosen["keyframes"] or []))
         chosen["tracks"] = tuple(map(_track, chosen["tracks"] or []))
         chosen["loras"] = dict_without_repeats(map(read_lora, chosen["loras"] or []), option="--lora")
-        named = [(name, value) for name in ALSO_BY_SET if (value := chosen.pop(name)) is not None]
+        values = {name: chosen.pop(name) for name in ALSO_BY_SET}
+        named = [(name, value) for name, value in values.items() if value is not None]
         others = [*map(_other, chosen["more"] or []), *named]
         chosen["more"] = dict_without_repeats(others, option="--set")
         try:

@@ -30,7 +30,9 @@ STDOUT = "-"
 # The output format to request for each file extension. A GIF is converted from an mp4.
 FORMATS = {GIF: "mp4", ".jpg": "jpeg"} | {f".{name}": name for name in ("mp4", "png", "jpeg", "webp", "m4a", "wav")}
 IMAGE_FORMATS = ("png", "jpeg", "webp")  # the output formats that are still images
-MAX_WORDS, MAX_NAME_LENGTH = 8, 60  # the most words and characters of a file name that is derived from the prompt
+# The most words and characters of a file name that is derived from the prompt.
+MAX_WORDS = 8
+MAX_NAME_LENGTH = 60
 GIF_MAX_RATE = 50  # frames per second; browsers stretch frames shorter than 20 ms to 100 ms
 # Command parameters that name an output or are plain text. Any other parameter may name an input file, which must not be overwritten.
 NOT_INPUTS = {"output", "out", "save", "prompt", "prompts", "negative_prompt", "video", "user", "metadata"}
@@ -139,7 +141,7 @@ def with_format_of_path(settings: VideoSettings, output: Path) -> VideoSettings:
 
 
 def with_image_defaults(settings: VideoSettings) -> VideoSettings:
-    """Ask for one frame where the format has no more."""
+    """Ask for a single frame if the output format is a still image."""
     if settings.output_format == "jpg":
         settings = replace(settings, output_format="jpeg")
     if settings.output_format not in IMAGE_FORMATS or "seconds" in settings.more:

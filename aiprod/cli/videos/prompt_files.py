@@ -54,7 +54,8 @@ def read_prompt_file(
     table = _read_sheets(path, say, column) if ending in WORKBOOK_SUFFIXES else _read_table(path, column, encoding)
     _check_unread_keys(table, path, ignored)
     if table.note:
-        say(f"{path} {table.note}{f'; {PROMPT_LIST_HINT}' if may_be_list and table.titles else ''}")
+        hint = f"; {PROMPT_LIST_HINT}" if may_be_list and table.titles else ""
+        say(f"{path} {table.note}{hint}")
     # A single line of OpenAI's batch format, {"body": {...}}, is parsed as one row with the key "body". Restore its nesting.
     return [replace(record, fields={"body": record.fields}, key="") if record.key == "body" else record for record in table.records]
 

@@ -50,11 +50,13 @@ def main(path: str, memory_bytes: str) -> int:
 def _filled_rows(sheet: CalamineSheet) -> list[tuple[int, list[tuple[int, str]]]]:
     """Return each filled row's number, with the columns and texts of its filled cells."""
     first_row, first_column = sheet.start or (0, 0)
-    rows = (
-        (number, [(column, text) for column, cell in enumerate(row, first_column + 1) if cell != "" and (text := _as_text(cell))])
-        for number, row in enumerate(sheet.to_python(), first_row + 1)
-    )
-    return [(number, cells) for number, cells in rows if cells]
+    rows: list[tuple[int, list[tuple[int, str]]]] = []
+    for number, row in enumerate(sheet.to_python(), first_row + 1):
+        texts = ((column, _as_text(cell)) for column, cell in enumerate(row, first_column + 1) if cell != "")
+        cells = [(column, text) for column, text in texts if text]
+        if cells:
+            rows.append((number, cells))
+    return rows
 
 
 def _as_text(cell: object) -> str:

@@ -214,7 +214,8 @@ def _message(body: str) -> str:
 def _configuration(context: str | None) -> client.Configuration:
     """Choose cluster and user as kubectl does: by the kubeconfig, or in a pod without one by its service account."""
     named = os.environ.get("KUBECONFIG") or "~/.kube/config"
-    files = [path for each in named.split(os.pathsep) if (path := Path(each).expanduser()).is_file() and path.stat().st_size]
+    paths = (Path(each).expanduser() for each in named.split(os.pathsep))
+    files = [path for path in paths if path.is_file() and path.stat().st_size]
     configuration = client.Configuration(retries=RETRIES)
     configuration.keep_alive = True  # so that a followed log ends when its connection is dead
     try:

@@ -12,6 +12,7 @@ MAX_CHARACTERS = 500  # max characters of a cause
 def cause_in(message: str) -> str:
     """Return the last error line in a message, or the whole message if it has none, shortened to one line."""
     plain = COLOUR.sub("", message)
-    *_, cause = plain, *ERROR_LINE.findall(plain)  # the last match; without a match, the whole text
+    error_lines = ERROR_LINE.findall(plain)
+    cause = error_lines[-1] if error_lines else plain
     line = " ".join(cause.split())
     return line if len(line) <= MAX_CHARACTERS else f"{line[:MAX_CHARACTERS]}…"

@@ -56,7 +56,8 @@ def read_companions(server: ApiServer, *, namespace: str, download: str | None =
             failed_jobs[subject] = problem or true_conditions["Failed"].get("message", "")
         elif "Complete" not in true_conditions:
             downloads.append(subject)
-            problems |= {subject: problem} if problem else {}
+            if problem:
+                problems[subject] = problem
     return Companions(problems, downloads, failed_jobs)
 
 

@@ -31,7 +31,9 @@ class Manifest:
 
     def __str__(self) -> str:
         """Name the object as kubectl does: `rayservice.ray.io/aiprod`."""
-        return f"{self.kind.lower()}.{self.api_version.rpartition('/')[0]}".rstrip(".") + f"/{self.name}"
+        api_group = self.api_version.rpartition("/")[0]  # empty for Kubernetes' core kinds
+        resource = f"{self.kind.lower()}.{api_group}".rstrip(".")
+        return f"{resource}/{self.name}"
 
     def needed_secrets(self) -> Iterator[tuple[str, str | None]]:
         """Yield (name, key) for each Secret that a pod needs in order to start. The key is None if the whole Secret is referenced."""

@@ -34,7 +34,8 @@ def ownership_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iter
         if "ReadWriteMany" not in spec.get("accessModes", ()):
             continue
         classes = server.visible_items(f"{STORAGE_API}/storageclasses") or []
-        provisioner = (_class_of(spec, classes) or {}).get("provisioner")
+        storage_class = _class_of(spec, classes) or {}
+        provisioner = storage_class.get("provisioner")
         for driver in server.visible_items(f"{STORAGE_API}/csidrivers") or ():
             if driver["metadata"]["name"] == provisioner and (policy := driver["spec"].get("fsGroupPolicy")) != "File":
                 problem = f"the volume of claim {claim.name} may belong to root, since its driver {provisioner} has fsGroupPolicy {policy}"
@@ -49,7 +50,8 @@ def quota_warnings(server: ApiServer, manifests: Sequence[Manifest]) -> Iterator
     for namespace in {each.namespace for each in manifests if each.kind == "RayService"}:
         for quota in server.visible_items(f"/api/v1/namespaces/{quote(namespace)}/resourcequotas") or ():
             status = quota.get("status", {})
-            maximum, used = (status.get(part, {}).get(f"requests.{GPU}") for part in ("hard", "used"))
+            maximum = status.get("hard", {}).get(f"requests.{GPU}")
+            used = status.get("used", {}).get(f"requests.{GPU}")
             if maximum is not None and maximum == used:
                 problem = f"all {maximum} GPUs of ResourceQuota {quota['metadata']['name']} are in use, so a new cluster cannot start"
                 yield f"{problem}; have it doubled while a change lasts, since it also counts pods that wait"

@@ -36,7 +36,8 @@ def write_secret(
     missing = _needed_keys(manifests) - existing.keys() - given.keys()
     # Only the pepper and the trial stores' passwords can be generated. Any other missing value must come from the operator.
     stores = [manifest for manifest in manifests if str(manifest) in TRIAL_STORES]
-    if unknown := " ".join(sorted(missing - _needed_keys(stores) - {PEPPER})):
+    can_be_generated = _needed_keys(stores) | {PEPPER}
+    if unknown := " ".join(sorted(missing - can_be_generated)):
         way_out = f"export them, and run `aiprod k8s secret OVERLAY {unknown}`"
         raise InvalidRequestError(f"pods need your stores' passwords; {way_out}", field="variables")
     values = {key: secrets.token_hex(32) for key in missing} | dict(given)

@@ -362,7 +362,9 @@ def parse_pod(pod: Object) -> Pod:
     conditions = {each["type"]: each for each in status.get("conditions") or []}
     started = [*(status.get("initContainerStatuses") or []), *containers]
     waiting = [each["state"]["waiting"].get("reason") for each in started if "waiting" in each.get("state", {})]
-    unscheduled = conditions.get("PodScheduled", {})
+    scheduled = conditions.get("PodScheduled", {})
+    why_unscheduled = scheduled.get("message") if scheduled.get("status") == "False" else None
+    end_reasons = ((each["name"], _why_ended(each)) for each in started)
     first = spec["containers"][0]["name"]
     due = pod["metadata"].get("deletionTimestamp")
     return Pod(
@@ -373,9 +375,9 @@ def parse_pod(pod: Object) -> Pod:
         is_ready=conditions.get("Ready", {}).get("status") == "True",
         restarts=sum(each["restartCount"] for each in containers),
         node=spec.get("nodeName"),
-        waits_for=waiting[0] if waiting else unscheduled.get("message") if unscheduled.get("status") == "False" else None,
+        waits_for=waiting[0] if waiting else why_unscheduled,
         container=first,
-        ended={each["name"]: why for each in started if (why := _why_ended(each))},
+        ended={name: reason for name, reason in end_reasons if reason},
         has_started=any(each["name"] == first and each.get("started") for each in containers),
         has_api=API_LABEL.items() <= labels.items(),
         address=status.get("podIP"),

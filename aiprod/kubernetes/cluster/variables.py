@@ -29,9 +29,9 @@ def record_first_digests(server: ApiServer, *, namespace: str, name: str, kinds:
     if stored := server.find(path):
         annotations = annotations_of(stored)
         unrecorded_kinds = [kind for kind in kinds if ANNOTATIONS[kind] + FIRST_SUFFIX not in annotations]
-        if digests := {
-            ANNOTATIONS[kind] + FIRST_SUFFIX: digest for kind in unrecorded_kinds if (digest := _digest(server, stored, namespace, kind))
-        }:
+        current = {ANNOTATIONS[kind] + FIRST_SUFFIX: _digest(server, stored, namespace, kind) for kind in unrecorded_kinds}
+        digests = {annotation: digest for annotation, digest in current.items() if digest}
+        if digests:
             server.patch(path, {"metadata": {"annotations": digests}}, content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
 
 

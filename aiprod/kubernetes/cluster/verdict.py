@@ -103,7 +103,8 @@ def _obstacles(service: Service, cluster: Cluster) -> Iterator[str]:
     yield from (str(state) for state in cluster.states() if state.deployment in (INGRESS, DISPATCHER) and state.status != "HEALTHY")
     waiting = [pod for pod in service.pods_in(cluster) if not (pod.is_ending or pod.is_gated) and (pod.problem or not pod.has_started)]
     for pod in waiting:
-        yield f"a pod of {pod.pool} {pod.problem or f'has not started on node {pod.node}'}"
+        problem = pod.problem or f"has not started on node {pod.node}"
+        yield f"a pod of {pod.pool} {problem}"
     if not waiting:
         unready = [str(state) for state in cluster.states() if state.deployment and state.status != "HEALTHY"]
         yield from unready or ["Serve has no deployment that waits"]
@@ -114,11 +115,11 @@ def _phase(service: Service, cluster: Cluster, companions: Companions) -> str:
     if not cluster.applications:
         return "Serve has no application yet" if any(pod.pool == HEAD and pod.is_ready for pod in pods) else "the head starts"
     if cluster.is_drained or cluster.is_recovering:
-        return "the stages load again on the cards that it gets back"
+        return "the stages load again on the GPUs that it gets back"
     if cluster.is_running:
         return "the applications run, and the Service has no pod of it yet"
     if service.pending and service.active and service.active.is_gated:
-        return f"the stages load on cards that cluster {service.active.name} hands over" + DRAINED_MESSAGE * service.active.is_drained
+        return f"the stages load on GPUs that cluster {service.active.name} hands over" + DRAINED_MESSAGE * service.active.is_drained
     return "the weights are fetched" if companions.downloads else "the stages load"
 
 

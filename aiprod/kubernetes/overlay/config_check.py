@@ -130,10 +130,11 @@ def _whole(quantity: str) -> int:
 
 def _demands(config: ServeConfig, groups: Sequence[WorkerGroup]) -> Iterator[Demand]:
     for deployment in config.deployments:
+        amounts = {name: deployment.needs.get(name) for name in RESOURCE_NOUNS}
         yield Demand(
             at=deployment.qualified_name,
             per_node=deployment.max_replicas_per_node or math.inf,
-            needs={name: amount for name in RESOURCE_NOUNS if (amount := deployment.needs.get(name))},
+            needs={name: amount for name, amount in amounts.items() if amount},
             replicas=deployment.first_replicas,
             selector=deployment.label_selector,
             groups=_selected(deployment, groups),

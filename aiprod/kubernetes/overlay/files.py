@@ -71,7 +71,7 @@ def memory_warnings(layout: Layout, given: Pools) -> Iterator[str]:
     for pool in layout.pools:
         size = sizes.get(pool.name) or sizes.get(pool.part_of or "")
         if size and size < pool.gibibytes_a_gpu:
-            problem = f"pool {pool.name} has memory {size}Gi a card, too little for its stages"
+            problem = f"pool {pool.name} has memory {size}Gi per GPU, too little for its stages"
             yield f"{problem}; its pods ask for {pool.memory}, so check that the nodes have that"
 
 

@@ -58,11 +58,11 @@ class GPUTransfer:
         self._freed_resources: set[str] = set()  # the names of the resources that were freed for those pods
         self._best_milestones = Counter[str]()  # the pending cluster's best progress so far; see `count_milestones`
         self._stall_timer = ConditionTimer()  # how long the upgrade has made no progress
-        # How long, in this order: no GPU pod has been terminating; the favoured cluster has been stuck; every step has failed;
-        # the cluster has been retiring; its clients have known that they must reconnect.
-        self._settled_timer, self._stuck_timer, self._failing_timer, self._retiring_timer, self._reconnect_timer = (
-            ConditionTimer() for _ in range(5)
-        )
+        self._settled_timer = ConditionTimer()  # how long no GPU pod has been terminating
+        self._stuck_timer = ConditionTimer()  # how long the favoured cluster has been stuck
+        self._failing_timer = ConditionTimer()  # how long every step has failed
+        self._retiring_timer = ConditionTimer()  # how long the giving cluster has been retiring
+        self._reconnect_timer = ConditionTimer()  # how long its clients have known that they must reconnect
 
     def step(self, service: Service, cluster: Cluster, favoured: Cluster, *, is_downloading: bool = False) -> None:
         """Take the next step in moving the GPUs of `cluster` to `favoured`. Raises KubernetesError."""
@@ -109,7 +109,7 @@ class GPUTransfer:
             self._stuck_timer.seconds(False)
             return
         pods = service.pods_in(cluster)
-        why = f"hands its cards to cluster {favoured.name}"
+        why = f"hands its GPUs to cluster {favoured.name}"
         if not is_active:
             givers = choose_givers(takers, pods, [], may_stop=True)  # no replica of it is needed, not even of the API
             if givers and self._drain(service, cluster, replicas):
@@ -154,11 +154,11 @@ class GPUTransfer:
             if not self._drain(service, cluster, replicas):
                 takers = _takers(service, cluster, favoured) if self._has_settled(service) else []
                 self._release(
-                    service, cluster, choose_givers(takers, pods, replicas, may_stop=False), f"hands its cards to cluster {favoured.name}"
+                    service, cluster, choose_givers(takers, pods, replicas, may_stop=False), f"hands its GPUs to cluster {favoured.name}"
                 )
                 return
             self._release(
-                service, cluster, [pod for pod in pods if pod.holds_gpus and not (pod.is_ending or pod.has_api)], "returns its cards"
+                service, cluster, [pod for pod in pods if pod.holds_gpus and not (pod.is_ending or pod.has_api)], "returns its GPUs"
             )
             if moved_seconds < RECONNECT_SECONDS or count_open_calls(self._server, service, cluster):
                 return

@@ -70,7 +70,7 @@ class Supervisor:
                 changed.wait(CHECK_SECONDS)
 
     def reconcile(self) -> None:
-        """Take the next steps. Raises KubernetesError if the service cannot be read."""
+        """Run one round of the loop. Raises KubernetesError if the service cannot be read."""
         service = find_service(self._server, namespace=self._namespace, name=self._name)
         self.is_idle = service is None or service.is_suspended or _is_settled(service)
         if service is None or service.is_suspended:

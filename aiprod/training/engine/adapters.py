@@ -50,7 +50,9 @@ class Adapters(nn.Module):
         self.chosen = list[int]()
         self._adapters = dict[str, Adapter]()
         for name, layer in lora_targets(network).items():
-            if (name in fixed or re.search(modules, name)) and (not stack or isinstance(layer, nn.Linear)):
+            is_selected = name in fixed or re.search(modules, name)
+            is_supported = not stack or isinstance(layer, nn.Linear)  # only linear layers can have several LoRAs
+            if is_selected and is_supported:
                 self._adapters[name] = Adapter(layer, rank=rank, down=fixed.get(name), stack=stack)
                 layer.register_forward_hook(partial(self._add, self._adapters[name]))
         if not self._adapters:

@@ -115,7 +115,8 @@ def remove_checkpoints(folder: Path) -> None:
 
 
 def _by_step(folder: Path, pattern: re.Pattern[str]) -> dict[int, Path]:
-    return {int(match[1]): path for path in folder.glob("*") if (match := pattern.fullmatch(path.name))}
+    matches = ((pattern.fullmatch(path.name), path) for path in folder.glob("*"))
+    return {int(match[1]): path for match, path in matches if match}
 
 
 def _save(state: Mapping[str, Any], file: Path) -> None:

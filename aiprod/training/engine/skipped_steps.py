@@ -24,7 +24,8 @@ class SkippedSteps:
 
     def __init__(self, steps: int) -> None:
         # The allowed number of skips in the window: at least one, but never all steps of the run.
-        self._maximum = min(max(int(MAX_SKIPPED_FRACTION * min(steps, WINDOW_STEPS)), 1), steps - 1)
+        allowed = int(MAX_SKIPPED_FRACTION * min(steps, WINDOW_STEPS))
+        self._maximum = min(max(allowed, 1), steps - 1)
         self._recent = deque[tuple[int, SkipReason]]()
 
     def add(self, step: int, error: SkipReason) -> str:

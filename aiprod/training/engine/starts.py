@@ -102,9 +102,10 @@ def check_same_dataset(rows: Sequence[Row], folder: Path, *, data: str, begun_on
     then, now = ({row["digest"] for row in each if row.get("reason") is None} for each in (noted, rows))
     is_beside = Path(begun_on).exists() and not is_same_file(Path(begun_on), Path(data))
     if 2 * len(then & now) < min(len(then), len(now)) or (is_beside and _compare_clips(noted, rows)):
+        resume_command = shlex.join(["aiprod", "train", str(folder), f"data={data}"])
         raise InvalidRequestError(
             f"{folder} has learnt other clips than those of {data}; add --folder ANOTHER to begin a new run, or let it go on with "
-            f"these: {shlex.join(['aiprod', 'train', str(folder), f'data={data}'])}",
+            f"these: {resume_command}",
             field="folder",
         )
 

@@ -56,7 +56,8 @@ def train_on_workers(training: Training, *, workers: int, watcher: Watcher) -> N
     folder = training.folder.absolute()
     uses_gpu = training.recipe.device.startswith("cuda")
     folder.mkdir(parents=True, exist_ok=True)
-    failures, saved = 0, _last_save(folder)  # `saved` is the time of the last saved progress
+    failures = 0
+    saved = _last_save(folder)  # the time of the last saved progress
     with (
         worker_cluster(workers, uses_gpu=uses_gpu),
         _EventReader(folder / EVENT_LOG, watcher) as events,
@@ -80,7 +81,8 @@ def train_on_workers(training: Training, *, workers: int, watcher: Watcher) -> N
                 if events.error is not None:
                     raise events.error from error
                 # Count the consecutive failures. Saved progress since the last failure restarts the count.
-                failures, saved = (failures + 1 if saved == _last_save(folder) else 1), _last_save(folder)
+                failures = failures + 1 if saved == _last_save(folder) else 1
+                saved = _last_save(folder)
                 if failures > MAX_WORKER_FAILURES:
                     raise UnavailableError(f"workers were lost {failures} times without a new checkpoint between; {error}") from error
                 watcher.say("a worker was lost; the run goes on from its last checkpoint")
