@@ -1,8 +1,8 @@
 """Find out whether a connection from this machine comes from the user who runs the server, called the owner.
 
-Only Linux reports which user a TCP socket belongs to. On other systems every local client counts as the owner. The same
-holds under WSL, where Windows programs have no Linux socket. Root always counts as the owner, since root can read the
-data folder anyway.
+Linux reports which user a TCP socket belongs to. There root counts as the owner too, since root can read the data folder
+anyway. Under WSL, a Windows program has no Linux socket, and counts as the owner. macOS tells a user only about the
+sockets of that user's own processes, so those are searched for the connection.
 
 Nothing is cached: another user can take a client's port once its connection has ended.
 """
@@ -13,6 +13,7 @@ import socket
 import struct
 import sys
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import unquote
@@ -21,7 +22,8 @@ from deployments.addresses import Address, is_loopback, parse_ip
 
 # The front, our layer in Serve's proxy, tells the ingress under this key whether the client is the owner.
 IS_OWNER_KEY = "aiprod.owner"  # a key of the ASGI scope, and of gRPC's `auth_context`
-REPORTS_SOCKET_USERS = sys.platform == "linux" and "microsoft" not in platform.release().lower()  # Linux, but not WSL
+IS_LINUX = sys.platform == "linux"
+IS_WSL = "microsoft" in platform.release().lower()
 
 # Constants and message layouts of sock_diag(7), the netlink interface by which Linux describes its sockets.
 NETLINK_SOCK_DIAG = 4
@@ -69,16 +71,35 @@ def is_owner(client: Address, server: Address | None) -> bool:
     """Return whether a connection's client is the owner. Without the `server` address, all connections are searched."""
     if not is_loopback(client[0]):
         return False
-    if not REPORTS_SOCKET_USERS:
-        return True
+    if not IS_LINUX:
+        return _is_of_own_process(client, server)
     try:
         found = _ask_kernel(client, server)
     except OSError:  # sandboxes such as gVisor have only the tables, which take milliseconds to read
         found = list(_read_tables(client[1]))
     source = parse_ip(client[0])
-    # A closed socket has no inode, and seems to be root's.
-    users = {each.user for each in found if parse_ip(each.host) == source and each.state != LISTEN and each.inode}
+    clients = [each for each in found if parse_ip(each.host) == source and each.state != LISTEN]
+    if IS_WSL and not clients:
+        return True
+    users = {each.user for each in clients if each.inode}  # a closed socket has no inode, and seems to be root's
     return bool(users) and users <= {0, os.geteuid()}
+
+
+def _is_of_own_process(client: Address, server: Address | None) -> bool:
+    """Return whether a process of the owner has the client's end of a connection."""
+    import psutil  # installed with Ray
+
+    source = (parse_ip(client[0]), client[1])
+    for pid in reversed(psutil.pids()):  # the client is usually among the newest
+        with suppress(psutil.Error):  # the process has ended, or is closed to us
+            process = psutil.Process(pid)
+            if process.uids().effective != os.geteuid():
+                continue
+            for each in process.net_connections("tcp"):
+                is_to_server = each.raddr and (server is None or each.raddr.port == server[1])
+                if is_to_server and (parse_ip(each.laddr.ip), each.laddr.port) == source:
+                    return True
+    return False
 
 
 def _ask_kernel(client: Address, server: Address | None) -> list[_Socket]:

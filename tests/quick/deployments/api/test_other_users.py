@@ -3,6 +3,7 @@
 import http.client
 import os
 import socket
+import subprocess
 from contextlib import closing, contextmanager
 
 import psutil
@@ -11,12 +12,12 @@ import pytest
 from aiprod_client.errors import AiprodClientError
 from aiprod_client.grpc_client import GrpcClient
 from deployments.api import peer_users
-from deployments.api.peer_users import REPORTS_SOCKET_USERS, is_owner
+from deployments.api.peer_users import IS_LINUX, is_owner
 from tests.support.deployments.api.grpc.serving import serving_grpc
 from tests.support.served import Server
 
 NOBODY = 65534
-pytestmark = pytest.mark.skipif(not REPORTS_SOCKET_USERS or os.geteuid() != 0, reason="giving a socket to another user needs root on Linux")
+pytestmark = pytest.mark.skipif(not IS_LINUX or os.geteuid() != 0, reason="giving a socket to another user needs root on Linux")
 
 
 def connect(address, *, user, source=None):
@@ -88,3 +89,31 @@ def test_a_port_is_the_owners_only_while_the_owner_has_it(knows_server, has_netl
         with connect(second.getsockname(), user=NOBODY, source=source):
             assert not is_owner(source, second.getsockname() if knows_server else None)
         assert not is_owner(first.getsockname(), second.getsockname() if knows_server else None), "a listener is no client"
+
+
+def test_the_way_of_macos_finds_a_connection_only_among_the_owners_processes(monkeypatch):
+    monkeypatch.setattr(peer_users, "IS_LINUX", False)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = server.getsockname()
+        with socket.create_connection(address) as client:
+            source = client.getsockname()
+            assert is_owner(source, address)
+            assert is_owner(source, None)
+            assert not is_owner(source, ("127.0.0.1", address[1] + 1))
+            holder = subprocess.Popen(["sleep", "600"], pass_fds=[client.fileno()], user=NOBODY, cwd="/")
+        try:
+            assert not is_owner(source, address)
+        finally:
+            holder.kill()
+            holder.wait()
+
+
+def test_the_way_of_wsl_answers_a_client_without_a_socket_and_no_other_linux_user(monkeypatch):
+    monkeypatch.setattr(peer_users, "IS_WSL", True)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = server.getsockname()
+        assert is_owner(("127.0.0.1", 1), address)
+        with connect(address, user=NOBODY) as client:
+            source = client.getsockname()
+            assert not is_owner(source, address)
+        assert not is_owner(source, address), "nor one who hangs up before the check"
