@@ -12,8 +12,11 @@ This graph does not say which stage feeds which: each request's plan does.
 Serve runs each builder in a separate process before it starts any replica. So a builder imports only its own deployments.
 """
 
+import os
+
 from ray import serve
 
+from aiprod_components.errors import ConfigError
 from aiprod_components.stages import stages_of
 from deployments.config.defaults import DEFAULTS, DISPATCHER, FAMILY, INGRESS, MODERATOR, SHARED
 from deployments.config.settings import ApiArgs, FamilyArgs, SharedArgs
@@ -25,6 +28,7 @@ def family(args: FamilyArgs) -> serve.Application:
     from deployments.family_root import FamilyRoot
     from deployments.replica.deployed import DeployedStage
 
+    _refuse_open_cluster()
     made = call_with_retries(args.make)  # the Family that the args describe
     args = args.pinned()  # fix each Hugging Face name to a commit, so that all replicas load the same weights
     own = args.own_stages(made)
@@ -37,6 +41,7 @@ def shared(args: SharedArgs) -> serve.Application:
     """Build an application whose one deployment serves several stages, of one or more families, in each of its processes."""
     from deployments.replica.deployed import DeployedSharedProcess
 
+    _refuse_open_cluster()
     args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
     return serve.deployment(name=SHARED, **DEFAULTS[SHARED])(DeployedSharedProcess).bind(args)
 
@@ -46,6 +51,7 @@ def api(args: ApiArgs) -> serve.Application:
     from deployments.api.ingress import Ingress
     from deployments.dispatcher.dispatcher import Dispatcher
 
+    _refuse_open_cluster()
     args = args.model_copy(update={"families": [each.pinned() for each in args.families]})
     moderator = None
     if args.moderation is not None:
@@ -54,3 +60,13 @@ def api(args: ApiArgs) -> serve.Application:
         moderator = serve.deployment(name=MODERATOR, **DEFAULTS[MODERATOR])(Moderator).bind(args)
     dispatcher = serve.deployment(name=DISPATCHER, **DEFAULTS[DISPATCHER])(Dispatcher).bind(args, moderator)
     return serve.deployment(name=INGRESS, **DEFAULTS[INGRESS])(Ingress).bind(args, dispatcher)
+
+
+def _refuse_open_cluster() -> None:
+    """Raise ConfigError if Ray runs without a token merely because that is the default of `ray start`."""
+    if not os.environ.get("RAY_AUTH_MODE"):  # a builder inherits the environment of its node
+        raise ConfigError(
+            "RAY_AUTH_MODE is not set on this Ray cluster, so whoever reaches it can read all jobs and run code",
+            hint="start every node with RAY_AUTH_MODE=token and the same RAY_AUTH_TOKEN, "
+            "or with RAY_AUTH_MODE=disabled if something else keeps others out",
+        )

@@ -1,6 +1,7 @@
 # LTX-2 with guidance on one machine with eight H100 (80 GB). A guided draft takes eight times as long as its refinement, so six GPUs denoise,
 # one refines, and the small stages share one. A Ray node has one value of a label, so each pool is a node with its own GPUs. Set AIPROD_DATA to
 # the same folder for all of them: it has the job database and the files.
+#   export RAY_AUTH_MODE=token RAY_AUTH_TOKEN=$(openssl rand -hex 32)
 #   CUDA_VISIBLE_DEVICES=0           ray start --head --port 6379 --num-cpus 16 --num-gpus 1 --labels aiprod-pool=small
 #   CUDA_VISIBLE_DEVICES=1           ray start --address 127.0.0.1:6379 --num-cpus 4 --num-gpus 1 --labels aiprod-pool=refine
 #   CUDA_VISIBLE_DEVICES=2,3,4,5,6,7 ray start --address 127.0.0.1:6379 --num-cpus 12 --num-gpus 6 --labels aiprod-pool=denoise

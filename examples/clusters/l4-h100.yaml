@@ -9,7 +9,8 @@
 #   serve deploy examples/clusters/l4-h100.yaml
 # The refinement is twice the work of the draft. Stages scale with their work as far as there are machines; GET /readyz names those without one
 # (`unplaced`). Start more machines then, or let Ray's autoscaler start them, which knows the labels of each node type. Every machine needs
-# /models, and in the environment of `ray start` the same AIPROD_PEPPER, PGPASSWORD and the bucket's credentials.
+# /models, and in the environment of `ray start` RAY_AUTH_MODE=token, and the same RAY_AUTH_TOKEN, AIPROD_PEPPER, PGPASSWORD and
+# credentials of the bucket.
 
 proxy_location: EveryNode
 

@@ -1,4 +1,5 @@
 # The miniature on one machine with one GPU, which all stages share. One GPU is one pool, with one label:
+#   export RAY_AUTH_MODE=token RAY_AUTH_TOKEN=$(openssl rand -hex 32)
 #   ray start --head --num-cpus 8 --num-gpus 1 --labels aiprod-pool=small
 #   serve deploy examples/clusters/one-gpu.yaml
 # `num_gpus` is a replica's share of the GPU. Ray only counts shares, and limits neither work nor memory.

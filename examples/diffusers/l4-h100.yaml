@@ -1,4 +1,5 @@
 # Wan 2.2 A14B and FLUX.1 on one machine with an L4 (24 GB) and an H100: a node of Ray for each GPU, so that every stage gets the right one.
+#   export RAY_AUTH_MODE=token RAY_AUTH_TOKEN=$(openssl rand -hex 32)
 #   CUDA_VISIBLE_DEVICES=0 ray start --head --num-cpus 8 --num-gpus 1 --labels aiprod-pool=small                          # the L4
 #   CUDA_VISIBLE_DEVICES=1 ray start --address 127.0.0.1:6379 --num-cpus 8 --num-gpus 1 --labels aiprod-pool=large        # the H100
 #   serve deploy examples/diffusers/l4-h100.yaml
