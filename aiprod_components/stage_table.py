@@ -13,34 +13,34 @@ MAX_HOST_CALLS = 4  # max calls whose CPU work, before or after the GPU's, a rep
 class StageKind:
     """The settings of a stage that are the same in every architecture.
 
-    - `ongoing`: max calls that a replica accepts at once. One call computes while the others wait or do their CPU work.
-    - `queued`: max calls that may wait for a replica in each calling process.
-    - `drain`: seconds that a stopping replica has to finish its calls. This must outlast its longest step.
+    - `max_ongoing`: max calls that a replica accepts at once. One call computes while the others wait or do their CPU work.
+    - `max_queued`: max calls that may wait for a replica in each calling process.
+    - `drain_seconds`: seconds that a stopping replica has to finish its calls. This must outlast its longest step.
     - `is_light`: the stage is small. A config need not mention it, so it must fit beside the stages that the config lists.
     - `offloads`: whether `offload: group` keeps its weights in RAM.
     """
 
-    ongoing: int = 1
-    queued: int = 32
-    drain: float = 60
+    max_ongoing: int = 1
+    max_queued: int = 32
+    drain_seconds: float = 60
     is_light: bool = False
     offloads: bool = False
 
 
 STAGES: dict[str, StageKind] = {
-    "prompt_enhancer": StageKind(drain=300),
-    "text_encoder": StageKind(ongoing=2, queued=64, offloads=True),
-    "vae_encoder": StageKind(ongoing=MAX_HOST_CALLS, queued=64),
-    "audio_encoder": StageKind(ongoing=2, queued=64, is_light=True),
-    "denoiser": StageKind(ongoing=4, drain=300, offloads=True),
-    "denoiser_2": StageKind(ongoing=4, drain=300, offloads=True),
-    "reward": StageKind(drain=300, is_light=True),
+    "prompt_enhancer": StageKind(drain_seconds=300),
+    "text_encoder": StageKind(max_ongoing=2, max_queued=64, offloads=True),
+    "vae_encoder": StageKind(max_ongoing=MAX_HOST_CALLS, max_queued=64),
+    "audio_encoder": StageKind(max_ongoing=2, max_queued=64, is_light=True),
+    "denoiser": StageKind(max_ongoing=4, drain_seconds=300, offloads=True),
+    "denoiser_2": StageKind(max_ongoing=4, drain_seconds=300, offloads=True),
+    "reward": StageKind(drain_seconds=300, is_light=True),
     "upsampler": StageKind(),
-    "refiner": StageKind(ongoing=4, drain=300, offloads=True),
-    "audio_decoder": StageKind(ongoing=2, is_light=True),
-    "vae_decoder": StageKind(ongoing=MAX_HOST_CALLS, drain=300),
-    "optical_flow": StageKind(ongoing=2, queued=64, drain=300, is_light=True),
-    "engine": StageKind(ongoing=64, queued=64),  # it only waits for other servers
+    "refiner": StageKind(max_ongoing=4, drain_seconds=300, offloads=True),
+    "audio_decoder": StageKind(max_ongoing=2, is_light=True),
+    "vae_decoder": StageKind(max_ongoing=MAX_HOST_CALLS, drain_seconds=300),
+    "optical_flow": StageKind(max_ongoing=2, max_queued=64, drain_seconds=300, is_light=True),
+    "engine": StageKind(max_ongoing=64, max_queued=64),  # it only waits for other servers
 }
 # The approximate fraction of each stage's weights that is on the GPU at a time with `offload: group`.
 RESIDENT_FRACTIONS: dict[str, float] = {name: 0.1 for name, stage in STAGES.items() if stage.offloads}

@@ -159,13 +159,13 @@ def calibrate_from_result(
         field, message = describe_validation_error(result, error.errors()[0], LoadTest)
         raise InvalidRequestError(f"result: {message}; name a load test's JSON", field=field) from error
     made = list(_finished(rows, traffic, served, stages_of=stages_of))
-    setting = Scenario(traffic, served.families, Times(source="none", stages={}), pools, served.slots, served.limits)
+    scenario = Scenario(traffic, served.families, Times(source="none", stages={}), pools, served.slots, served.limits)
     spans = [(row.at, row.at + row.latency) for row in rows]
     alone = [each for each in made if sum(start < each.at + each.latency and end > each.at for start, end in spans) == 1]
-    base = alone if setting.is_shared else made
+    base = alone if scenario.is_shared else made
     known = {(task.family, task.stage) for each in base for task, _ in each.calls}
-    if lacking := [deployment for deployment in setting.deployments if deployment not in known]:
-        needed = "ran alone" if setting.is_shared else "finished"
+    if lacking := [deployment for deployment in scenario.deployments if deployment not in known]:
+        needed = "ran alone" if scenario.is_shared else "finished"
         raise InvalidRequestError(
             f"result: no video that used {'.'.join(lacking[0])} {needed}; calibrate with a traffic that begins with single requests, "
             "such as examples/capacity/miniature/calibration.yaml",
@@ -173,8 +173,8 @@ def calibrate_from_result(
         )
     source = f"{len(base)} of {len(rows)} requests of {traffic.name}"
     times = Times(source=source, stages=_stage_times(base), hop=_hop_of(alone), overhead=_overhead_of(alone))
-    if setting.is_shared:
-        times = times.model_copy(update={"contention": _contention(replace(setting, times=times), rows, made)})
+    if scenario.is_shared:
+        times = times.model_copy(update={"contention": _contention(replace(scenario, times=times), rows, made)})
     return Calibration(times, len(made), len(rows) - len(made))
 
 
@@ -233,10 +233,10 @@ def _overhead_of(alone: Sequence[FinishedVideo]) -> Overhead:
     return Overhead(**{name: round(fraction * unaccounted, 4) for name, fraction in fractions.items()})
 
 
-def _contention(setting: Scenario, rows: Sequence[Row], made: Sequence[FinishedVideo]) -> Contention:
+def _contention(scenario: Scenario, rows: Sequence[Row], made: Sequence[FinishedVideo]) -> Contention:
     """Fit the exponent with which the simulated steps take as long in total as the measured ones."""
     measured = sum(receipt.run_seconds for each in made for _, receipt in each.calls)
-    model, columns = setting.model([1] * len(setting.deployments)), _columns_of(rows, setting.traffic)
+    model, columns = scenario.model([1] * len(scenario.deployments)), _columns_of(rows, scenario.traffic)
 
     def busy(exponent: float) -> float:
         machines = tuple(replace(machine, exponent=exponent) for machine in model.machines)

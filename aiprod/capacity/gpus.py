@@ -40,7 +40,7 @@ class GPUKind:
         return self.sold_as or self.memory_gb
 
     @cached_property
-    def sheet(self) -> str:
+    def timing_key(self) -> str:
         """The key under which timings for this GPU are stored.
 
         A measured GPU uses the path of its report. Any other uses the name of a known GPU: one with the same speed

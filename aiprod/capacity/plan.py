@@ -1,8 +1,7 @@
 """Find the fewest replicas that meet a latency goal (SLO), and what breaks first as traffic grows.
 
 The search simulates the traffic, and adds replicas to the stage where late videos waited longest, until the SLO
-holds. Then it removes every replica that is not needed. In the simulation, a "line" is one stage's queue with its
-replicas.
+holds. Then it removes every replica that is not needed.
 For comparison, it also plans "monoliths": replicas that each run all stages on one GPU.
 """
 
@@ -48,7 +47,7 @@ class BreakingPoint:
 
     factor: float | None  # the multiple of the traffic at which it breaks; None if it holds up to `tried`
     tried: float  # equal to `factor` if the SLO breaks, else the largest multiple that was tried
-    line: str = ""  # the name of the bottleneck at that traffic
+    bottleneck: str = ""  # the stage that limits the throughput at that traffic
     violations: tuple[str, ...] = ()
 
 
@@ -71,7 +70,7 @@ class MonolithPlan:
 class Plan:
     """Replicas of each deployment, their simulated result, and what breaks first."""
 
-    setting: Scenario
+    scenario: Scenario
     slo: Slo
     replicas: tuple[int, ...]
     verdict: Verdict
@@ -82,39 +81,41 @@ class Plan:
     def by_stage(self) -> dict[str, int]:
         """Replicas of each stage, of all families together, since they share pools."""
         counts: dict[str, int] = {}
-        for (_, stage), count in zip(self.setting.deployments, self.replicas, strict=True):
+        for (_, stage), count in zip(self.scenario.deployments, self.replicas, strict=True):
             counts[stage] = counts.get(stage, 0) + count
         return counts
 
     @property
     def cost_per_hour(self) -> float:
-        return hourly_cost(self.setting.pools.pools, self.by_stage)
+        return hourly_cost(self.scenario.pools.pools, self.by_stage)
 
     def cost_per_1000(self, cost_per_hour: float) -> float:
         """Return the cost of 1,000 videos, when the hardware is paid for as long as the traffic lasts."""
         completed = int(self.verdict.outcome.completed.sum())
-        return cost_per_hour * self.setting.traffic.seconds / 3600 * 1000 / completed if completed else math.inf
+        return cost_per_hour * self.scenario.traffic.seconds / 3600 * 1000 / completed if completed else math.inf
 
 
-def make_plan(setting: Scenario, slo: Slo) -> Plan:
+def make_plan(scenario: Scenario, slo: Slo) -> Plan:
     """Plan replicas for an SLO. Raises InvalidRequestError when no number of replicas meets it."""
     slo.check_has_latency()
-    columns = setting.traffic.columns()
+    columns = scenario.traffic.columns()
     if not len(columns):
-        seconds = setting.traffic.seconds
+        seconds = scenario.traffic.seconds
         raise InvalidRequestError(f"traffic: no request arrives within its {seconds:g} seconds; make it longer", field="seconds")
     maximum = [
-        setting.pools.of(stage).cores or UNLIMITED_REPLICAS for _, stage in setting.deployments
+        scenario.pools.of(stage).cores or UNLIMITED_REPLICAS for _, stage in scenario.deployments
     ]  # more than one per core would slow each other down
-    search = Search(setting.model(), slo, columns, setting.traffic.seconds, maximum)
-    replicas = search.fewest([setting.pools.of(stage).price * setting.pools.resources_of(stage).gpus for _, stage in setting.deployments])
-    monolith = None if setting.pools.monolith is None else _monolith(setting, slo, setting.pools.monolith, columns)
-    return Plan(setting, slo, replicas, search.judge(replicas), find_break(setting, search, replicas), monolith)
+    search = Search(scenario.model(), slo, columns, scenario.traffic.seconds, maximum)
+    replicas = search.fewest(
+        [scenario.pools.of(stage).price * scenario.pools.resources_of(stage).gpus for _, stage in scenario.deployments]
+    )
+    monolith = None if scenario.pools.monolith is None else _monolith(scenario, slo, scenario.pools.monolith, columns)
+    return Plan(scenario, slo, replicas, search.judge(replicas), find_break(scenario, search, replicas), monolith)
 
 
 @dataclass(frozen=True)
 class Search:
-    """Searches for the fewest replicas that meet an SLO, for the arrivals of this many seconds; `max_replicas` caps each line's."""
+    """Searches for the fewest replicas that meet an SLO, for the arrivals of this many seconds; `max_replicas` caps each stage's."""
 
     model: Model
     slo: Slo
@@ -125,7 +126,7 @@ class Search:
 
     @cached_property
     def loads(self) -> list[float]:
-        """The seconds of work per second for each line."""
+        """The seconds of work per second for each stage."""
         return [work / self.seconds for work in work_of(self.model, self.columns)]
 
     @cached_property
@@ -150,16 +151,16 @@ class Search:
         outcome = simulate(model, columns)
         late = self.slo.violations(outcome.quantiles(self.slo.latency))
         full = _overfull(model, self.loads)
-        overloads = [f"{model.lines[line].name} has {load:.1%} of the work that it can do" for line, load in full.items()]
+        overloads = [f"{model.queues[index].name} has {load:.1%} of the work that it can do" for index, load in full.items()]
         worst = max(full, key=full.__getitem__) if full else None
-        return Verdict(outcome, (*late, *overloads), self._longest_wait(outcome) if worst is None else model.lines[worst].name)
+        return Verdict(outcome, (*late, *overloads), self._longest_wait(outcome) if worst is None else model.queues[worst].name)
 
     def _longest_wait(self, outcome: Outcome) -> str:
-        """Return the line where late jobs waited longest."""
+        """Return the stage where late jobs waited longest."""
         late = outcome.late(self._limit)
         waits = outcome.waited[:, late].sum(axis=1)
         worst = int(np.argmax(waits))
-        return SLOTS_BOTTLENECK if outcome.for_slot[late].sum() > waits[worst] else self.model.lines[worst].name
+        return SLOTS_BOTTLENECK if outcome.for_slot[late].sum() > waits[worst] else self.model.queues[worst].name
 
     @property
     def _limit(self) -> float:
@@ -171,7 +172,7 @@ class Search:
         Raises InvalidRequestError when one video alone breaks the SLO.
         """
         if late := self._errors_without_waiting(self.columns):
-            longest = self.model.lines[int(np.argmax(self.loads))].name
+            longest = self.model.queues[int(np.argmax(self.loads))].name
             reason = f"{late[0]} even if no video waits for another, so more replicas do not help"
             hint = f"allow more time, or make {longest} faster, which has most of the work"
             raise InvalidRequestError.about("slo", reason, hint=hint, separator=": ")
@@ -182,20 +183,20 @@ class Search:
 
     def _errors_without_waiting(self, columns: Columns) -> list[str]:
         """Return the SLO violations that remain when no job waits for another."""
-        lines = tuple(replace(line, machine=None) for line in self.model.lines)
-        outcome = simulate(replace(self.model, machines=(), lines=lines, slots=UNLIMITED), columns)
+        queues = tuple(replace(queue, machine=None) for queue in self.model.queues)
+        outcome = simulate(replace(self.model, machines=(), queues=queues, slots=UNLIMITED), columns)
         return self.slo.violations(outcome.quantiles(self.slo.latency))
 
     def _add_replicas(self, replicas: tuple[int, ...], columns: Columns) -> tuple[int, ...]:
         while not (verdict := self.judge(replicas, columns)).holds:
             outcome = verdict.outcome
             waits = outcome.waited[:, outcome.late(self._limit)].sum(axis=1)
-            growable = [line for line, maximum in enumerate(self.max_replicas) if replicas[line] < maximum]
+            growable = [index for index, maximum in enumerate(self.max_replicas) if replicas[index] < maximum]
             if not growable or not waits[growable].any():
                 break
-            line = max(growable, key=waits.__getitem__)
-            more = min(replicas[line] + max(replicas[line] // 4, 1), self.max_replicas[line])
-            replicas = (*replicas[:line], more, *replicas[line + 1 :])
+            index = max(growable, key=waits.__getitem__)
+            more = min(replicas[index] + max(replicas[index] // 4, 1), self.max_replicas[index])
+            replicas = (*replicas[:index], more, *replicas[index + 1 :])
         return replicas
 
     def _remove_replicas(
@@ -209,13 +210,13 @@ class Search:
         before: tuple[int, ...] = ()
         while before != replicas:
             before = replicas
-            for line in sorted(range(len(replicas)), key=prices.__getitem__, reverse=True):
+            for index in sorted(range(len(replicas)), key=prices.__getitem__, reverse=True):
 
-                def is_enough(count: int, line: int = line) -> bool:
-                    return self.judge((*replicas[:line], count, *replicas[line + 1 :]), columns).holds  # noqa: B023
+                def is_enough(count: int, index: int = index) -> bool:
+                    return self.judge((*replicas[:index], count, *replicas[index + 1 :]), columns).holds  # noqa: B023
 
-                fewer = smallest(is_enough, minimum[line], replicas[line])
-                replicas = (*replicas[:line], fewer, *replicas[line + 1 :])
+                fewer = smallest(is_enough, minimum[index], replicas[index])
+                replicas = (*replicas[:index], fewer, *replicas[index + 1 :])
         return replicas
 
 
@@ -230,11 +231,11 @@ def smallest(is_enough: Callable[[int], bool], minimum: int, maximum: int) -> in
     return maximum
 
 
-def find_break(setting: Scenario, search: Search, replicas: Sequence[int]) -> BreakingPoint:
+def find_break(scenario: Scenario, search: Search, replicas: Sequence[int]) -> BreakingPoint:
     """Increase the traffic until the SLO breaks."""
 
     def judge(factor: float) -> Verdict:
-        denser = search if factor == 1 else replace(search, columns=setting.traffic.scaled(factor).columns())
+        denser = search if factor == 1 else replace(search, columns=scenario.traffic.scaled(factor).columns())
         return denser.judge(replicas, denser.part)
 
     holding, broken = 1.0, None
@@ -255,12 +256,12 @@ def find_break(setting: Scenario, search: Search, replicas: Sequence[int]) -> Br
     return BreakingPoint(factor, factor, verdict.bottleneck, verdict.violations)
 
 
-def _monolith(setting: Scenario, slo: Slo, kind: Monolith, columns: Columns) -> MonolithPlan:
-    memory = setting.memory_gb
+def _monolith(scenario: Scenario, slo: Slo, kind: Monolith, columns: Columns) -> MonolithPlan:
+    memory = scenario.memory_gb
     if kind.memory_gb is not None and memory > kind.memory_gb:
         reason = f"the weights of all stages are {memory:g} GB, and one {kind.accelerator} has {kind.memory_gb:g}"
         return MonolithPlan(kind, memory, cannot=reason)
-    search = Search(setting.monolith(kind), slo, columns, setting.traffic.seconds, max_replicas=[UNLIMITED_REPLICAS])
+    search = Search(scenario.monolith(kind), slo, columns, scenario.traffic.seconds, max_replicas=[UNLIMITED_REPLICAS])
     try:
         replicas = search.fewest([kind.price_per_hour])
     except InvalidRequestError as error:
@@ -280,11 +281,11 @@ def densest_part(columns: Columns) -> Columns:
 
 
 def _overfull(model: Model, loads: Sequence[float]) -> dict[int, float]:
-    """Return the utilisation of overloaded lines; for an overloaded machine, that of the line with most of its work."""
-    full = {index: load / line.replicas for index, (load, line) in enumerate(zip(loads, model.lines, strict=True))}
+    """Return the utilisation of overloaded stages; for an overloaded machine, that of the stage with most of its work."""
+    full = {index: load / queue.replicas for index, (load, queue) in enumerate(zip(loads, model.queues, strict=True))}
     over = {index: load for index, load in full.items() if load > MAX_UTILIZATION}
     for number, machine in enumerate(model.machines):
-        on_it = {index: each * model.lines[index].threads for index, each in enumerate(loads) if model.lines[index].machine == number}
+        on_it = {index: each * model.queues[index].threads for index, each in enumerate(loads) if model.queues[index].machine == number}
         if (load := sum(on_it.values()) / machine.cores) > MAX_UTILIZATION:
             over |= {max(on_it, key=on_it.__getitem__): load}
     return over

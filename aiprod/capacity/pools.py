@@ -205,7 +205,7 @@ def _pools_named(named: Sequence[tuple[str, int, float | None]]) -> tuple[Pool, 
     names = Counter[str]()
     for accelerator, count, price in named:
         gpu = find_gpu(accelerator)
-        title = gpu.sheet if gpu.tflops and gpu.measured is None else gpu.name
+        title = gpu.timing_key if gpu.tflops and gpu.measured is None else gpu.name
         name = "-".join(re.findall(r"[a-z0-9]+", title.lower())) or "card"
         names[name] += 1
         pool = Pool(

@@ -10,16 +10,16 @@ from aiprod.capacity.slo import QUANTILES, quantile_name
 
 def report_of(plan: Plan, served: ServedConfig) -> dict[str, Any]:
     """Return the JSON report of a plan. `served` is the serve config that was planned for."""
-    setting, outcome = plan.setting, plan.verdict.outcome
+    scenario, outcome = plan.scenario, plan.verdict.outcome
     return {
-        "traffic": setting.traffic.name,
-        "seconds": setting.traffic.seconds,
+        "traffic": scenario.traffic.name,
+        "seconds": scenario.traffic.seconds,
         "arrivals": len(outcome.columns),
         "slo": str(plan.slo),
         "holds": plan.verdict.holds,
         "faults": list(plan.verdict.violations),
         "latency_seconds": latency_of(outcome),
-        "throughput_per_minute": throughput_of(outcome, setting.traffic.seconds),
+        "throughput_per_minute": throughput_of(outcome, scenario.traffic.seconds),
         "stages": _stages(plan),
         "pools": _pools(plan),
         "jobs_at_once": outcome.peak,
@@ -28,11 +28,11 @@ def report_of(plan: Plan, served: ServedConfig) -> dict[str, Any]:
         "breaks_first": {
             "factor": plan.breaks.factor,
             "tried_up_to": plan.breaks.tried,
-            "stage": plan.breaks.line,
+            "stage": plan.breaks.bottleneck,
             "faults": list(plan.breaks.violations),
         },
         "monolith": None if plan.monolith is None else _monolith(plan, plan.monolith),
-        "sources": {"times": setting.times.source, "pools": setting.pools.source},
+        "sources": {"times": scenario.times.source, "pools": scenario.pools.source},
         "notes": [*served.absent.values(), *(f"{name} has a shared process; planned with pools" for name in sorted(served.shared))],
     }
 
@@ -53,25 +53,25 @@ def throughput_of(outcome: Outcome, seconds: float) -> float:
 
 def _stages(plan: Plan) -> list[dict[str, Any]]:
     """Return each deployment's pool, replicas, utilization, and mean wait per completed video."""
-    setting, outcome = plan.setting, plan.verdict.outcome
+    scenario, outcome = plan.scenario, plan.verdict.outcome
     completed = max(int(outcome.completed.sum()), 1)
     return [
         {
             "family": family,
             "stage": stage,
-            "pool": setting.pools.of(stage).name,
+            "pool": scenario.pools.of(stage).name,
             "replicas": count,
-            "utilisation": round(float(outcome.busy[line]) / setting.traffic.seconds / count, 4),
-            "wait_seconds": round(float(outcome.waited[line].sum()) / completed, 4),
+            "utilisation": round(float(outcome.busy[index]) / scenario.traffic.seconds / count, 4),
+            "wait_seconds": round(float(outcome.waited[index].sum()) / completed, 4),
         }
-        for line, ((family, stage), count) in enumerate(zip(setting.deployments, plan.replicas, strict=True))
+        for index, ((family, stage), count) in enumerate(zip(scenario.deployments, plan.replicas, strict=True))
     ]
 
 
 def _pools(plan: Plan) -> list[dict[str, Any]]:
     counts = plan.by_stage
     described: list[dict[str, Any]] = []
-    for pool in plan.setting.pools.pools:
+    for pool in plan.scenario.pools.pools:
         here = {stage: counts.get(stage, 0) for stage in pool.stages}
         if any(here.values()):
             units = pool.units(here)
@@ -91,21 +91,21 @@ def _monolith(plan: Plan, monolith: MonolithPlan) -> dict[str, Any]:
         "cost_per_1000_videos": cost,
         "pools_cost_of_it": None if not cost else plan.cost_per_1000(plan.cost_per_hour) / cost,
         "latency_seconds": latency_of(monolith.verdict.outcome),
-        "utilisation": round(float(monolith.verdict.outcome.busy[0]) / plan.setting.traffic.seconds / monolith.replicas, 4),
+        "utilisation": round(float(monolith.verdict.outcome.busy[0]) / plan.scenario.traffic.seconds / monolith.replicas, 4),
     }
 
 
 def sizes_of(plan: Plan) -> PlannedSizes:
     """Return the sizes that a serve config needs."""
-    setting = plan.setting
-    seconds = dict.fromkeys(setting.deployments, 0.0)
-    visits = dict.fromkeys(setting.deployments, 0)
-    model = setting.model()
-    for graph, job in zip(setting.graphs, model.jobs, strict=True):
+    scenario = plan.scenario
+    seconds = dict.fromkeys(scenario.deployments, 0.0)
+    visits = dict.fromkeys(scenario.deployments, 0)
+    model = scenario.model()
+    for graph, job in zip(scenario.graphs, model.jobs, strict=True):
         for task, visit in zip(graph.tasks, job, strict=True):
             key = task.family, task.stage
             seconds[key] = max(seconds[key], visit.seconds + visit.host)
         for key in visits:
             visits[key] = max(visits[key], sum((task.family, task.stage) == key for task in graph.tasks))
-    replicas = dict(zip(setting.deployments, plan.replicas, strict=True))
+    replicas = dict(zip(scenario.deployments, plan.replicas, strict=True))
     return PlannedSizes(replicas, seconds, visits, plan.verdict.outcome.peak)

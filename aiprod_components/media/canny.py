@@ -61,8 +61,8 @@ def _edges(pixels: UInt8[Tensor, "N H W 3"], *, low: float, high: float) -> Bool
 
 
 def _blur(planes: Float[Tensor, "N H W"]) -> Float[Tensor, "N H W"]:
-    bell = [math.exp(-(k**2) / (2 * BLUR_SIGMA**2)) for k in range(-BLUR_RADIUS, BLUR_RADIUS + 1)]
-    weights = [weight / sum(bell) for weight in bell]
+    gaussian = [math.exp(-(k**2) / (2 * BLUR_SIGMA**2)) for k in range(-BLUR_RADIUS, BLUR_RADIUS + 1)]
+    weights = [weight / sum(gaussian) for weight in gaussian]
     return _filter(planes, down=weights, right=weights)
 
 

@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 def _lazily(module: str, function: str) -> Callable[[Any], Any]:
     """Return a wrapper that imports `function` at its first call. Its module loads torch, which planning must not import."""
 
-    def see(frames: Any) -> Any:
+    def call(frames: Any) -> Any:
         return getattr(import_module(f"aiprod_components.media.{module}"), function)(frames)
 
-    return see
+    return call
 
 
 CONTROLS: "dict[str, Callable[[UInt8[Tensor, 'B T H W 3']], UInt8[Tensor, 'B T H W 3']]]" = {

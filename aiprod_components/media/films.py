@@ -70,56 +70,56 @@ class VideoFileInfo:
     is_animated: bool = False  # set for an animated image, of which only the first frame is read
 
 
-def scan_video_file(path: Path, *, side: int, see: FrameCallback = lambda at, image: None) -> VideoFileInfo:
-    """Decode every frame, and call `see` with its time in seconds and a small image of it, whose longer side is `side`.
+def scan_video_file(path: Path, *, side: int, on_frame: FrameCallback = lambda at, image: None) -> VideoFileInfo:
+    """Decode every frame, and call `on_frame` with its time in seconds and a small image of it, whose longer side is `side`.
 
     Raises InvalidMediaError, whose `field` is the file's name, when the file is damaged, truncated or not a video.
     """
-    with reading(path, _watching(path), side=side) as (task, answers):
-        return _receive_film(task, answers, side=side, see=see)
+    with reading(path, _scan_task_kind(path), side=side) as (task, answers):
+        return _receive_info(task, answers, side=side, on_frame=on_frame)
 
 
 def scan_video_files(
-    paths: Sequence[Path], *, side: int, look: Callable[[Path, Callable[[FrameCallback], VideoFileInfo]], T], watch: Callable[[], None]
+    paths: Sequence[Path], *, side: int, inspect: Callable[[Path, Callable[[FrameCallback], VideoFileInfo]], T], watch: Callable[[], None]
 ) -> list[T | InvalidMediaError]:
-    """Decode many files as `scan_video_file` does, in few processes. Return for each file the result of `look`, or the error.
+    """Decode many files as `scan_video_file` does, in few processes. Return for each file the result of `inspect`, or the error.
 
-    `look(path, decode)` is called for each file, and `decode(see)` does what `scan_video_file` does. `watch` is called
+    `inspect(path, decode)` is called for each file, and `decode(on_frame)` does what `scan_video_file` does. `watch` is called
     after each file. Both run in several threads.
     """
 
     def receive(path: Path, task: Task, answers: Answers) -> T:
-        return look(path, lambda see: _receive_film(task, answers, side=side, see=see))
+        return inspect(path, lambda on_frame: _receive_info(task, answers, side=side, on_frame=on_frame))
 
-    return _read_many([_Order(path, _watching(path), {"side": side}, partial(receive, path)) for path in paths], watch=watch)
+    return _read_many([_FileTask(path, _scan_task_kind(path), {"side": side}, partial(receive, path)) for path in paths], watch=watch)
 
 
-def _watching(path: Path) -> str:
+def _scan_task_kind(path: Path) -> str:
     return "watch_image" if _holds_image(path) else "watch_film"
 
 
-def _receive_film(task: Task, answers: Answers, *, side: int, see: FrameCallback) -> VideoFileInfo:
-    facts = answers.header(task)
-    match facts:
-        case {"small": [int(across), int(down)], "width": int(width), "height": int(height)} if (
-            0 < across <= side and 0 < down <= side and 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE
+def _receive_info(task: Task, answers: Answers, *, side: int, on_frame: FrameCallback) -> VideoFileInfo:
+    header = answers.header(task)
+    match header:
+        case {"small": [int(thumbnail_width), int(thumbnail_height)], "width": int(width), "height": int(height)} if (
+            0 < thumbnail_width <= side and 0 < thumbnail_height <= side and 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE
         ):
             pass
         case _:
             raise unreadable_file_error(task, "it reported an impossible shape")
     times = list[float]()
     while isinstance(at := (answer := answers.header(task)).get("at"), float) and isfinite(at):
-        image = np.empty((down, across, 3), np.uint8)
+        image = np.empty((thumbnail_height, thumbnail_width, 3), np.uint8)
         answers.fill(task, image.reshape(-1).data)
         times.append(at)
-        see(at - times[0], image)
+        on_frame(at - times[0], image)
     end = answer.get("end")
     if not times or not isinstance(end, float) or not isfinite(end):
         raise unreadable_file_error(task, "it reported an impossible length")
     if task.kind == "watch_image":
-        return VideoFileInfo(width, height, 0.0, 1, is_animated=bool(facts.get("is_animated")))
+        return VideoFileInfo(width, height, 0.0, 1, is_animated=bool(header.get("is_animated")))
     seconds, has_even_rate = _length_of(times, end)
-    traits = {name: bool(facts.get(name)) for name in ("is_turned", "is_hdr", "is_interlaced", "has_sound")}
+    traits = {name: bool(header.get(name)) for name in ("is_turned", "is_hdr", "is_interlaced", "has_sound")}
     misstated = stated if isinstance(stated := answer.get("misstated"), float) and isfinite(stated) else None
     return VideoFileInfo(width, height, seconds, len(times), len(times) / seconds, has_even_rate, **traits, misstated_seconds=misstated)
 
@@ -198,12 +198,12 @@ def read_film_audio(path: Path, *, seconds: float) -> Float[np.ndarray, "2 N"]:
 def stream_film_audio(path: Path, spans: Iterable[tuple[float, float]]) -> Iterator[Float[np.ndarray, "2 N"]]:
     """Yield what `read_film_audio` returns for each span of seconds, in rising order. One span is in memory at a time."""
     with reading(path, "read_film_audio") as (task, answers):
-        coming, held = receive_blocks(task, answers, any_length=True), list[AudioBlock]()
+        incoming, buffered = receive_blocks(task, answers, any_length=True), list[AudioBlock]()
         for begin, end in spans:
-            while (not held or held[-1].start < end) and (block := next(coming, None)) is not None:
-                held.append(block)
-            held = [block for block in held if block.start + block.samples.shape[1] / block.rate > begin]
-            samples = cut_audio(held, sample_rate=SAMPLE_RATE, start=begin, seconds=end - begin, task=task)
+            while (not buffered or buffered[-1].start < end) and (block := next(incoming, None)) is not None:
+                buffered.append(block)
+            buffered = [block for block in buffered if block.start + block.samples.shape[1] / block.rate > begin]
+            samples = cut_audio(buffered, sample_rate=SAMPLE_RATE, start=begin, seconds=end - begin, task=task)
             # Surround channels can add up to more than full scale, which encoding would clip.
             yield samples / np.abs(samples).max(initial=1.0)
 
@@ -215,12 +215,12 @@ def measure_peaks(beginnings: Sequence[tuple[Path, float]]) -> list[float | Inva
         blocks = list(receive_blocks(task, answers, any_length=True))
         return float(np.abs(cut_audio(blocks, sample_rate=SAMPLE_RATE, start=0.0, seconds=seconds, task=task)).max(initial=0.0))
 
-    orders = [_Order(path, "read_film_audio", {"until": seconds}, partial(receive, seconds)) for path, seconds in beginnings]
+    orders = [_FileTask(path, "read_film_audio", {"until": seconds}, partial(receive, seconds)) for path, seconds in beginnings]
     return _read_many(orders, watch=lambda: None)
 
 
 @dataclass(frozen=True)
-class _Order(Generic[T]):
+class _FileTask(Generic[T]):
     """A file, the sandbox's task for it, and the function that takes the answers."""
 
     path: Path
@@ -229,7 +229,7 @@ class _Order(Generic[T]):
     receive: Callable[[Task, Answers], T]
 
 
-def _read_many(orders: Sequence[_Order[T]], *, watch: Callable[[], None]) -> list[T | InvalidMediaError]:
+def _read_many(orders: Sequence[_FileTask[T]], *, watch: Callable[[], None]) -> list[T | InvalidMediaError]:
     """Divide the files among as many threads as there are processors. A confined process opens nothing, so all its files are open."""
     threads, is_over = usable_cores(), Event()
     open_files = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2 // threads
@@ -238,8 +238,8 @@ def _read_many(orders: Sequence[_Order[T]], *, watch: Callable[[], None]) -> lis
     def read(first: int) -> list[T | InvalidMediaError]:
         batch, results = orders[first : first + size], list[T | InvalidMediaError]()
         while len(results) < len(batch) and not is_over.is_set():
-            with closing(_read_together(batch[len(results) :])) as coming:
-                for result in takewhile(lambda _: not is_over.is_set(), coming):
+            with closing(_read_together(batch[len(results) :])) as incoming:
+                for result in takewhile(lambda _: not is_over.is_set(), incoming):
                     results.append(result)
                     watch()
         return results
@@ -251,7 +251,7 @@ def _read_many(orders: Sequence[_Order[T]], *, watch: Callable[[], None]) -> lis
             is_over.set()  # or Ctrl-C would wait for hundreds of files
 
 
-def _read_together(orders: Sequence[_Order[T]]) -> Generator[T | InvalidMediaError]:
+def _read_together(orders: Sequence[_FileTask[T]]) -> Generator[T | InvalidMediaError]:
     """Yield the results of one process until it is lost, and at least one. Only its first file is blamed for that: others try again."""
     with ExitStack() as stack:
         tasks, descriptors = list[Task | InvalidMediaError](), list[int]()

@@ -42,13 +42,13 @@ def footage_from_answer(task: Task, answers: Answers) -> Footage:
             "height": int(height),
             "seconds": float(seconds),
             "frame_rate": float(rate),
-            "sound_seconds": float(heard),
+            "sound_seconds": float(audio_seconds),
             "sound_tracks": int(tracks),
             "sound_channels": int(channels),
             "crowded_frames": int(crowded),
         }:
-            if min(width, height) > 0 and isfinite(seconds) and isfinite(rate) and isfinite(heard):
-                return Footage(task.data, FootageShape(width, height, seconds, rate, heard, tracks, channels, crowded))
+            if min(width, height) > 0 and isfinite(seconds) and isfinite(rate) and isfinite(audio_seconds):
+                return Footage(task.data, FootageShape(width, height, seconds, rate, audio_seconds, tracks, channels, crowded))
         case _:
             pass
     raise unreadable_file_error(task, "it reported an impossible shape")

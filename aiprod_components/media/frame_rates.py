@@ -30,19 +30,19 @@ def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction 
     periods, rounding = sum(steps), min(tick, MAX_ROUNDING_SECONDS) + 1e-9
     # The frames are even if nothing but the rounding of timestamps moves them off a constant rate.
     is_even = all(abs(gap - step * span / periods) <= rounding for gap, step in zip(gaps, steps, strict=True))
-    # A candidate rate predicts the span. Errors up to `unnoticed` seconds count as equal, and up to `allowed` the
+    # A candidate rate predicts the span. Errors up to `ignored_error` seconds count as equal, and up to `max_error` the
     # rate fits.
-    unnoticed = rounding if is_even else span / periods / 2
-    allowed = unnoticed if is_even else max(unnoticed, MAX_CLOCK_DRIFT * span)
+    ignored_error = rounding if is_even else span / periods / 2
+    max_error = ignored_error if is_even else max(ignored_error, MAX_CLOCK_DRIFT * span)
 
-    def miss(rate: float) -> float:
-        return max(abs(periods / rate - span), unnoticed)
+    def span_error(rate: float) -> float:
+        return max(abs(periods / rate - span), ignored_error)
 
     nearest = round(2 * periods / span) / 2  # rounded to halves, because 12.5 and 7.5 are usual rates too
     usual = [nearest, nearest / 1.001] if nearest in NTSC else [nearest]
     usual.sort(key=lambda rate: abs(rate - stated) > 1e-3)  # the header decides between those that fit equally
-    fitting = [rate for rate in (*usual, stated if is_even else 0.0) if rate and miss(rate) <= allowed]
-    return exact_rate(min(fitting, key=miss, default=periods / span))
+    fitting = [rate for rate in (*usual, stated if is_even else 0.0) if rate and span_error(rate) <= max_error]
+    return exact_rate(min(fitting, key=span_error, default=periods / span))
 
 
 def count_dropped_frames(times: list[float], rate: float) -> int:

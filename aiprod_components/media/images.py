@@ -44,8 +44,8 @@ def image_task(data: bytes, *, field: str) -> Task:
 def image_from_answer(task: Task, answers: Answers) -> InputImage:
     """Return the checked image from the sandbox's answer. Raises InvalidMediaError, also when all images together are too large."""
     match answers.header(task):
-        case {"width": int(width), "height": int(height)} as facts if 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE:
-            return InputImage(task.data, width / height, facts.get("is_animated") is True)
+        case {"width": int(width), "height": int(height)} as header if 0 < width <= MAX_SIDE and 0 < height <= MAX_SIDE:
+            return InputImage(task.data, width / height, header.get("is_animated") is True)
         case _:
             raise unreadable_file_error(task, "it reported an impossible size")
 

@@ -26,12 +26,12 @@ Weights = UInt8[np.ndarray, "256 256"]  # by alpha and level
 class MaskInterpretation:
     """A mask's interpretation: a weight from 0 to 255 for each alpha and level.
 
-    `doubt` is a warning without its subject, such as "selects nothing ..."; the caller puts the field's name before it.
+    `warning` is a warning without its subject, such as "selects nothing ..."; the caller puts the field's name before it.
     `is_empty` is true if no pixel is selected.
     """
 
     weights: Weights
-    doubt: str | None = None
+    warning: str | None = None
     is_empty: bool = False
 
 
@@ -50,8 +50,8 @@ def interpret_mask(counts: Counts) -> MaskInterpretation:
     selected = counts[meaning.weights >= MIN_SELECTED_WEIGHT].sum()
     if selected in (0, counts.sum()):
         what = "everything" if selected else "nothing"
-        doubt = f"selects {what} in the part that the video shows; draw the selection in white on black"
-        return MaskInterpretation(meaning.weights, doubt, is_empty=not selected)
+        warning = f"selects {what} in the part that the video shows; draw the selection in white on black"
+        return MaskInterpretation(meaning.weights, warning, is_empty=not selected)
     return meaning
 
 
@@ -59,14 +59,14 @@ def _by_levels(levels: Histogram) -> MaskInterpretation:
     """Interpret an opaque mask: bright pixels are selected."""
     darkest, brightest = _value_range(levels)
     if darkest == 0 < brightest < DARK:  # labels, as programs for segmentation save them
-        doubt = None if brightest == 1 else f"is almost black, and all of it above 0 is selected; {PLAIN_MASK_HINT}"
-        return MaskInterpretation(_weight_table(255 * (LEVELS > 0)), doubt)
+        warning = None if brightest == 1 else f"is almost black, and all of it above 0 is selected; {PLAIN_MASK_HINT}"
+        return MaskInterpretation(_weight_table(255 * (LEVELS > 0)), warning)
     white = brightest if darkest < DARK <= brightest - darkest else 255
     weights = np.minimum(255 * LEVELS / white, 255)
     greys = levels[(weights >= DARK) & (weights < BRIGHT)].sum()
     edges = 0 if np.count_nonzero(levels) <= FEW_LEVELS else levels[weights >= MIN_SELECTED_WEIGHT].sum() / 2  # that may be soft
-    doubt = f"has greys or colours, and only those above half brightness are selected; {PLAIN_MASK_HINT}"
-    return MaskInterpretation(_weight_table(weights), doubt if greys > edges else None)
+    warning = f"has greys or colours, and only those above half brightness are selected; {PLAIN_MASK_HINT}"
+    return MaskInterpretation(_weight_table(weights), warning if greys > edges else None)
 
 
 def _by_transparency(counts: Counts, *, lowest: int, highest: int) -> MaskInterpretation:

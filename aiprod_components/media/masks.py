@@ -102,7 +102,7 @@ def _interpret(shown: list[RepeatedFrame], *, field: str) -> Mask:
 
 
 def _as_warnings(meaning: MaskInterpretation, *, field: str) -> list[str]:
-    if meaning.doubt is None:
+    if meaning.warning is None:
         return []
-    warning = f"{field} {meaning.doubt}"
+    warning = f"{field} {meaning.warning}"
     return [Loss(warning, field=field) if meaning.is_empty else warning]

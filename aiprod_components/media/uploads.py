@@ -23,19 +23,17 @@ class MakeTask(Protocol):
 class Media:
     """A request's validated uploads, by field name."""
 
-    pictures: dict[str, InputImage]
+    images: dict[str, InputImage]
     footage: dict[str, Footage]
-    sounds: dict[str, InputAudio]
+    audio: dict[str, InputAudio]
 
 
-def check_media(
-    *, pictures: Mapping[str, bytes], footage: Mapping[str, bytes], sounds: Mapping[str, bytes] = MappingProxyType({})
-) -> Media:
+def check_media(*, images: Mapping[str, bytes], footage: Mapping[str, bytes], audio: Mapping[str, bytes] = MappingProxyType({})) -> Media:
     """Check all uploads, given by field name. Uploads with equal bytes are checked only once.
 
     Raises InvalidMediaError if one is refused, or if the images together are too large.
     """
-    image_tasks, video_tasks, audio_tasks = _tasks(pictures, image_task), _tasks(footage, footage_task), _tasks(sounds, audio_task)
+    image_tasks, video_tasks, audio_tasks = _tasks(images, image_task), _tasks(footage, footage_task), _tasks(audio, audio_task)
     if not image_tasks and not video_tasks and not audio_tasks:
         return Media({}, {}, {})
     with read_in_sandbox([*image_tasks.values(), *video_tasks.values(), *audio_tasks.values()], limits=CHECK_LIMITS) as answers:
@@ -43,9 +41,9 @@ def check_media(
         checked_videos = {data: footage_from_answer(task, answers) for data, task in video_tasks.items()}
         checked_audio = {data: audio_from_answer(task, answers) for data, task in audio_tasks.items()}
     return Media(
-        {field: checked_images[data] for field, data in pictures.items()},
+        {field: checked_images[data] for field, data in images.items()},
         {field: checked_videos[data] for field, data in footage.items()},
-        {field: checked_audio[data] for field, data in sounds.items()},
+        {field: checked_audio[data] for field, data in audio.items()},
     )
 
 

@@ -41,8 +41,8 @@ def make_video(chunks: Iterator[Pixels], call: DecodeVideo, *, watermark: Waterm
     # These read each chunk in parallel, while the encoder encodes it.
     readers: tuple[Callable[[Pixels], None], ...] = (
         lambda frames: digest.update(frames.contiguous().numpy().data),
-        lambda frames: thumbnails.see(frames[0].numpy()),
-        check.see,
+        lambda frames: thumbnails.add_frames(frames[0].numpy()),
+        check.add_frames,
     )
 
     def finished() -> Iterator[Pixels]:

@@ -130,7 +130,7 @@ def scaled(workload: Workload) -> Case:
         arguments = {"cards": [{"count": workload.count, "deployments": names}]}
         application["autoscaling_policy"] = {"policy_function": POLICY, "policy_kwargs": arguments}
         (deployment,) = application["deployments"]
-        deployment["max_ongoing_requests"] = STAGES["denoiser"].ongoing  # to free a card as soon
+        deployment["max_ongoing_requests"] = STAGES["denoiser"].max_ongoing  # to free a card as soon
         deployment["autoscaling_config"] = {
             "min_replicas": 1,
             "initial_replicas": deployment.pop("num_replicas"),

@@ -67,17 +67,17 @@ class Elastic(Simulation):
         for place, line in enumerate(self.lines):
             line.ready += sum(ready_at <= now for ready_at in line.starting)
             line.starting = [ready_at for ready_at in line.starting if ready_at > now]
-            line.ongoing.append(sum(call.visit.line == place for job in self._ended for call in job.calls))
+            line.ongoing.append(sum(call.visit.queue_index == place for job in self._ended for call in job.calls))
         self._every_second(self)
-        for line, replicas in zip(self.lines, self._lines, strict=True):
+        for line, replicas in zip(self.lines, self._stage_replicas, strict=True):
             replicas.resize(line.ready, now)
             line.replica_seconds += TICK * (line.target + replicas.draining)
         if self._left:
             self._clocks[0].at(now + TICK, self._tick, None)
 
-    def _queue(self, job: Job, now: float) -> None:
+    def _wait_for_slot(self, job: Job, now: float) -> None:
         self._ended[job] = []
-        super()._queue(job, now)
+        super()._wait_for_slot(job, now)
 
     def _answer(self, call: Call, now: float) -> None:
         task = self._graphs[call.job.kind].tasks[call.number]

@@ -117,7 +117,7 @@ def plan(denoiser: dict[str, Any], arrivals: list[float]) -> dict[str, float]:
     for number, (stage, seconds) in enumerate(SECONDS.items()):
         inputs = (number - 1,) if number else ()
         if stage != "denoiser":
-            lines.append(StageQueue(stage, 1, accepts=STAGES[stage].ongoing))
+            lines.append(StageQueue(stage, 1, accepts=STAGES[stage].max_ongoing))
             visits.append(StageVisit(number, seconds, inputs=inputs))
             continue
         min_ranks = denoiser.get("user_config", {}).get("min_ranks")

@@ -147,7 +147,7 @@ def _show(title: str, steps: Mapping[str, StageNeeds]) -> None:
 
 def _describe(*steps: StageNeeds) -> str:
     seconds = sum(each.seconds(CARD) for each in steps)
-    needs = reduce(StageNeeds.beside, steps)
+    needs = reduce(StageNeeds.followed_by, steps)
     return (
         f"{seconds:7.2f} s (card {needs.gpu_seconds(CARD):.2f}, host {needs.launch_seconds(CARD):.2f}) "
         f"{needs.flops / 1e12:8.0f} TFLOP {needs.moved / 1e9:7.0f} GB moved "

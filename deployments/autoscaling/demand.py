@@ -38,7 +38,7 @@ class Rates:
             if not receipt["cache_hit"] and (task := by_step.get(receipt["step"])) is not None:
                 self.note(task.family, task.stage, units=task.units, seconds=replica_seconds(receipt))
 
-    def know(self, family: str) -> bool:
+    def has_timings(self, family: str) -> bool:
         """Return whether any call of the family has been added."""
         return any(known == family for known, _ in self._sums)
 

@@ -54,11 +54,11 @@ def needs_of(work: LiveWork, limits: Mapping[str, int], *, horizon: float) -> di
     spans = [max(horizon, group.horizon, max(group.seconds.values()) / group.jobs) for group in work]
     for _ in limits:  # each round settles the tightest remaining bottleneck
         loads = {stage: _load(stage, work, spans) / limit for stage, limit in limits.items()}
-        narrowest = max(loads, key=loads.__getitem__)
-        if loads[narrowest] <= 1 + EPSILON:
+        bottleneck = max(loads, key=loads.__getitem__)
+        if loads[bottleneck] <= 1 + EPSILON:
             break
-        shortest = _span_of(narrowest, work, spans, replicas=limits[narrowest])
-        spans = [max(span, shortest) if narrowest in group.seconds else span for group, span in zip(work, spans, strict=True)]
+        shortest = _span_of(bottleneck, work, spans, replicas=limits[bottleneck])
+        spans = [max(span, shortest) if bottleneck in group.seconds else span for group, span in zip(work, spans, strict=True)]
     return {stage: _load(stage, work, spans) for stage in limits}
 
 

@@ -41,7 +41,7 @@ class LiveWorkPublisher:
         for stage_id, host in hosts.items():
             served.setdefault(host, set()).add(family_of(stage_id))
         for application, families in served.items():
-            if any(map(self._rates.know, families)):
+            if any(map(self._rates.has_timings, families)):
                 groups = [
                     each._replace(seconds=_by_deployment(each.seconds, family, hosts, application))
                     for family in sorted(families)

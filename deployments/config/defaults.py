@@ -42,7 +42,7 @@ def _options(*, ongoing: int, queued: int, drain: float = 60, health_period: flo
 
 def _stage_options(stage: StageKind) -> dict[str, Any]:
     light = {"ray_actor_options": {"num_cpus": 0.02}} if stage.is_light else {}  # a light stage reserves almost no CPU
-    return _options(ongoing=stage.ongoing, queued=stage.queued, drain=stage.drain) | STAGE_ROUTER_OPTIONS | light
+    return _options(ongoing=stage.max_ongoing, queued=stage.max_queued, drain=stage.drain_seconds) | STAGE_ROUTER_OPTIONS | light
 
 
 # The default options, by deployment name. A replica accepts up to `ongoing` calls and runs the most urgent first; the denoiser
@@ -51,7 +51,7 @@ def _stage_options(stage: StageKind) -> dict[str, Any]:
 DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     **{name: _stage_options(stage) for name, stage in STAGES.items()},
     # A shared process accepts every call at once, so that it can prefer the calls whose weights are already on the GPU.
-    SHARED: _options(ongoing=256, queued=256, drain=max(stage.drain for stage in STAGES.values())) | STAGE_ROUTER_OPTIONS,
+    SHARED: _options(ongoing=256, queued=256, drain=max(stage.drain_seconds for stage in STAGES.values())) | STAGE_ROUTER_OPTIONS,
     # No `autoscaling_config` here: it would override a `num_replicas` that a config sets.
     FAMILY: {
         "max_ongoing_requests": 64,

@@ -35,14 +35,14 @@ class BatchGates:
         """Wait until a call may be sent. Return the function to call when it has ended."""
         gate = self._gates[self._host_of(stage_id) or stage_id]
         gate.resize(self._size_of(stage_id))
-        following = asyncio.create_task(self._follow_size(gate, stage_id))
+        resizing = asyncio.create_task(self._resize_periodically(gate, stage_id))
         try:
             await gate.enter(priority, cost=cost)
         finally:
-            following.cancel()
+            resizing.cancel()
         return gate.leave
 
-    async def _follow_size(self, gate: Gate, stage_id: str) -> None:
+    async def _resize_periodically(self, gate: Gate, stage_id: str) -> None:
         while True:
             await asyncio.sleep(POLL_SECONDS)
             gate.resize(self._size_of(stage_id))

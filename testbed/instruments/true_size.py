@@ -95,7 +95,7 @@ def _family_of(workload: Workload, folder_of: FolderOf, options: Mapping[str, An
 
 def figures_of(rehearsal: Rehearsal, family: Family) -> Figures:
     steps = rehearsal.steps
-    whole = reduce(StageNeeds.beside, steps.values())
+    whole = reduce(StageNeeds.followed_by, steps.values())
     return Figures(
         seconds=round(sum(needs.seconds(CARD) for needs in steps.values()), 2),
         card_seconds=round(whole.gpu_seconds(CARD), 2),

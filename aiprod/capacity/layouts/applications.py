@@ -50,8 +50,8 @@ def machine_applications(layout: Layout, gpus: Sequence[int], *, threads: int) -
     are_alike = len(layout.pools) == 1 and layout.pools[0].max_gpus == len(gpus)
     # Deployments list their GPUs unless Ray's own choice is as good: with one GPU, or with equal GPUs that are not
     # shared. With multi-GPU replicas, only the stages beside them do (`positions`).
-    names_gpus = len(gpus) > 1 and not (are_whole and are_alike) and not layout.has_groups
-    fractions = _requested_fractions(placed) if names_gpus else {}
+    must_list_gpus = len(gpus) > 1 and not (are_whole and are_alike) and not layout.has_groups
+    fractions = _requested_fractions(placed) if must_list_gpus else {}
     options: dict[str, Options] = {}
     for each in layout.deployments:
         own = _options(each, layout, threads=threads, is_single=each.count == 1)
@@ -197,7 +197,7 @@ def accepted_calls(deployment: Deployment, layout: Layout, *, is_single: bool) -
     stage = deployment.stage_ids[0].stage
     if is_single and stage in SAMPLING_STAGES:
         return layout.slots
-    return STAGES[stage].ongoing + deployment.ranks - 1
+    return STAGES[stage].max_ongoing + deployment.ranks - 1
 
 
 def _served_as(deployment: Deployment, layout: Layout) -> tuple[str, str]:

@@ -38,7 +38,7 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[GPUSupply]) ->
     def samples_fast(group: Group, supply: GPUSupply) -> bool:
         """Return whether a group fits, and keeps samplers off all but the fastest GPUs."""
         is_slow = supply.speed < by_speed[0].speed
-        return fits(group, supply) and not (is_slow and any(each.samples for each in group))
+        return fits(group, supply) and not (is_slow and any(each.is_sampler for each in group))
 
     # Strategy 1: try the fastest pool alone, then the two fastest, and so on, with each division into riders and groups.
     for count in range(1, len(by_speed) + 1):
@@ -46,12 +46,12 @@ def arrangements(processes: Sequence[Process], supplies: Sequence[GPUSupply]) ->
         rules = (fits, samples_fast) if count > 1 else (fits,)
         divisions = dict.fromkeys(each for supply in used for each in _divisions(processes, supply.gpu_kind))
         for (riders, groups), allows in product(divisions, rules):
-            loads = _with_riders(apportion(groups, used, allows), riders, allows)
-            if {each for load in loads for each in load.processes} == set(processes):
-                yield _with_pools(loads)
+            assignments = _with_riders(apportion(groups, used, allows), riders, allows)
+            if {each for assignment in assignments for each in assignment.processes} == set(processes):
+                yield _with_pools(assignments)
     # Strategy 2, on the fastest pool only.
-    if loads := _beside_samplers(processes, by_speed[0], fits):
-        yield loads
+    if assignments := _beside_samplers(processes, by_speed[0], fits):
+        yield assignments
 
 
 def _beside_samplers(processes: Sequence[Process], supply: GPUSupply, allows: PlacementRule) -> list[Assignment]:
@@ -61,24 +61,24 @@ def _beside_samplers(processes: Sequence[Process], supply: GPUSupply, allows: Pl
     pair of sampler and group gets a `Assignment`, even if its count is 0.
     """
     busiest = sorted(processes, key=lambda each: -each.work)
-    samplers = [each for each in busiest if each.samples]
-    others = [each for each in busiest if not each.samples]
+    samplers = [each for each in busiest if each.is_sampler]
+    others = [each for each in busiest if not each.is_sampler]
     if not samplers or not others:
         return []
     largest = max(samplers, key=lambda each: each.min_bytes)
     groups = pack(others, (largest,), supply.gpu_kind)
     sampling = apportion([(each,) for each in samplers], [supply], allows)
     beside = apportion(groups, [supply], lambda group, _: allows((largest, *group), supply))
-    left = {load.processes: load.count for load in sampling}
-    loads: list[Assignment] = []
-    for number, load in enumerate(sorted(beside, key=lambda load: -load.count), start=1):
-        free = load.count
+    left = {assignment.processes: assignment.count for assignment in sampling}
+    assignments: list[Assignment] = []
+    for number, assignment in enumerate(sorted(beside, key=lambda assignment: -assignment.count), start=1):
+        free = assignment.count
         for sampler, gpus in left.items():
             count = min(free, gpus)
             free -= count
             left[sampler] -= count
-            loads.append(Assignment(supply, count, sampler + load.processes, _pool_name(supply, number)))
-    return loads
+            assignments.append(Assignment(supply, count, sampler + assignment.processes, _pool_name(supply, number)))
+    return assignments
 
 
 def _pool_name(supply: GPUSupply, number: int) -> str:
@@ -145,72 +145,73 @@ def apportion(groups: Sequence[Group], supplies: Sequence[GPUSupply], allows: Pl
     return [Assignment(supply, count, group) for (supply, group), count in counts.items()]
 
 
-def _with_riders(loads: Sequence[Assignment], riders: Group, allows: PlacementRule) -> list[Assignment]:
+def _with_riders(assignments: Sequence[Assignment], riders: Group, allows: PlacementRule) -> list[Assignment]:
     filled: list[Assignment] = []
-    for load in loads:
-        processes = load.processes
+    for assignment in assignments:
+        processes = assignment.processes
         for rider in riders:
-            if allows((*processes, rider), load.supply):
+            if allows((*processes, rider), assignment.supply):
                 processes = (*processes, rider)
         if processes:
-            filled.append(Assignment(load.supply, load.count, processes))
+            filled.append(Assignment(assignment.supply, assignment.count, processes))
     return filled
 
 
-def _with_pools(loads: Sequence[Assignment]) -> list[Assignment]:
-    """Name the pool of each load.
+def _with_pools(assignments: Sequence[Assignment]) -> list[Assignment]:
+    """Name the pool of each assignment.
 
-    Loads get the same pool if they differ only in one process each, which runs nowhere else. Any GPU of the pool can then move from one
+    Assignments get the same pool if they differ only in one process each, which runs nowhere else.
+    Any GPU of the pool can then move from one
     of those processes to another.
     """
-    homes = Counter(each for load in loads for each in load.processes)
+    homes = Counter(each for assignment in assignments for each in assignment.processes)
     names: dict[tuple[GPUSupply, frozenset[Process], bool], str] = {}
     numbers = Counter[GPUSupply]()
     named: list[Assignment] = []
-    for load in sorted(loads, key=lambda load: -load.count):
-        own = [each for each in load.processes if homes[each] == 1]
+    for assignment in sorted(assignments, key=lambda assignment: -assignment.count):
+        own = [each for each in assignment.processes if homes[each] == 1]
         swaps_gpus = len(own) == 1
-        staying = frozenset(load.processes).difference(own if swaps_gpus else ())
-        key = (load.supply, staying, swaps_gpus)
+        staying = frozenset(assignment.processes).difference(own if swaps_gpus else ())
+        key = (assignment.supply, staying, swaps_gpus)
         if key not in names:
-            numbers[load.supply] += 1
-            names[key] = _pool_name(load.supply, numbers[load.supply])
-        named.append(Assignment(load.supply, load.count, load.processes, names[key]))
+            numbers[assignment.supply] += 1
+            names[key] = _pool_name(assignment.supply, numbers[assignment.supply])
+        named.append(Assignment(assignment.supply, assignment.count, assignment.processes, names[key]))
     return named
 
 
-def remove_surplus_replicas(flow: SteadyState) -> SteadyState:
+def remove_surplus_replicas(steady_state: SteadyState) -> SteadyState:
     """Return the flow with no more replicas of light stages than their seconds ask for."""
-    longest = MAX_SLOWDOWN * flow.period
-    for process in sorted(flow.seconds, key=flow.seconds.__getitem__):
+    longest = MAX_SLOWDOWN * steady_state.period
+    for process in sorted(steady_state.seconds, key=steady_state.seconds.__getitem__):
         # A sampler keeps its GPUs, which it needs when the traffic turns to its model.
-        if process.samples:
+        if process.is_sampler:
             continue
-        for loads in _with_fewer(process, flow):
-            fewer = find_steady_state(loads, flow.budgets)
+        for assignments in _with_fewer(process, steady_state):
+            fewer = find_steady_state(assignments, steady_state.budgets)
             cores = process.host_seconds / fewer.period
             is_light = fewer.seconds[process] <= MAX_LIGHT_UTILIZATION * fewer.period and cores <= fewer.replicas(process)
             if is_light and fewer.period <= longest:
-                flow = fewer
+                steady_state = fewer
                 break
-    return flow
+    return steady_state
 
 
-def _with_fewer(process: Process, flow: SteadyState) -> Iterator[list[Assignment]]:
-    """Yield the loads with ever more replicas of a process, all in one pool.
+def _with_fewer(process: Process, steady_state: SteadyState) -> Iterator[list[Assignment]]:
+    """Yield the assignments with ever more replicas of a process, all in one pool.
 
     Ray chooses the GPUs within a pool, so the busiest ones are assumed.
     """
-    loads = sorted(flow.loads, key=lambda load: -sum(flow.seconds[each] for each in load.processes))
-    pools = dict.fromkeys(load.pool for load in reversed(loads) if process in load.processes)
-    for count, pool in product(range(1, flow.replicas(process)), pools):
+    assignments = sorted(steady_state.assignments, key=lambda assignment: -sum(steady_state.seconds[each] for each in assignment.processes))
+    pools = dict.fromkeys(assignment.pool for assignment in reversed(assignments) if process in assignment.processes)
+    for count, pool in product(range(1, steady_state.replicas(process)), pools):
         left = count
         changed: list[Assignment] = []
-        for load in loads:
-            retained = min(left, load.count) if load.pool == pool and process in load.processes else 0
+        for assignment in assignments:
+            retained = min(left, assignment.count) if assignment.pool == pool and process in assignment.processes else 0
             left -= retained
-            others = tuple(each for each in load.processes if each is not process)
-            changed.append(replace(load, count=retained))
-            changed.append(replace(load, count=load.count - retained, processes=others))
+            others = tuple(each for each in assignment.processes if each is not process)
+            changed.append(replace(assignment, count=retained))
+            changed.append(replace(assignment, count=assignment.count - retained, processes=others))
         if not left:
-            yield [load for load in changed if load.count and load.processes]
+            yield [assignment for assignment in changed if assignment.count and assignment.processes]

@@ -49,15 +49,15 @@ def calls_of(family: Family, rehearsal: Rehearsal, gpus: Sequence[GPUKind], shar
             else:
                 seconds = {size: sharing.seconds(step.call, plan.work_of(step), needs, gpu, ranks=size) for size in sizes}
             # Store each time as a fraction of the time on one GPU.
-            on_ranks[gpu.sheet] = {size: each / (needs.seconds(gpu) or each) for size, each in seconds.items()}
+            on_ranks[gpu.timing_key] = {size: each / (needs.seconds(gpu) or each) for size, each in seconds.items()}
         cost = CallCost(
             stage=task.stage,
             inputs=task.inputs,
             steps=sampling_of(step.call)[0],
             units=task.units,
             input_bytes=task.input_bytes,
-            seconds={gpu.sheet: needs.seconds(gpu) for gpu in gpus},
-            batched={gpu.sheet: queued_seconds(family, task.stage, needs, gpu) for gpu in gpus},
+            seconds={gpu.timing_key: needs.seconds(gpu) for gpu in gpus},
+            batched={gpu.timing_key: queued_seconds(family, task.stage, needs, gpu) for gpu in gpus},
             on_ranks=on_ranks,
             host=needs.host_cpu_seconds / ENCODING_CORES,
         )

@@ -28,7 +28,7 @@ class RunMode(Strict):
     """One way to run a stage, such as with one VAE tile size. Ways trade memory for time."""
 
     working: float  # bytes of GPU memory beyond the weights
-    seconds: Mapping[str, float]  # on each GPU model, by its key `GPUKind.sheet`
+    seconds: Mapping[str, float]  # on each GPU model, by its key `GPUKind.timing_key`
 
 
 class StageCost(Strict):
@@ -101,7 +101,7 @@ class Variant(Strict):
 
 
 class CallCost(Strict):
-    """The time of one call of a request. Its three mappings are keyed by the GPU model (`GPUKind.sheet`).
+    """The time of one call of a request. Its three mappings are keyed by the GPU model (`GPUKind.timing_key`).
 
     inputs    the positions, among the request's calls, of those that it waits for
     steps     its sampler steps
@@ -128,7 +128,7 @@ class CallCost(Strict):
 
     def seconds_on(self, gpu: GPUKind, *, ranks: int) -> float:
         """Return its seconds in a group of ranks. A stage that takes none computes on the first."""
-        return self.seconds[gpu.sheet] * self.on_ranks.get(gpu.sheet, {}).get(ranks, 1.0)
+        return self.seconds[gpu.timing_key] * self.on_ranks.get(gpu.timing_key, {}).get(ranks, 1.0)
 
 
 class RequestCost(Strict):

@@ -32,7 +32,7 @@ class Candidate:
     """One assignment of processes to GPUs that the planner considers."""
 
     variants: Sequence[Variant]  # for each model: its stages under the chosen memory-saving options
-    flow: SteadyState  # which processes run on which GPUs, and the resulting throughput
+    steady_state: SteadyState  # which processes run on which GPUs, and the resulting throughput
 
 
 def plan_layout(
@@ -54,7 +54,7 @@ def plan_layout(
         if best is None:
             found[each] = _explain_no_fit(costs.models, supplies, each, machine)
         else:
-            found[each] = size_layout(costs.models, best.variants, best.flow, supplies, machine)
+            found[each] = size_layout(costs.models, best.variants, best.steady_state, supplies, machine)
             sacrifices[each] = sum(variant.sacrifice for variant in best.variants)
     chosen = found.pop(form or _better_form(found, sacrifices, is_timed=costs.source is not None))
     if isinstance(chosen, str):
@@ -89,10 +89,10 @@ def plan_groups(
     if len(costs.models) == 1 and (best := pooled or _best_within_ram(costs.models, supplies, "shared", machine)):
         sacrifice = best.variants[0].sacrifice
         groups = shared_groups(costs.models[0], supplies, sacrifice=sacrifice, node_gpus=gpus, is_one_machine=machine is not None)
-        choices += [[Candidate([variant], find_steady_state(loads)) for loads in found] for variant, found in groups]
+        choices += [[Candidate([variant], find_steady_state(assignments)) for assignments in found] for variant, found in groups]
     held = ([each for each in candidates if _beside(each) <= ram] for candidates in choices)
     chosen = [_choose(candidates, shifts=False) for candidates in held if candidates]
-    return [size_layout(costs.models, each.variants, each.flow, supplies, machine) for each in chosen]
+    return [size_layout(costs.models, each.variants, each.steady_state, supplies, machine) for each in chosen]
 
 
 def _pools_with_groups(
@@ -112,16 +112,16 @@ def _pools_with_groups(
     by_size = defaultdict[tuple[int, ...], list[Candidate]](list)
     for variants in _first_and_last(tried):
         processes = stage_processes(_stages_of(models, variants))
-        for loads in group_arrangements(processes, models, supplies, node_gpus=node_gpus, is_one_machine=machine is not None):
-            ranks = {each.name: each.ranks for load in loads for each in load.processes if each.samples}
-            by_size[tuple(ranks[name] for name in sorted(ranks))].append(Candidate(variants, find_steady_state(loads)))
+        for assignments in group_arrangements(processes, models, supplies, node_gpus=node_gpus, is_one_machine=machine is not None):
+            ranks = {each.name: each.ranks for assignment in assignments for each in assignment.processes if each.is_sampler}
+            by_size[tuple(ranks[name] for name in sorted(ranks))].append(Candidate(variants, find_steady_state(assignments)))
     return [by_size[sizes] for sizes in sorted(by_size, key=sum, reverse=True)]
 
 
 def _supply_of(pool: Pool, costs: Costs) -> GPUSupply:
     gpu = pool.gpu_kind
     stages = [cost for model in costs.models for cost in model.variants[0].stages.values()]
-    seconds = sum(cost.ways[0].seconds[gpu.sheet] for cost in stages)
+    seconds = sum(cost.ways[0].seconds[gpu.timing_key] for cost in stages)
     return GPUSupply(pool, gpu, pool.max_gpus, 1 / max(seconds, MIN_SECONDS))
 
 
@@ -173,13 +173,13 @@ def _beside(candidate: Candidate) -> float:
 
     Offloading all blocks on a single GPU is the last resort, which only the check at the start refuses.
     """
-    loads = candidate.flow.loads
+    assignments = candidate.steady_state.assignments
     is_chosen = any("offload" in each.options and not each.offloads_blocks for each in candidate.variants)
-    is_last_resort = sum(load.count for load in loads) == 1 and not is_chosen
+    is_last_resort = sum(assignment.count for assignment in assignments) == 1 and not is_chosen
     total = 0.0
-    for load in loads:
-        for each in load.processes:
-            total += load.count * (each.waiting_on(load.supply.gpu_kind) - (each.offloaded if is_last_resort else 0.0))
+    for assignment in assignments:
+        for each in assignment.processes:
+            total += assignment.count * (each.ram_weights_on(assignment.supply.gpu_kind) - (each.offloaded if is_last_resort else 0.0))
     return total
 
 
@@ -193,10 +193,10 @@ def _candidates_by_sacrifice(
     while True:
         tried = [[each for each in own if each.sacrifice == own[0].sacrifice] for own in left]
         yield [
-            Candidate(variants, find_steady_state(loads))
+            Candidate(variants, find_steady_state(assignments))
             for variants in _first_and_last(tried)
             for processes in _process_sets(_stages_of(models, variants), form)
-            for loads in arrangements(processes, supplies)
+            for assignments in arrangements(processes, supplies)
         ]
         able = [number for number, own in enumerate(left) if len(own) > len(tried[number])]
         if not able:
@@ -234,23 +234,23 @@ def _choose(candidates: Sequence[Candidate], *, shifts: bool) -> Candidate:
     """
 
     def sampling(candidate: Candidate) -> list[Assignment]:
-        return [load for load in candidate.flow.loads if any(each.samples for each in load.processes)]
+        return [assignment for assignment in candidate.steady_state.assignments if any(each.is_sampler for each in assignment.processes)]
 
     def has_one_speed(candidate: Candidate) -> bool:
-        return len({load.supply.speed for load in sampling(candidate)}) <= 1
+        return len({assignment.supply.speed for assignment in sampling(candidate)}) <= 1
 
     def can_shift(candidate: Candidate) -> bool:
         samplers = defaultdict[tuple[GPUSupply, str], set[Process]](set)
-        for load in sampling(candidate):
-            samplers[load.supply, load.pool].update(each for each in load.processes if each.samples)
+        for assignment in sampling(candidate):
+            samplers[assignment.supply, assignment.pool].update(each for each in assignment.processes if each.is_sampler)
         different = {(supply, frozenset(each)) for (supply, _), each in samplers.items()}
         return len(different) == len({supply for supply, _ in samplers})
 
     def expense(candidate: Candidate) -> tuple[float, ...]:
-        loads = candidate.flow.loads
+        assignments = candidate.steady_state.assignments
         options = sum(len(each.options) for each in candidate.variants)
-        pools = len({load.pool for load in loads})
-        return sum(load.count for load in loads), options, pools, len(loads), candidate.flow.period
+        pools = len({assignment.pool for assignment in assignments})
+        return sum(assignment.count for assignment in assignments), options, pools, len(assignments), candidate.steady_state.period
 
     if shifts:
         candidates = list(filter(can_shift, _reaching(FLEXIBLE_LAYOUT_FRACTION, candidates))) or candidates
@@ -260,8 +260,8 @@ def _choose(candidates: Sequence[Candidate], *, shifts: bool) -> Candidate:
 
 
 def _reaching(fraction: float, candidates: Sequence[Candidate]) -> list[Candidate]:
-    shortest = min(each.flow.period for each in candidates)
-    return [each for each in candidates if fraction * each.flow.period <= shortest]
+    shortest = min(each.steady_state.period for each in candidates)
+    return [each for each in candidates if fraction * each.steady_state.period <= shortest]
 
 
 def _explain_no_fit(

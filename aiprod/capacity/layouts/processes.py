@@ -87,7 +87,7 @@ class Process:
         return max(cost.host_loras for cost in self.stages.values())
 
     @cached_property
-    def samples(self) -> bool:
+    def is_sampler(self) -> bool:
         """Whether it has a sampler (a denoising stage)."""
         return any(stage_id.stage in SAMPLING_STAGES for stage_id in self.stages)
 
@@ -101,7 +101,7 @@ class Process:
         computing = 0.0
         waiting = 0.0
         for cost in self.stages.values():
-            seconds = self.way_of(cost, gpu, budget).seconds[gpu.sheet]
+            seconds = self.way_of(cost, gpu, budget).seconds[gpu.timing_key]
             computing += seconds
             waiting += max(gpu.copy_seconds(cost.streamed) - seconds, 0)  # blocks arrive while others compute
         if computing and self.is_shared:
@@ -121,12 +121,12 @@ class Process:
     def moves_on(self, gpu: GPUKind) -> bool:
         return self.is_shared and not gpu.fits(self.peak_on(gpu))
 
-    def waiting_on(self, gpu: GPUKind) -> float:
+    def ram_weights_on(self, gpu: GPUKind) -> float:
         """Return the bytes of weights that stay in RAM: offloaded ones, and copies of those that move."""
         whole = _networks(cost for cost in self.stages.values() if not cost.offloaded)
         return self.offloaded + (sum(whole.values()) if self.moves_on(gpu) else 0.0)
 
-    def loading_on(self, gpu: GPUKind) -> float:
+    def loading_ram_on(self, gpu: GPUKind) -> float:
         """Return the bytes of RAM that a stage takes beyond those, on its way to the GPU.
 
         Files are read and not mapped, so each process has a copy of its own.
@@ -136,7 +136,7 @@ class Process:
 
     def ram_on(self, gpu: GPUKind) -> float:
         """Return the peak RAM of the process. It may load new weights while it serves."""
-        return self.waiting_on(gpu) + self.loading_on(gpu) + self.buffers + self.host_loras
+        return self.ram_weights_on(gpu) + self.loading_ram_on(gpu) + self.buffers + self.host_loras
 
     def moved_on(self, gpu: GPUKind) -> float:
         """Return the bytes that must come back to the GPU in each round of the stages."""
@@ -144,7 +144,7 @@ class Process:
 
     def leaving(self, gpu: GPUKind) -> dict[str, float]:
         """Return the networks that must leave the GPU in each round of the stages."""
-        used = [cost for cost in self.stages.values() if cost.ways[0].seconds[gpu.sheet]]
+        used = [cost for cost in self.stages.values() if cost.ways[0].seconds[gpu.timing_key]]
         resident: dict[str, float] = {}
         moved: dict[str, float] = {}
         for name, size in sorted(_networks(used).items(), key=lambda item: -item[1]):
@@ -209,7 +209,7 @@ def divide_memory(processes: Sequence[Process], gpu: GPUKind) -> dict[Process, f
             wanted = WORKSPACE * max(cost.way_in(maximum).working for cost in each.stages.values())
             budgets[each] = min(wanted, maximum)
             spare = maximum - budgets[each]
-    growing = [each for each in processes if each.tiles or each.samples]
+    growing = [each for each in processes if each.tiles or each.is_sampler]
     for each in growing:
         budgets[each] += spare / len(growing)
     return budgets

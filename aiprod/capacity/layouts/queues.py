@@ -1,6 +1,6 @@
 """Build the queueing model of a layout, which the simulator runs to predict latencies.
 
-Each deployment becomes a `StageQueue` (a queue with replicas), and each call of a request becomes a `StageVisit` to one line.
+Each deployment becomes a `StageQueue` (a queue with replicas), and each call of a request becomes a `StageVisit` to one queue.
 """
 
 from collections.abc import Mapping, Sequence
@@ -24,7 +24,7 @@ def requests_of(costs: Costs) -> list[tuple[ModelCost, RequestCost]]:
 def queueing_model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
     """Return the queueing model of a layout, with all of its replicas running."""
     servers = [_SimulatedDeployment(each, costs, layout) for each in layout.deployments if each.gpu_indices]
-    # For each stage: the index of its line in the model, and the description of its deployment.
+    # For each stage: the index of its queue in the model, and the description of its deployment.
     by_stage = {stage_id: (number, each) for number, each in enumerate(servers) for stage_id in each.process.stages}
     jobs: list[tuple[StageVisit, ...]] = []
     for model, request in requests_of(costs):
@@ -33,12 +33,12 @@ def queueing_model_of(costs: Costs, layout: Layout, *, seed: int = 0) -> Model:
         visits: list[StageVisit] = []
         for call in calls:
             stage_id = StageId(model.name, call.stage)
-            line, server = by_stage[stage_id]
-            visits.append(server.visit(line, stage_id, call))
+            queue_index, server = by_stage[stage_id]
+            visits.append(server.visit(queue_index, stage_id, call))
         jobs.append(tuple(visits))
     # For each class of requests: the index of its model.
     families = tuple(number for number, model in enumerate(costs.models) for _ in model.requests)
-    return Model(tuple(each.line for each in servers), tuple(jobs), families, costs.overhead, slots=layout.slots, seed=seed)
+    return Model(tuple(each.queue for each in servers), tuple(jobs), families, costs.overhead, slots=layout.slots, seed=seed)
 
 
 class _SimulatedDeployment:
@@ -58,7 +58,7 @@ class _SimulatedDeployment:
             self.process = shared_group(model, variants[model.name], self._gpu, ranks=deployment.ranks, is_whole=layout.form == "shared")
 
     @property
-    def line(self) -> StageQueue:
+    def queue(self) -> StageQueue:
         """The deployment's queue and replicas, each replica with its GPUs and their relative speed."""
         deployment = self._deployment
         ranks = deployment.ranks
@@ -74,18 +74,18 @@ class _SimulatedDeployment:
             min_ranks=MIN_RANKS if ranks > 1 and not self._is_shared_group else None,
         )
 
-    def visit(self, line: int, stage_id: StageId, call: CallCost) -> StageVisit:
+    def visit(self, queue_index: int, stage_id: StageId, call: CallCost) -> StageVisit:
         """Return a call as the simulator needs it, with its times adjusted for offloading, VAE tiles and weight swaps."""
         gpu = self._gpu
         cost = self.process.stages[stage_id]
-        alone = call.seconds[gpu.sheet]
-        batched = call.batched.get(gpu.sheet, alone)
-        on_ranks = {1: 1.0, **call.on_ranks.get(gpu.sheet, {})}
+        alone = call.seconds[gpu.timing_key]
+        batched = call.batched.get(gpu.timing_key, alone)
+        on_ranks = {1: 1.0, **call.on_ranks.get(gpu.timing_key, {})}
         if self._is_shared_group:
             alone = batched = call.seconds_on(gpu, ranks=self._deployment.ranks)
-        if mean := cost.ways[0].seconds[gpu.sheet]:
+        if mean := cost.ways[0].seconds[gpu.timing_key]:
             streaming = gpu.copy_seconds(cost.streamed) * batched / mean
-            slower = self.process.way_of(cost, gpu, self._budget_on(gpu)).seconds[gpu.sheet] / mean
+            slower = self.process.way_of(cost, gpu, self._budget_on(gpu)).seconds[gpu.timing_key] / mean
             if streaming:  # each rank fetches all offloaded weights
                 on_ranks = {size: max(fraction * alone, streaming) / max(alone, streaming) for size, fraction in on_ranks.items()}
             alone = max(slower * alone, streaming)
@@ -93,7 +93,7 @@ class _SimulatedDeployment:
         leaving = self.process.leaving(gpu) if self.process.moves_on(gpu) else {}
         moving = tuple(name for name in cost.networks if name in leaving)
         return StageVisit(
-            line,
+            queue_index,
             alone,
             call.spread,
             call.inputs,

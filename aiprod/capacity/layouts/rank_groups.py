@@ -38,8 +38,8 @@ def group_arrangements(
     `node_gpus`, the number of GPUs in one machine.
     """
     fastest, *slower = sorted(supplies, key=lambda each: -each.speed)
-    samplers = [each for each in processes if each.samples]
-    others = [each for each in processes if not each.samples]
+    samplers = [each for each in processes if each.is_sampler]
+    others = [each for each in processes if not each.is_sampler]
     if not samplers or not all(fastest.gpu_kind.fits(each.min_bytes) for each in samplers):
         return
     by_name = {model.name: model for model in models}
@@ -58,12 +58,12 @@ def group_arrangements(
             grouped = [_with_ranks(each, fastest.gpu_kind, ranks=count) for each, count in ranks.items()]
             sampling = _fill(grouped, fastest, gpu_count=fastest.count - reserved)
             # The GPUs that the groups leave.
-            left = replace(fastest, count=fastest.count - sum(load.count for load in sampling))
+            left = replace(fastest, count=fastest.count - sum(assignment.count for assignment in sampling))
             # Place the other stages either on the ranks' GPUs, or on the spare GPUs.
             if beside := _beside_ranks(sampling, others):
                 yield beside
-            for loads in _on_spare_gpus(others, [left, *slower], is_one_machine=is_one_machine):
-                yield [*sampling, *loads]
+            for assignments in _on_spare_gpus(others, [left, *slower], is_one_machine=is_one_machine):
+                yield [*sampling, *assignments]
 
 
 def shared_groups(
@@ -79,7 +79,7 @@ def shared_groups(
     allowed = [each for each in model.variants if "split" not in each.options and (each.sacrifice <= sacrifice or each.offloads_blocks)]
     machine_gpus = fastest.count if is_one_machine else min(node_gpus, fastest.count)
     for size in sorted(model.ranks, reverse=True):
-        if size > machine_gpus or all(call.on_ranks[fastest.gpu_kind.sheet][size] > MAX_TIME_FRACTION for call in calls):
+        if size > machine_gpus or all(call.on_ranks[fastest.gpu_kind.timing_key][size] > MAX_TIME_FRACTION for call in calls):
             continue
         groups = _SharedGroups(model, supplies, size, machine_gpus, is_one_machine)
         for _, variants in groupby(allowed, key=lambda each: each.sacrifice):
@@ -132,7 +132,7 @@ class _SharedGroups:
             if groups > 1 and (rest := self.machine_gpus % self.size):
                 left = min(left, rest)  # more pods could land on one machine, and take a group's place
             if found := _on_spare_gpus(light, [replace(fastest, count=left), *slower], is_one_machine=self.is_one_machine):
-                return [[self._load_of(heavy, groups=groups), *loads] for loads in found]
+                return [[self._load_of(heavy, groups=groups), *assignments] for assignments in found]
         return []
 
     def _load_of(self, group: Process, *, groups: int) -> Assignment:
@@ -143,7 +143,7 @@ def _on_spare_gpus(processes: Sequence[Process], supplies: Sequence[GPUSupply], 
     """Return the arrangements of processes on the GPUs that groups leave."""
     spare = [each for each in supplies if each.count]
     found = arrangements(processes, spare) if spare else ()
-    return [loads for loads in found if not is_one_machine or _is_placed_by_fractions(loads)]
+    return [assignments for assignments in found if not is_one_machine or _is_placed_by_fractions(assignments)]
 
 
 def _with_ranks(sampler: Process, gpu: GPUKind, *, ranks: int) -> Process:
@@ -160,16 +160,18 @@ def _sizes_of(sampler: Process, models: Mapping[str, ModelCost], gpu: GPUKind) -
     stages = {stage_id.stage, stage_id.stage.removesuffix("_2")}
     calls = [call for request in model.requests for call in request.calls if call.stage in stages]
     cost = sampler.stages[stage_id]
-    if gpu.copy_seconds(cost.streamed) > MAX_TIME_FRACTION * cost.ways[0].seconds[gpu.sheet]:  # each rank would fetch all offloaded weights
+    if (
+        gpu.copy_seconds(cost.streamed) > MAX_TIME_FRACTION * cost.ways[0].seconds[gpu.timing_key]
+    ):  # each rank would fetch all offloaded weights
         return []
-    faster = [size for size in model.ranks if any(call.on_ranks[gpu.sheet][size] <= MAX_TIME_FRACTION for call in calls)]
+    faster = [size for size in model.ranks if any(call.on_ranks[gpu.timing_key][size] <= MAX_TIME_FRACTION for call in calls)]
     return [size for size in faster if gpu.fits(_with_ranks(sampler, gpu, ranks=size).min_bytes)]
 
 
 def _choose_ranks(sizes: Mapping[Process, Sequence[int]], supply: GPUSupply, *, gpu_count: int, max_ranks: int) -> dict[Process, int]:
     """Give each sampler the largest group within its fraction of the GPUs. Empty: there are too few."""
-    loads = apportion([(each,) for each in sizes], [replace(supply, count=max(gpu_count, 0))], lambda *_: True)
-    allotted = {load.processes[0]: min(load.count, max_ranks) for load in loads}
+    assignments = apportion([(each,) for each in sizes], [replace(supply, count=max(gpu_count, 0))], lambda *_: True)
+    allotted = {assignment.processes[0]: min(assignment.count, max_ranks) for assignment in assignments}
     return {each: max((size for size in sizes[each] if size <= limit), default=1) for each, limit in allotted.items()}
 
 
@@ -179,11 +181,11 @@ def _fill(samplers: Sequence[Process], supply: GPUSupply, *, gpu_count: int) -> 
     counts = {each: each.ranks for each in samplers}
     while (slowest := min(samplers, key=lambda each: counts[each] / seconds[each])).ranks <= gpu_count - sum(counts.values()):
         counts[slowest] += slowest.ranks
-    loads: list[Assignment] = []
+    assignments: list[Assignment] = []
     for number, each in enumerate(samplers, start=1):
         pool = f"{supply.pool.name}-x{each.ranks}" + (f"-part{number}" if number > 1 else "")
-        loads.append(Assignment(supply, counts[each], (each,), pool, tuple(range(each.ranks)) if each.ranks > 1 else ()))
-    return loads
+        assignments.append(Assignment(supply, counts[each], (each,), pool, tuple(range(each.ranks)) if each.ranks > 1 else ()))
+    return assignments
 
 
 def _beside_ranks(sampling: Sequence[Assignment], others: Sequence[Process]) -> list[Assignment]:
@@ -191,25 +193,27 @@ def _beside_ranks(sampling: Sequence[Assignment], others: Sequence[Process]) -> 
 
     On one machine Ray chooses the GPUs of the ranks, so they must fit beside the largest sampler.
     """
-    host, *rest = sorted(sampling, key=lambda load: -load.count)
+    host, *rest = sorted(sampling, key=lambda assignment: -assignment.count)
     (sampler,) = host.processes
     if sampler.ranks == 1:
         return []
-    largest = max((load.processes[0] for load in sampling), key=lambda each: each.min_bytes)
+    largest = max((assignment.processes[0] for assignment in sampling), key=lambda each: each.min_bytes)
     packs = pack(sorted(others, key=lambda each: -each.work), (largest,), host.supply.gpu_kind)
     node = replace(host.supply, count=sampler.ranks)
-    loads: list[Assignment] = []
+    assignments: list[Assignment] = []
     first = 0
-    for load in apportion(packs, [node], lambda group, _: fit_together((largest, *group), node.gpu_kind)):
-        positions = tuple(range(first, first + load.count))
-        first += load.count
-        loads.append(Assignment(host.supply, load.count * host.count // sampler.ranks, (sampler, *load.processes), host.pool, positions))
+    for assignment in apportion(packs, [node], lambda group, _: fit_together((largest, *group), node.gpu_kind)):
+        positions = tuple(range(first, first + assignment.count))
+        first += assignment.count
+        assignments.append(
+            Assignment(host.supply, assignment.count * host.count // sampler.ranks, (sampler, *assignment.processes), host.pool, positions)
+        )
     # Their memory budgets are planned beside this sampler.
-    return [*loads, *rest] if loads and sampler.min_bytes == largest.min_bytes else []
+    return [*assignments, *rest] if assignments and sampler.min_bytes == largest.min_bytes else []
 
 
-def _is_placed_by_fractions(loads: Sequence[Assignment]) -> bool:
+def _is_placed_by_fractions(assignments: Sequence[Assignment]) -> bool:
     """Return whether Ray puts these stages as planned: all that share a GPU share the same one."""
-    shared = [load for load in loads if len(load.processes) > 1]
-    alone = {load.processes[0] for load in loads if len(load.processes) == 1}
-    return sum(load.count for load in shared) <= 1 and all(alone.isdisjoint(load.processes) for load in shared)
+    shared = [assignment for assignment in assignments if len(assignment.processes) > 1]
+    alone = {assignment.processes[0] for assignment in assignments if len(assignment.processes) == 1}
+    return sum(assignment.count for assignment in shared) <= 1 and all(alone.isdisjoint(assignment.processes) for assignment in shared)

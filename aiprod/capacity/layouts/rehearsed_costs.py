@@ -106,7 +106,7 @@ def work_of(
     largest = max((each.request.video for each in requests), key=lambda video: video.pixels)
     video = f"{largest.width}x{largest.height}x{largest.num_frames}"
     sharing = sharing_of(family) if with_ranks else Parallelism()
-    timed = [gpu for gpu in _timed(gpus) if any(gpu.sheet == each.sheet for each in gpus)]
+    timed = [gpu for gpu in _timed(gpus) if any(gpu.timing_key == each.timing_key for each in gpus)]
     costs = [RequestCost(body=each.body, share=each.fraction, calls=calls_of(family, each.rehearsal, timed, sharing)) for each in requests]
     return ModelWork(args, family, stages, _second_fraction(family, requests), video, tuple(costs), sharing.sizes, sharing.halved)
 
@@ -151,7 +151,7 @@ def _way_in(family: Family, budget: MemoryBudget, stage: str, requests: Sequence
     def seconds_on(gpu: GPUKind) -> float:
         return sum(fraction * queued_seconds(family, stage, each, gpu) for each, fraction in needs)
 
-    seconds = {gpu.sheet: seconds_on(gpu) for gpu in _timed(gpus)}
+    seconds = {gpu.timing_key: seconds_on(gpu) for gpu in _timed(gpus)}
     return RunMode(working=max((each.working for each, _ in needs), default=0), seconds=seconds)
 
 

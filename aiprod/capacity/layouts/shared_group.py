@@ -22,7 +22,7 @@ MULTI_GPU_STAGES = (*SAMPLING_STAGES, "vae_decoder")  # the stages that use all 
 class SharedGroup(Process):
     """Describes the group as one of its ranks. The seconds in its `stages` are those that the whole group takes."""
 
-    one_gpu: float = 0.0  # the total seconds of the same stages on a single GPU
+    single_gpu_seconds: float = 0.0  # the total seconds of the same stages on a single GPU
 
     @cached_property
     def follower(self) -> Process:
@@ -36,15 +36,15 @@ class SharedGroup(Process):
     def time_on(self, gpu: GPUKind, budget: float) -> GPUTime:
         """Return the GPU time of a video, which occupies all ranks. Time beyond the work of a single GPU counts as waiting."""
         held = self.ranks * super().time_on(gpu, budget).total
-        return GPUTime(min(self.one_gpu, held), max(held - self.one_gpu, 0.0))
+        return GPUTime(min(self.single_gpu_seconds, held), max(held - self.single_gpu_seconds, 0.0))
 
-    def waiting_on(self, gpu: GPUKind) -> float:
+    def ram_weights_on(self, gpu: GPUKind) -> float:
         """Return the bytes of weights that stay in RAM, averaged over the ranks."""
-        return self._mean(super().waiting_on(gpu), self.follower.waiting_on(gpu))
+        return self._mean(super().ram_weights_on(gpu), self.follower.ram_weights_on(gpu))
 
-    def loading_on(self, gpu: GPUKind) -> float:
+    def loading_ram_on(self, gpu: GPUKind) -> float:
         """Return the bytes of RAM that loading a stage takes, averaged over the ranks."""
-        return self._mean(super().loading_on(gpu), self.follower.loading_on(gpu))
+        return self._mean(super().loading_ram_on(gpu), self.follower.loading_ram_on(gpu))
 
     def _budget_of(self, cost: StageCost, gpu: GPUKind) -> float:
         """Return the bytes of working memory that a stage gets for VAE tiles."""
@@ -76,7 +76,7 @@ def shared_group(model: ModelCost, variant: Variant, gpu: GPUKind, *, ranks: int
         is_shared=True,
         ranks=ranks,
         exchange=gpu.exchange_bytes(groups),
-        one_gpu=sum(cost.ways[0].seconds[gpu.sheet] for cost in own.values()),
+        single_gpu_seconds=sum(cost.ways[0].seconds[gpu.timing_key] for cost in own.values()),
     )
 
 
@@ -86,8 +86,8 @@ def _time_fractions(model: ModelCost, gpu: GPUKind, *, ranks: int) -> Mapping[st
     together: dict[str, float] = {}
     for request in model.requests:
         for call in request.calls:
-            seconds = call.seconds[gpu.sheet]
-            alone[call.stage] = alone.get(call.stage, 0.0) + request.share * call.batched.get(gpu.sheet, seconds)
+            seconds = call.seconds[gpu.timing_key]
+            alone[call.stage] = alone.get(call.stage, 0.0) + request.share * call.batched.get(gpu.timing_key, seconds)
             together[call.stage] = together.get(call.stage, 0.0) + request.share * call.seconds_on(gpu, ranks=ranks)
     return {stage: together[stage] / seconds for stage, seconds in alone.items() if seconds}
 

@@ -38,86 +38,86 @@ def size_layout(
     In `full`, light stages still have a replica on every GPU that may get one. The replicas that they do not need
     are removed first.
     """
-    flow = remove_surplus_replicas(full)
-    host_seconds = sum(each.host_seconds for each in flow.seconds)  # CPU seconds to encode one video
-    cores = _given_cores(flow) if machine is None else machine.cores  # the cores available for encoding
-    period = max(flow.period, host_seconds / cores)  # seconds between two videos, limited by the GPUs or by encoding
-    gpu_use = flow.computing / sum(each.count * each.speed for each in supplies)  # GPU utilization, if encoding keeps up
-    use = gpu_use * flow.period / period  # the actual GPU utilization
-    needed_cores = host_seconds / flow.period
-    has_groups = any(each.ranks > 1 for each in flow.seconds)
-    of_groups = SHARED_GROUP_LIMIT if flow.bottleneck.is_shared else GROUPS_LIMIT
+    steady_state = remove_surplus_replicas(full)
+    host_seconds = sum(each.host_seconds for each in steady_state.seconds)  # CPU seconds to encode one video
+    cores = _given_cores(steady_state) if machine is None else machine.cores  # the cores available for encoding
+    period = max(steady_state.period, host_seconds / cores)  # seconds between two videos, limited by the GPUs or by encoding
+    gpu_use = steady_state.computing / sum(each.count * each.speed for each in supplies)  # GPU utilization, if encoding keeps up
+    use = gpu_use * steady_state.period / period  # the actual GPU utilization
+    needed_cores = host_seconds / steady_state.period
+    has_groups = any(each.ranks > 1 for each in steady_state.seconds)
+    group_limit = SHARED_GROUP_LIMIT if steady_state.bottleneck.is_shared else GROUPS_LIMIT
     # If the utilization is below the goal, give the reasons: groups of ranks or GPU memory, and too few cores.
-    limits = [of_groups if has_groups else _memory_limit(flow, supplies, machine)] if gpu_use < TARGET_GPU_UTILIZATION else []
-    if use < min(TARGET_GPU_UTILIZATION, gpu_use) and period > flow.period:
+    limits = [group_limit if has_groups else _memory_limit(steady_state, supplies, machine)] if gpu_use < TARGET_GPU_UTILIZATION else []
+    if use < min(TARGET_GPU_UTILIZATION, gpu_use) and period > steady_state.period:
         limits.append(f"the host: encoding needs {needed_cores:.1f} cores, and has {cores:g}")
 
     pairs = list(zip(models, variants, strict=True))
     # List the deployments in the order of the models and their stages.
     order = [StageId(model.name, stage) for model, variant in pairs for stage in variant.stages]
-    processes = sorted(flow.seconds, key=lambda each: order.index(next(iter(each.stages))))
-    deployments = [_deployment(each, flow, full, supplies, period=period) for each in processes]
+    processes = sorted(steady_state.seconds, key=lambda each: order.index(next(iter(each.stages))))
+    deployments = [_deployment(each, steady_state, full, supplies, period=period) for each in processes]
     is_shared = all(each.is_shared for each in processes)
     if not is_shared:
         unloaded = [StageId(model.name, stage) for model in models for stage in model.unloaded]
         deployments += [Deployment(str(stage_id), (stage_id,), {}, gpus=0, busy=0) for stage_id in unloaded]
-    gpus = sum(load.count for load in flow.loads)
+    gpus = sum(assignment.count for assignment in steady_state.assignments)
     return Layout(
         form="shared" if is_shared else "pools",
         families=tuple({**model.args, **variant.options} for model, variant in pairs),
         options={model.name: variant.options for model, variant in pairs},
         videos={model.name: model.video for model in models if model.video},
-        pools=tuple(_pool(name, flow, full) for name in sorted({load.pool for load in flow.loads})),
+        pools=tuple(_pool(name, steady_state, full) for name in sorted({assignment.pool for assignment in steady_state.assignments})),
         gpu_kinds=tuple(each.gpu_kind for each in supplies for _ in range(each.count)),
-        unused=_unused(flow, supplies),
+        unused=_unused(steady_state, supplies),
         deployments=tuple(deployments),
         videos_per_hour=3600 / period,
         use=use,
-        bottleneck=HOST_BOTTLENECK if period > flow.period else _slowest_stage(flow),
+        bottleneck=HOST_BOTTLENECK if period > steady_state.period else _slowest_stage(steady_state),
         limit="; ".join(limits) or None,
-        moves=any(each.moves_on(load.supply.gpu_kind) for load in flow.loads for each in load.processes),
+        moves=any(each.moves_on(assignment.supply.gpu_kind) for assignment in steady_state.assignments for each in assignment.processes),
         cores=needed_cores,
         slots=max(JOBS_PER_GPU * gpus + math.ceil(min(needed_cores, gpus)), BATCH_SLOTS),
         is_fixed=machine is not None,
     )
 
 
-def _unused(flow: SteadyState, supplies: Sequence[GPUSupply]) -> dict[str, int]:
+def _unused(steady_state: SteadyState, supplies: Sequence[GPUSupply]) -> dict[str, int]:
     left = {each.pool.name: each.count for each in supplies}
-    for load in flow.loads:
-        left[load.supply.pool.name] -= load.count
+    for assignment in steady_state.assignments:
+        left[assignment.supply.pool.name] -= assignment.count
     return {name: count for name, count in left.items() if count}
 
 
-def _given_cores(flow: SteadyState) -> float:
+def _given_cores(steady_state: SteadyState) -> float:
     """Return the cores beside the GPUs that decode; infinity where the planner chooses them."""
-    loads = [load for load in flow.loads if any(each.host_seconds for each in load.processes)]
-    return sum(load.count * (_cpus_a_gpu(load.supply.pool) or math.inf) for load in loads) or math.inf
+    assignments = [assignment for assignment in steady_state.assignments if any(each.host_seconds for each in assignment.processes)]
+    return sum(assignment.count * (_cpus_a_gpu(assignment.supply.pool) or math.inf) for assignment in assignments) or math.inf
 
 
 def _cpus_a_gpu(pool: Pool) -> int | None:
     return pool.cpus and max(pool.cpus // (pool.gpus or 1), 1)
 
 
-def _slowest_stage(flow: SteadyState) -> str:
-    process = flow.bottleneck
+def _slowest_stage(steady_state: SteadyState) -> str:
+    process = steady_state.bottleneck
     if not process.is_shared:
         return process.name
-    sheet = next(load.supply.gpu_kind.sheet for load in flow.loads if process in load.processes)
+    sheet = next(assignment.supply.gpu_kind.timing_key for assignment in steady_state.assignments if process in assignment.processes)
     return str(max(process.stages, key=lambda stage_id: process.stages[stage_id].ways[0].seconds[sheet]))
 
 
-def _memory_limit(flow: SteadyState, supplies: Sequence[GPUSupply], machine: Machine | None) -> str:
+def _memory_limit(steady_state: SteadyState, supplies: Sequence[GPUSupply], machine: Machine | None) -> str:
     """Say which lack of memory keeps the GPUs idle. If everything fitted on each GPU, none would be."""
     gpu = min((each.gpu_kind for each in supplies), key=lambda gpu: gpu.memory_gb)
-    processes = list(flow.seconds)
-    idle = sum(_unused(flow, supplies).values())
-    is_shared = flow.bottleneck.is_shared
+    processes = list(steady_state.seconds)
+    idle = sum(_unused(steady_state, supplies).values())
+    is_shared = steady_state.bottleneck.is_shared
     peaks = [each.peak_on(gpu) if is_shared else each.min_bytes for each in processes]
     offloaded = sum(each.offloaded for each in processes)
     if idle and not all(gpu.fits(each.min_bytes) for each in processes):
         effect = f"so {idle} of the GPUs can take no work"
-    elif idle and machine is not None and (offloaded or flow.bottleneck.moves_on(gpu)):
+    elif idle and machine is not None and (offloaded or steady_state.bottleneck.moves_on(gpu)):
         ram = format_bytes(machine.ram)
         effect = f"and {ram} of RAM cannot hold the weights for {idle} of the GPUs"
     elif offloaded:
@@ -125,7 +125,7 @@ def _memory_limit(flow: SteadyState, supplies: Sequence[GPUSupply], machine: Mac
     elif len(processes) == 1:
         effect = "so it waits while weights take turns"
     else:
-        effect = f"so not every card can help {flow.bottleneck.name}"
+        effect = f"so not every card can help {steady_state.bottleneck.name}"
         roomy = (each.weights + max(cost.ways[0].working for cost in each.stages.values()) for each in processes)
         peaks = list(roomy)
     needed = ALLOCATOR_OVERHEAD * (sum(peaks) + offloaded) + len(processes) * CUDA_CONTEXT_GB * 1e9
@@ -135,33 +135,35 @@ def _memory_limit(flow: SteadyState, supplies: Sequence[GPUSupply], machine: Mac
 
 def _deployment(
     process: Process,
-    flow: SteadyState,
+    steady_state: SteadyState,
     full: SteadyState,
     supplies: Sequence[GPUSupply],
     *,
     period: float,
 ) -> Deployment:
-    own = [load for load in flow.loads if process in load.processes]
-    positions = tuple(sorted({each for load in own for each in load.positions}))
-    pools = {load.pool for load in flow.loads if not load.positions}
-    swapping = {pool for pool in pools if process in _members(pool, flow, full)[1]}
+    own = [assignment for assignment in steady_state.assignments if process in assignment.processes]
+    positions = tuple(sorted({each for assignment in own for each in assignment.positions}))
+    pools = {assignment.pool for assignment in steady_state.assignments if not assignment.positions}
+    swapping = {pool for pool in pools if process in _members(pool, steady_state, full)[1]}
     on_gpus = Counter(dict.fromkeys(swapping, 0))
-    for load in own:
-        on_gpus[load.pool] += load.count
+    for assignment in own:
+        on_gpus[assignment.pool] += assignment.count
     replicas = {pool: count // process.ranks for pool, count in on_gpus.items()}
-    gpu_indices = [gpu for load, numbers in _number_gpus(flow, supplies) if process in load.processes for gpu in numbers]
-    gpus = int(process.ranks > 1) if positions else min(_fraction_of(process, pool, flow, full) for pool in replicas)
-    budget = flow.budgets[process]
+    gpu_indices = [
+        gpu for assignment, numbers in _number_gpus(steady_state, supplies) if process in assignment.processes for gpu in numbers
+    ]
+    gpus = int(process.ranks > 1) if positions else min(_fraction_of(process, pool, steady_state, full) for pool in replicas)
+    budget = steady_state.budgets[process]
     return Deployment(
         name=process.name,
         stage_ids=tuple(process.stages),
         replicas=dict(sorted(replicas.items())),
         gpus=gpus,
-        busy=flow.seconds[process] / period if process.work else 0.0,
+        busy=steady_state.seconds[process] / period if process.work else 0.0,
         gpu_indices=tuple(sorted(gpu_indices)),
         swaps_gpus=bool(swapping),
         budget=budget if process.tiles and gpus < 1 else None,
-        batch=_largest_batch(process, budget) if process.samples and gpus < 1 else None,
+        batch=_largest_batch(process, budget) if process.is_sampler and gpus < 1 else None,
         loaded=max(process.weights, process.offloaded),
         ranks=process.ranks,
         positions=() if process.ranks > 1 else positions,
@@ -169,44 +171,48 @@ def _deployment(
     )
 
 
-def _number_gpus(flow: SteadyState, supplies: Sequence[GPUSupply]) -> Iterator[tuple[Assignment, list[int]]]:
-    """Yield each load with the numbers of its GPUs. Those of a group of ranks follow each other."""
+def _number_gpus(steady_state: SteadyState, supplies: Sequence[GPUSupply]) -> Iterator[tuple[Assignment, list[int]]]:
+    """Yield each assignment with the numbers of its GPUs. Those of a group of ranks follow each other."""
     starts = accumulate((each.count for each in supplies), initial=0)
     next_gpu = dict(zip((each.pool.name for each in supplies), starts, strict=False))
 
-    def take(load: Assignment, count: int) -> range:
-        first = next_gpu[load.supply.pool.name]
-        next_gpu[load.supply.pool.name] += count
+    def take(assignment: Assignment, count: int) -> range:
+        first = next_gpu[assignment.supply.pool.name]
+        next_gpu[assignment.supply.pool.name] += count
         return range(first, first + count)
 
-    of_groups: dict[str, range] = {}
+    group_limit: dict[str, range] = {}
     free: dict[tuple[str, tuple[int, ...]], Iterator[int]] = {}
-    for load in flow.loads:
-        if not load.positions:
-            yield load, list(take(load, load.count))
+    for assignment in steady_state.assignments:
+        if not assignment.positions:
+            yield assignment, list(take(assignment, assignment.count))
             continue
-        if load.pool not in of_groups:
-            of_groups[load.pool] = take(load, sum(each.count for each in flow.loads if each.pool == load.pool))
-        firsts = of_groups[load.pool][:: _ranks_in(load)]
-        gpus = free.setdefault((load.pool, load.positions), iter([first + each for each in load.positions for first in firsts]))
-        yield load, list(islice(gpus, load.count))
+        if assignment.pool not in group_limit:
+            group_limit[assignment.pool] = take(
+                assignment, sum(each.count for each in steady_state.assignments if each.pool == assignment.pool)
+            )
+        firsts = group_limit[assignment.pool][:: _ranks_in(assignment)]
+        gpus = free.setdefault(
+            (assignment.pool, assignment.positions), iter([first + each for each in assignment.positions for first in firsts])
+        )
+        yield assignment, list(islice(gpus, assignment.count))
 
 
-def _ranks_in(load: Assignment) -> int:
-    return max(each.ranks for each in load.processes)
+def _ranks_in(assignment: Assignment) -> int:
+    return max(each.ranks for each in assignment.processes)
 
 
-def _members(pool: str, flow: SteadyState, full: SteadyState) -> tuple[set[Process], set[Process]]:
+def _members(pool: str, steady_state: SteadyState, full: SteadyState) -> tuple[set[Process], set[Process]]:
     """Return the processes that may be together on any GPU of a pool, and those that replace each other there."""
-    present = {each for load in flow.loads if load.pool == pool for each in load.processes}
-    possible = [set(load.processes) for load in full.loads if load.pool == pool]
+    present = {each for assignment in steady_state.assignments if assignment.pool == pool for each in assignment.processes}
+    possible = [set(assignment.processes) for assignment in full.assignments if assignment.pool == pool]
     everywhere = possible[0].intersection(*possible)
     return present & everywhere, present.union(*possible) - everywhere
 
 
-def _fraction_of(process: Process, pool: str, flow: SteadyState, full: SteadyState) -> float:
+def _fraction_of(process: Process, pool: str, steady_state: SteadyState, full: SteadyState) -> float:
     """Return a fraction of a GPU with which all replicas find a GPU, in whatever order they start."""
-    together, swapping = _members(pool, flow, full)
+    together, swapping = _members(pool, steady_state, full)
     if process in swapping:
         return SWAPPING_FRACTION if together else 1
     return equal_fraction(len(together), of=1 - SWAPPING_FRACTION if swapping else 1)
@@ -229,22 +235,26 @@ def _largest_batch(process: Process, budget: float) -> int:
     return batch
 
 
-def _pool(name: str, flow: SteadyState, full: SteadyState) -> Pool:
+def _pool(name: str, steady_state: SteadyState, full: SteadyState) -> Pool:
     """Return a pool of nodes with one GPU or one group of ranks, large enough for any replicas that Ray puts there."""
-    loads = [load for load in flow.loads if load.pool == name]
-    given = loads[0].supply.pool
-    gpus = _ranks_in(loads[0])
+    assignments = [assignment for assignment in steady_state.assignments if assignment.pool == name]
+    given = assignments[0].supply.pool
+    gpus = _ranks_in(assignments[0])
     if gpus > 1:
-        positions = {each: len(load.positions) for load in loads for each in load.processes}
+        positions = {each: len(assignment.positions) for assignment in assignments for each in assignment.processes}
         nodes = [
-            [each for each, maximum in positions.items() for _ in range(gpus if each.ranks > 1 else min(maximum, flow.replicas(each)))]
+            [
+                each
+                for each, maximum in positions.items()
+                for _ in range(gpus if each.ranks > 1 else min(maximum, steady_state.replicas(each)))
+            ]
         ]
     else:
-        together, swapping = _members(name, flow, full)
+        together, swapping = _members(name, steady_state, full)
         nodes = [[*together, each] for each in swapping] or [list(together)]
     size = max(node_bytes(each.ram_on(given.gpu_kind) for each in node) for node in nodes)
-    cores = 1 + max(sum(_cores(each, flow) for each in node) for node in nodes)
-    count = sum(load.count for load in loads) // gpus
+    cores = 1 + max(sum(_cores(each, steady_state) for each in node) for node in nodes)
+    count = sum(assignment.count for assignment in assignments) // gpus
     given_min = count * given.min // given.max
     sizes = {
         "name": name,
@@ -260,7 +270,7 @@ def _pool(name: str, flow: SteadyState, full: SteadyState) -> Pool:
     return given.model_copy(update=sizes)
 
 
-def _cores(process: Process, flow: SteadyState) -> int:
+def _cores(process: Process, steady_state: SteadyState) -> int:
     """Return a core that feeds the GPU, and twice those that encode on average: files come in bursts."""
-    encoding = process.host_seconds / flow.period / flow.replicas(process)
+    encoding = process.host_seconds / steady_state.period / steady_state.replicas(process)
     return int(process.work > 0) + min(math.ceil(2 * encoding), MAX_THREADS)

@@ -29,7 +29,7 @@ class GPUSupply:
 
 @dataclass(frozen=True)
 class Assignment:
-    """Assigns the same `processes` to each of `count` GPUs from one supply. A list of loads is an "arrangement".
+    """Assigns the same `processes` to each of `count` GPUs from one supply. A list of assignments is an "arrangement".
 
     `pool` is the name of the pool that the layout plans for these GPUs.
     On a node with a multi-GPU replica, `positions` says which of the node's GPUs these are.
@@ -44,7 +44,7 @@ class Assignment:
 
 @dataclass(frozen=True)
 class SteadyState:
-    """The steady state of an arrangement (`loads`), which finishes one video every `period` seconds.
+    """The steady state of an arrangement (`assignments`), which finishes one video every `period` seconds.
 
     budgets     the bytes of working memory, beyond its weights, that a process may use on each of its GPUs
     seconds     the GPU time that each replica of a process takes in one `period`
@@ -52,7 +52,7 @@ class SteadyState:
     computing   the sum of all GPUs' speeds, each weighted by its utilization
     """
 
-    loads: Sequence[Assignment]
+    assignments: Sequence[Assignment]
     budgets: Mapping[Process, float]
     seconds: Mapping[Process, float]
     period: float
@@ -60,39 +60,39 @@ class SteadyState:
     computing: float
 
     def replicas(self, process: Process) -> int:
-        return sum(load.count for load in self.loads if process in load.processes)
+        return sum(assignment.count for assignment in self.assignments if process in assignment.processes)
 
 
-def find_steady_state(loads: Sequence[Assignment], budgets: Mapping[Process, float] | None = None) -> SteadyState:
+def find_steady_state(assignments: Sequence[Assignment], budgets: Mapping[Process, float] | None = None) -> SteadyState:
     """Compute an arrangement's steady state. Without `budgets`, the processes on each GPU divide its free memory."""
-    budgets = budgets or _min_budgets(loads)
+    budgets = budgets or _min_budgets(assignments)
     times: dict[tuple[Process, GPUSupply], GPUTime] = {}
-    # The videos a second that each process could serve on each load.
+    # The videos a second that each process could serve on the GPUs of each assignment.
     rates = defaultdict[Process, list[tuple[Assignment, float]]](list)
-    for load in loads:
-        for process in load.processes:
-            time = times[process, load.supply] = process.time_on(load.supply.gpu_kind, budgets[process])
-            rates[process].append((load, load.count / max(time.total, MIN_SECONDS)))
+    for assignment in assignments:
+        for process in assignment.processes:
+            time = times[process, assignment.supply] = process.time_on(assignment.supply.gpu_kind, budgets[process])
+            rates[process].append((assignment, assignment.count / max(time.total, MIN_SECONDS)))
     seconds = {process: 1 / sum(rate for _, rate in own) for process, own in rates.items()}
 
     # A process's period is its own time, plus the time slices that the other processes on its GPUs take meanwhile.
     periods = defaultdict[Process, float](float)
     computed = 0.0
     for process, own in rates.items():
-        for load, rate in own:
+        for assignment, rate in own:
             fraction = rate * seconds[process]  # of the process's work, which these GPUs do
-            slices = sum(min(seconds[each], seconds[process]) for each in load.processes)
+            slices = sum(min(seconds[each], seconds[process]) for each in assignment.processes)
             periods[process] += fraction * slices
-            computed += fraction * times[process, load.supply].computing * load.supply.speed
+            computed += fraction * times[process, assignment.supply].computing * assignment.supply.speed
     bottleneck = max(periods, key=periods.__getitem__)
-    period = max(periods[bottleneck], computed / sum(load.count * load.supply.speed for load in loads))
-    return SteadyState(loads, budgets, seconds, period, bottleneck, computed / period)
+    period = max(periods[bottleneck], computed / sum(assignment.count * assignment.supply.speed for assignment in assignments))
+    return SteadyState(assignments, budgets, seconds, period, bottleneck, computed / period)
 
 
-def _min_budgets(loads: Sequence[Assignment]) -> dict[Process, float]:
+def _min_budgets(assignments: Sequence[Assignment]) -> dict[Process, float]:
     """Return the memory budget of each process on its fullest GPU, since its replicas have one config."""
     budgets: dict[Process, float] = {}
-    for load in loads:
-        for process, budget in divide_memory(load.processes, load.supply.gpu_kind).items():
+    for assignment in assignments:
+        for process, budget in divide_memory(assignment.processes, assignment.supply.gpu_kind).items():
             budgets[process] = min(budget, budgets.get(process, math.inf))
     return budgets

@@ -96,7 +96,7 @@ def estimate_work(
     for stage in stages_of(family):
         if stage not in family.missing_weights:
             working = UNKNOWN_WORKING_FRACTION * gpu.memory_gb * 1e9 if stage in SAMPLING_STAGES else 0.0
-            way = RunMode(working=working, seconds={each.sheet: 1.0 for each in (*GPUS, gpu)})
+            way = RunMode(working=working, seconds={each.timing_key: 1.0 for each in (*GPUS, gpu)})
             weights = (sizes or {}).get(stage) or weight_bytes(family, stage)
             stages[stage] = StageWork(weights, (way,))
     return ModelWork(args, family, stages)

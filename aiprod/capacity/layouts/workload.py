@@ -144,12 +144,12 @@ def with_measured(model: ModelWork, seconds: Mapping[StageId, StageSeconds], gpu
     means = defaultdict[str, float](float)
     for request in model.requests:
         for call in request.calls:
-            means[call.stage] += request.share * call.seconds[gpu.sheet]
+            means[call.stage] += request.share * call.seconds[gpu.timing_key]
 
     def scaled(call: CallCost) -> CallCost:
         if call.stage not in own or not means[call.stage]:
             return call
-        part = call.seconds[gpu.sheet] / means[call.stage]
+        part = call.seconds[gpu.timing_key] / means[call.stage]
         return _timed_call(call, gpu, seconds=part * own[call.stage].gpu, host=part * own[call.stage].host)
 
     return _with_calls(replace(model, stages=stages), scaled)
@@ -172,7 +172,7 @@ def with_times(model: ModelWork, times: Times, gpu: GPUKind) -> ModelWork:
 
 def _timed_call(call: CallCost, gpu: GPUKind, *, seconds: float, host: float) -> CallCost:
     """Return a call that takes this many seconds on a GPU, also in a batch. Other GPUs keep their proportion."""
-    computed = call.seconds[gpu.sheet]
+    computed = call.seconds[gpu.timing_key]
     scaled = {sheet: seconds * (each / computed if computed else 1) for sheet, each in call.seconds.items()}
     return call.model_copy(update={"seconds": scaled, "batched": {}, "host": host or call.host})
 
@@ -184,7 +184,7 @@ def _with_calls(model: ModelWork, change: Callable[[CallCost], CallCost]) -> Mod
 
 def _corrected(work: StageWork, measured: StageSeconds, gpu: GPUKind) -> StageWork:
     first = work.ways[0]
-    if computed := first.seconds[gpu.sheet]:
+    if computed := first.seconds[gpu.timing_key]:
         ways = work.scaled(measured.gpu / computed).ways
     else:
         ways = (RunMode(working=first.working, seconds=dict.fromkeys(first.seconds, measured.gpu)),)

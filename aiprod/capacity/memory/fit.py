@@ -121,7 +121,7 @@ def time_lone_video(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> LoneV
     """Return what each video takes after the first, if they come one at a time. The GPU's speed must be known."""
     process = _shared_process(rehearsal, family, gpu)
     moved = process.moved_on(gpu) if process.moves_on(gpu) else 0.0
-    stages = sum(max(cost.ways[0].seconds[gpu.sheet], gpu.copy_seconds(cost.streamed)) for cost in process.stages.values())
+    stages = sum(max(cost.ways[0].seconds[gpu.timing_key], gpu.copy_seconds(cost.streamed)) for cost in process.stages.values())
     moving = gpu.copy_seconds(moved)
     return LoneVideo(stages + moving, moving, moved)
 
@@ -132,7 +132,7 @@ def _shared_process(rehearsal: Rehearsal, family: Family, gpu: GPUKind) -> Proce
     def process_with(stages: Mapping[str, StageNeeds]) -> Process:
         works: dict[str, StageWork] = {}
         for stage, needs in rehearsal.stages.items():
-            way = RunMode(working=stages[stage].working, seconds={gpu.sheet: needs.seconds(gpu)})
+            way = RunMode(working=stages[stage].working, seconds={gpu.timing_key: needs.seconds(gpu)})
             weights = needs.weights / stored_fractions(family).get(stage, 1)
             works[stage] = StageWork(weights, (way,), passes=rehearsal.passes_of(stage))
         costs = own_costs(ModelWork({}, family, works))

@@ -185,12 +185,12 @@ def ram_of(placed: Sequence[PlacedStage], gpu: GPUKind) -> WeightsInRAM:
         minimum += sum(each.replicas * each.added * each.weights for each in stages if each.resident < 1)
         minimum += max(staying - gpu.memory_gb * 1e9, 0) if process.is_shared else 0
         whole = min(each.processes for each in stages)
-        waiting += max(whole, 1) * process.waiting_on(gpu)
-        loading += whole * process.loading_on(gpu)
+        waiting += max(whole, 1) * process.ram_weights_on(gpu)
+        loading += whole * process.loading_ram_on(gpu)
         if on_ranks := [each for each in stages if each.processes > whole]:
             follower = _process_of(on_ranks, is_shared=False)
-            waiting += (on_ranks[0].processes - whole) * follower.waiting_on(gpu)
-            loading += (on_ranks[0].processes - whole) * follower.loading_on(gpu)
+            waiting += (on_ranks[0].processes - whole) * follower.ram_weights_on(gpu)
+            loading += (on_ranks[0].processes - whole) * follower.loading_ram_on(gpu)
     return WeightsInRAM(minimum, waiting, loading)
 
 

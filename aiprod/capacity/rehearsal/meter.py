@@ -60,7 +60,7 @@ class TensorSpec(NamedTuple):
 class CachedCounts:
     """Holds the cached counts of one call, so that a repeat need not run."""
 
-    rise: int  # its peak bytes above those in use at its start
+    peak_increase: int  # its peak bytes above those in use at its start
     operations: Counter[Operation]  # how often it ran each kernel
     left: Any  # its result, with each tensor replaced by its `TensorSpec`
 
@@ -73,11 +73,11 @@ class Meter(TorchDispatchMode):
     def __init__(self) -> None:
         super().__init__()
         self.operations: Counter[Operation] = Counter()
-        self.peak = self._now = 0  # the most bytes in use so far, and the bytes in use now
+        self.peak = self._bytes_in_use = 0  # the most bytes in use so far, and the bytes in use now
         self._counted: dict[Hashable, CachedCounts] = {}  # by function and the shapes of its arguments
-        self._known = weakref.WeakSet[torch.UntypedStorage]()  # the storages whose bytes are counted already
+        self._counted_storages = weakref.WeakSet[torch.UntypedStorage]()  # the storages whose bytes are counted already
         self._entered: list[tuple[Token[Any], Token[Any]]] = []  # to reset the context variables that `__enter__` sets
-        self._pool = 0  # bytes of the memory pool that CUDA graphs reserve
+        self._graph_pool_bytes = 0  # bytes of the memory pool that CUDA graphs reserve
 
     def __enter__(self) -> Self:
         # These hooks make fused kernels and CUDA graphs report to this meter, so that each counts as a single launch.
@@ -92,7 +92,7 @@ class Meter(TorchDispatchMode):
     @property
     def taken(self) -> int:
         """The bytes that are taken now."""
-        return self._now
+        return self._bytes_in_use
 
     @classmethod
     def _should_skip_dynamo(cls) -> bool:
@@ -102,8 +102,8 @@ class Meter(TorchDispatchMode):
         """Start counting anew, and return the bytes that are taken now."""
         self.operations.clear()
         self._counted.clear()  # networks are built with another default dtype
-        self.peak = self._now
-        return self._now
+        self.peak = self._bytes_in_use
+        return self._bytes_in_use
 
     @contextmanager
     def repeating_tiles(self) -> Iterator[None]:
@@ -148,9 +148,9 @@ class Meter(TorchDispatchMode):
             self.operations = operations
         operations.update({each._replace(is_replayed=True): count for each, count in counted.operations.items()})
         operations[REPLAY] += 1
-        self._now += max(counted.rise - self._pool, 0)
-        self._pool = max(counted.rise, self._pool)
-        self.peak = max(self.peak, self._now)
+        self._bytes_in_use += max(counted.peak_increase - self._graph_pool_bytes, 0)
+        self._graph_pool_bytes = max(counted.peak_increase, self._graph_pool_bytes)
+        self.peak = max(self.peak, self._bytes_in_use)
         return made
 
     def _run_as_one(self, plain: partial[Any]) -> Any:
@@ -162,13 +162,13 @@ class Meter(TorchDispatchMode):
             made = plain()
         finally:
             self.operations = operations
-            self.peak = max(peak, self._now)
+            self.peak = max(peak, self._bytes_in_use)
         read = set(_on_device((plain.args, plain.keywords)))
         operations[fuse_operations(inside, plain.func.__name__, moved=count_bytes([*read, *_on_device(made)]))] += 1
         return made
 
     def _count(self, work: Callable[[], Any]) -> tuple[Any, CachedCounts]:
-        start, peak, operations = self._now, self.peak, self.operations
+        start, peak, operations = self._bytes_in_use, self.peak, self.operations
         self.peak, self.operations = start, Counter()
         try:
             made = work()
@@ -180,7 +180,7 @@ class Meter(TorchDispatchMode):
     @contextmanager
     def _repeating(self, counted: CachedCounts) -> Iterator[None]:
         """Count a call again, instead of the block that makes its results."""
-        peak, operations = max(self.peak, self._now + counted.rise), self.operations
+        peak, operations = max(self.peak, self._bytes_in_use + counted.peak_increase), self.operations
         self.operations = Counter()
         yield
         operations.update(counted.operations)
@@ -210,7 +210,9 @@ class Meter(TorchDispatchMode):
         if func._schema.is_mutable:
             can_repeat = made is args[0] and torch.Tag.inplace_view not in func.tags
         else:
-            can_repeat = isinstance(made, Tensor) and made.is_meta and counted.rise >= made.nbytes > 0 and not _shares(made, tensors)
+            can_repeat = (
+                isinstance(made, Tensor) and made.is_meta and counted.peak_increase >= made.nbytes > 0 and not _shares(made, tensors)
+            )
         if can_repeat:
             self._counted[key] = counted
         return made
@@ -249,7 +251,7 @@ class Meter(TorchDispatchMode):
         # On CUDA the result has the layout of the queries, so joining its heads copies nothing.
         made = torch.empty_like(q) if q.shape[-1] == v.shape[-1] else q.new_empty((*q.shape[:-1], v.shape[-1]))
         if attn_mask is not None and attn_mask.dtype == torch.bool:
-            self.peak = max(self.peak, self._now + made.nbytes + attn_mask.numel() * q.element_size())
+            self.peak = max(self.peak, self._bytes_in_use + made.nbytes + attn_mask.numel() * q.element_size())
         return made
 
     def _convolve_as_onednn(self, given: Tensor, weight: Tensor, bias: Tensor | None, *settings: Any) -> Tensor:
@@ -258,7 +260,7 @@ class Meter(TorchDispatchMode):
         convolve, args = aten.convolution.default, (given, weight, bias, stride, padding, dilation, False, [0], groups)
         made = torch.empty_like(convolve(*args), memory_format=onednn.layout_of(given, weight))
         self._note(convolve, args, {}, list(_on_device(args)), made)
-        self.peak = max(self.peak, self._now + onednn.workspace(given, weight, made))
+        self.peak = max(self.peak, self._bytes_in_use + onednn.workspace(given, weight, made))
         return made
 
     def _note(self, func: Any, args: Sequence[Any], kwargs: Mapping[str, Any], given: list[Tensor], result: Any) -> None:
@@ -277,16 +279,16 @@ class Meter(TorchDispatchMode):
         self.operations[Operation(flops, count_bytes([*read, *made]), name, numbers, backend_of(name, args, kwargs))] += 1
 
     def _track(self, storage: torch.UntypedStorage) -> None:
-        if storage in self._known:
+        if storage in self._counted_storages:
             return
-        self._known.add(storage)
+        self._counted_storages.add(storage)
         size = storage.nbytes()
-        self._now += size
-        self.peak = max(self.peak, self._now)
+        self._bytes_in_use += size
+        self.peak = max(self.peak, self._bytes_in_use)
         weakref.finalize(storage, self._free, size)
 
     def _free(self, size: int) -> None:
-        self._now -= size
+        self._bytes_in_use -= size
 
 
 def _on_device(value: Any) -> Iterator[Tensor]:

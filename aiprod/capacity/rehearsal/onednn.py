@@ -10,24 +10,24 @@ from torch import Tensor
 BLOCK = 16 if torch.backends.cpu.get_cpu_capability() == "AVX512" else 8  # float32 values per vector register
 
 
-def layout_of(given: Tensor, weight: Tensor) -> torch.memory_format:
-    """Return the memory format in which PyTorch passes the input (`given`) and the weights to oneDNN, and gets the result."""
-    is_channels_last = any(each.stride(1) == 1 and not each.is_contiguous() for each in (given, weight))
+def layout_of(inputs: Tensor, weight: Tensor) -> torch.memory_format:
+    """Return the memory format in which PyTorch passes the input (`inputs`) and the weights to oneDNN, and gets the result."""
+    is_channels_last = any(each.stride(1) == 1 and not each.is_contiguous() for each in (inputs, weight))
     return torch.channels_last_3d if is_channels_last else torch.contiguous_format
 
 
-def workspace(given: Tensor, weight: Tensor, made: Tensor) -> int:
-    """Return the peak bytes that a convolution holds beyond its input (`given`), its weights and its result (`made`)."""
-    layout = layout_of(given, weight)
+def workspace(inputs: Tensor, weight: Tensor, result: Tensor) -> int:
+    """Return the peak bytes that a convolution holds beyond its input (`inputs`), its weights and its result (`result`)."""
+    layout = layout_of(inputs, weight)
     # PyTorch first copies the input and the weights into that format, unless they have it already.
-    handed = sum(each.nbytes for each in (given, weight) if not each.is_contiguous(memory_format=layout))
+    converted = sum(each.nbytes for each in (inputs, weight) if not each.is_contiguous(memory_format=layout))
     if layout == torch.channels_last_3d:  # oneDNN uses input and result in place, and copies only the weights
-        return handed + _blocked(weight, 0)
+        return converted + _blocked(weight, 0)
     # Otherwise it makes blocked copies of input and weights. An input with fewer channels than a block needs no copy.
-    copies = _blocked(weight, 0) if given.shape[1] < BLOCK else _blocked(given, 1) + _blocked(weight, 0, 1)
+    copies = _blocked(weight, 0) if inputs.shape[1] < BLOCK else _blocked(inputs, 1) + _blocked(weight, 0, 1)
     # The result is computed in a blocked buffer too. Its final tensor is allocated only after the copies are freed,
     # so the copies count only as far as they exceed it.
-    return max(handed + copies - made.nbytes, 0) + _blocked(made, 1)
+    return max(converted + copies - result.nbytes, 0) + _blocked(result, 1)
 
 
 def _blocked(tensor: Tensor, *axes: int) -> int:

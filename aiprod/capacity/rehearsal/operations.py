@@ -61,13 +61,13 @@ def fuse_operations(plain: Mapping[Operation, int], name: str, *, moved: int) ->
     return Operation(flops, moved, name, next(iter(attentions)).numbers, TRITON_BACKEND, is_fused=True)
 
 
-def _attention_flops(args: Sequence[Any], made: Tensor) -> int:
+def _attention_flops(args: Sequence[Any], result: Tensor) -> int:
     queries, keys = args[:2]
-    return 2 * (queries.numel() + made.numel()) * keys.shape[-2]
+    return 2 * (queries.numel() + result.numel()) * keys.shape[-2]
 
 
-def _product_flops(args: Sequence[Any], made: Tensor) -> int:
-    return 2 * made.numel() * args[1].shape[-1]
+def _product_flops(args: Sequence[Any], result: Tensor) -> int:
+    return 2 * result.numel() * args[1].shape[-1]
 
 
 # The products for which PyTorch has no formula.
@@ -90,12 +90,12 @@ def is_one_kernel(func: Any) -> bool:
     return is_product or name in WHOLE or "upsample" in name
 
 
-def count_flops(func: Any, args: Sequence[Any], kwargs: Mapping[str, Any], made: Any) -> int:
-    """Return the floating-point operations of a product, and 0 for any other operation. `made` is its whole result."""
+def count_flops(func: Any, args: Sequence[Any], kwargs: Mapping[str, Any], result: Any) -> int:
+    """Return the floating-point operations of a product, and 0 for any other operation. `result` is its whole result."""
     if (own := FORMULAS.get(name_of(func))) is not None:
-        return own(args, made)
+        return own(args, result)
     formula = flop_registry.get(func._overloadpacket)
-    return 0 if formula is None else int(formula(*args, **kwargs, out_val=made))
+    return 0 if formula is None else int(formula(*args, **kwargs, out_val=result))
 
 
 def count_bytes(tensors: Iterable[Tensor]) -> int:

@@ -79,7 +79,7 @@ class StageNeeds:
         """Return how long the stage takes with its weights on the GPU. The host launches while the GPU computes."""
         return max(self.gpu_seconds(gpu), self.launch_seconds(gpu))
 
-    def beside(self, other: "StageNeeds") -> "StageNeeds":
+    def followed_by(self, other: "StageNeeds") -> "StageNeeds":
         """Return the needs of two calls to one stage, one after the other."""
         operations = Counter(dict(self.operations))
         operations.update(dict(other.operations))
@@ -143,13 +143,13 @@ class Rehearsal:
         if not own:
             return _prepare(self._family if family is None else outlined(family), stage)[1]
         if family is None:
-            return reduce(StageNeeds.beside, (self.steps[name] for name in own))
+            return reduce(StageNeeds.followed_by, (self.steps[name] for name in own))
         family = replace(family, vae_budget=family.vae_budget or self._family.vae_budget)
         needs = next((needs for *tried, needs in self._tried if tried == [stage, family]), None)
         if needs is None:
             if family.options.dtype_name == self._family.options.dtype_name:
                 steps = (rehearse(outlined(family), self._calls[name], backend=self._backend)[0] for name in own)
-                needs = reduce(StageNeeds.beside, steps)
+                needs = reduce(StageNeeds.followed_by, steps)
             else:  # the stage's inputs change too
                 needs = Rehearsal(family, cut_after(self._plan, {stage})).needs_of(stage)
             self._tried.append((stage, family, needs))

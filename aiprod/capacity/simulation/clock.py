@@ -22,22 +22,22 @@ class Clock:
 
     def __init__(self, machine: Machine | None) -> None:
         self.events: list[tuple[float, int, Callback, Any]] = []  # a heap of (reading, sequence number, callback, subject)
-        self._machine, self._numbers = machine, count()  # the counter breaks ties between events
-        self._wanted, self._pace = 0.0, 1.0  # cores in demand, and the clock's resulting speed
+        self._machine, self._sequence_numbers = machine, count()  # the counter breaks ties between events
+        self._cores_in_demand, self._speed = 0.0, 1.0  # cores in demand, and the clock's resulting speed
         # The clock's reading when its speed last changed, and the global time of that change.
         self._reading, self._since = 0.0, 0.0
 
     def read(self, now: float) -> float:
         """Return the clock's reading at the global time `now`."""
-        return self._reading + (now - self._since) * self._pace
+        return self._reading + (now - self._since) * self._speed
 
     def due(self) -> float:
         """Return the global time of the next event, if the speed stays as it is."""
-        return self._since + (self.events[0][0] - self._reading) / self._pace if self.events else inf
+        return self._since + (self.events[0][0] - self._reading) / self._speed if self.events else inf
 
     def at(self, reading: float, callback: Callback, subject: Any) -> None:
         """Schedule `callback(subject, now)` for when the clock shows `reading`."""
-        heappush(self.events, (reading, next(self._numbers), callback, subject))
+        heappush(self.events, (reading, next(self._sequence_numbers), callback, subject))
 
     def delay(self, seconds: float, now: float, callback: Callback, subject: Any) -> None:
         """Schedule an event after `seconds` of work that occupies one core."""
@@ -56,8 +56,8 @@ class Clock:
         """Add `threads` to the cores in demand, or release cores with a negative number. This changes the clock's speed."""
         if self._machine is not None:
             self._reading, self._since = self.read(now), now
-            self._wanted += threads
-            self._pace = self._machine.pace(self._wanted)
+            self._cores_in_demand += threads
+            self._speed = self._machine.pace(self._cores_in_demand)
 
 
 GPU = list["GPUClock"]  # a simulated GPU: the clocks of all work that runs on it now
@@ -74,19 +74,19 @@ class GPUClock:
         self._base = base
         self._gpus = gpus
         self._speed = speed
-        self._pace = speed
+        self._speed = speed
         self._reading = 0.0
         self._since = 0.0
         self._event: tuple[float, Callback, Any] | None = None
         self._version = 0  # counts reschedulings, so that outdated events on `base` are ignored
 
     def read(self, now: float) -> float:
-        return self._reading + (now - self._since) * self._pace
+        return self._reading + (now - self._since) * self._speed
 
     def at(self, reading: float, callback: Callback, subject: Any) -> None:
         self._event = reading, callback, subject
         self._version += 1
-        self._base.at(self._since + (reading - self._reading) / self._pace, self._happen, self._version)
+        self._base.at(self._since + (reading - self._reading) / self._speed, self._happen, self._version)
 
     def want(self, threads: float, now: float) -> None:
         """Take a slice of each GPU, or with a negative number give it back."""
@@ -101,10 +101,10 @@ class GPUClock:
 
     def _set_pace(self, now: float) -> None:
         pace = self._speed / max(map(len, self._gpus))
-        if pace != self._pace:
+        if pace != self._speed:
             self._reading = self.read(now)
             self._since = now
-            self._pace = pace
+            self._speed = pace
             if self._event is not None:
                 self.at(*self._event)
 

@@ -1,6 +1,6 @@
 """Define the queueing model that the simulator runs, and the outcome that it returns.
 
-A `StageQueue` is a stage's queue with its replicas. A `StageVisit` is one call of a simulated job to a line, and a job is a
+A `StageQueue` is a stage's queue with its replicas. A `StageVisit` is one call of a simulated job to a stage, and a job is a
 series of visits.
 """
 
@@ -56,7 +56,7 @@ class StageQueue:
 class StageVisit:
     """Describes one call of a job to a stage."""
 
-    line: int  # index into `Model.lines`
+    queue_index: int  # index into `Model.queues`
     seconds: float  # its mean duration on a device of its own
     spread: float = 0.0  # the standard deviation of the logarithm of that duration
     inputs: tuple[int, ...] = ()  # indices of the job's visits that it waits for
@@ -80,7 +80,7 @@ class Model:
     At most `slots` jobs of a family are in progress at a time.
     """
 
-    lines: tuple[StageQueue, ...]
+    queues: tuple[StageQueue, ...]
     jobs: tuple[tuple[StageVisit, ...], ...]
     family: tuple[int, ...]
     overhead: Overhead = NO_OVERHEAD
@@ -89,8 +89,8 @@ class Model:
     seed: int = 0
 
     def with_replicas(self, replicas: tuple[int, ...]) -> "Model":
-        lines = tuple(replace(line, replicas=count) for line, count in zip(self.lines, replicas, strict=True))
-        return replace(self, lines=lines)
+        queues = tuple(replace(queue, replicas=count) for queue, count in zip(self.queues, replicas, strict=True))
+        return replace(self, queues=queues)
 
     def service(self, columns: Columns) -> list[list[Floats]]:
         """Draw the duration of every job's visit, by class and visit. The seed is fixed, so all plans see the same draws."""
@@ -110,14 +110,14 @@ def _draw(visit: StageVisit, count: int, rng: np.random.Generator) -> Floats:
 
 @dataclass(frozen=True)
 class Outcome:
-    """The result of a simulation: when each job was done (nan if it was cancelled), and how long it waited at each line and for a slot.
+    """The result of a simulation: when each job was done (nan if it was cancelled), and how long it waited at each queue and for a slot.
 
-    `busy` has the busy seconds of each line's replicas, and `peak` the most jobs that were in progress at a time.
+    `busy` has the busy seconds of each queue's replicas, and `peak` the most jobs that were in progress at a time.
     """
 
     columns: Columns
     done: Floats
-    waited: NDArray[np.float64]  # lines x jobs
+    waited: NDArray[np.float64]  # queues x jobs
     for_slot: Floats
     busy: Floats
     peak: int

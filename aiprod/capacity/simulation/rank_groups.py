@@ -42,7 +42,7 @@ class RankGroups(Replicas):
 
     def _accept(self, call: Call, replica: Replica, now: float) -> None:
         super()._accept(call, replica, now)
-        self._ranked[call] = SimulatedRankedCall(call, call.job, call.stage_id, now, self._line.min_ranks or 1)
+        self._ranked[call] = SimulatedRankedCall(call, call.job, call.stage_id, now, self._stage_queue.min_ranks or 1)
 
     def _wake(self, replica: Replica, now: float) -> None:
         """Divide a replica's ranks again, even while it computes: some ranks may be free for a new call."""
@@ -61,7 +61,7 @@ class RankGroups(Replicas):
         if not replica.calls:
             super()._go_on(replica, now)
             return
-        count = len(self._line.seats[replica.number].gpu_indices)
+        count = len(self._stage_queue.seats[replica.number].gpu_indices)
         calls = [self._ranked[call] for call in replica.calls]
         for each in calls:
             left = each.call.left - self._steps_done(each.call, now)

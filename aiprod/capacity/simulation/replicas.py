@@ -79,15 +79,15 @@ class Task:
 
 
 class Replicas:
-    """The replicas of a line. `answer` gets each finished call; `busy` counts their seconds of work."""
+    """The replicas of a queue. `answer` gets each finished call; `busy` counts their seconds of work."""
 
-    def __init__(self, line: StageQueue, clock: Clock, answer: Callback, *, seed: int, gpus: Mapping[int, GPU]) -> None:
+    def __init__(self, queue: StageQueue, clock: Clock, answer: Callback, *, seed: int, gpus: Mapping[int, GPU]) -> None:
         self._gpus = gpus
         self.clock, self.busy = clock, 0.0
-        self._line, self._answer, self._random = line, answer, Random(seed).random
-        self._sizes = BatchSizes(line.batch)
-        self._occupied: dict[int, Replica] = {}  # by number; a line may have no limit
-        self._count, self._full = line.replicas, 0
+        self._stage_queue, self._answer, self._random = queue, answer, Random(seed).random
+        self._sizes = BatchSizes(queue.batch)
+        self._occupied: dict[int, Replica] = {}  # by number; a queue may have no limit
+        self._count, self._full = queue.replicas, 0
         self._unaccepted = deque[Call]()
 
     def send(self, call: Call, now: float) -> None:
@@ -132,7 +132,7 @@ class Replicas:
     def resize(self, count: int, now: float) -> None:
         """Send calls to this many replicas from now on. The others finish those that they have."""
         self._count = count
-        self._full = sum(each.accepted == self._line.accepts for each in self._occupied.values() if each.number < count)
+        self._full = sum(each.accepted == self._stage_queue.accepts for each in self._occupied.values() if each.number < count)
         while self._unaccepted and self._full < count:
             self.send(self._unaccepted.popleft(), now)
 
@@ -149,7 +149,7 @@ class Replicas:
             replica = self._occupied.get(number) or Replica(number)
             if not replica.accepted and not self._unloaded(replica, call):
                 return replica  # none can be better
-            if replica.accepted < self._line.accepts:
+            if replica.accepted < self._stage_queue.accepts:
                 replicas.append(replica)
 
         def key(replica: Replica) -> tuple[float, ...]:
@@ -171,12 +171,12 @@ class Replicas:
         call.replica, call.since = replica, now
         replica.calls.append(call)
         replica.accepted += 1
-        self._full += replica.accepted == self._line.accepts
+        self._full += replica.accepted == self._stage_queue.accepts
 
     def _release(self, replica: Replica, now: float) -> None:
         replica.accepted -= 1
         if replica.number < self._count:
-            self._full -= replica.accepted + 1 == self._line.accepts
+            self._full -= replica.accepted + 1 == self._stage_queue.accepts
             if self._unaccepted:
                 self._accept(self._unaccepted.popleft(), replica, now)
 
@@ -213,10 +213,10 @@ class Replicas:
 
     def _begin(self, replica: Replica, calls: list[Call], steps: int, seconds: float, now: float, ranks: range = range(1)) -> Task:
         clock = self.clock
-        if self._line.seats:
-            seat = self._line.seats[replica.number]
+        if self._stage_queue.seats:
+            seat = self._stage_queue.seats[replica.number]
             clock = GPUClock(self.clock, [self._gpus[seat.gpu_indices[each]] for each in ranks], speed=seat.speed)
-        clock.want(self._line.threads, now)
+        clock.want(self._stage_queue.threads, now)
         task = Task(replica, calls, steps, seconds, now, clock.read(now) + self._prepare(replica, calls, now), clock)
         clock.at(task.reading + steps * seconds, self._end, task)
         return task
@@ -226,7 +226,7 @@ class Replicas:
 
     def _stop(self, task: Task, steps: int, now: float) -> None:
         task.replica.task = None
-        task.clock.want(-self._line.threads, now)
+        task.clock.want(-self._stage_queue.threads, now)
         self.busy += now - task.began
         for call in task.calls:
             call.left -= steps

@@ -83,31 +83,31 @@ class Scenario:
         machines = tuple(Machine(float(pool.cores or 0), self.times.contention.exponent) for pool in shared)
         counts = [UNLIMITED] * len(self.deployments) if replicas is None else replicas
 
-        def line(deployment: Deployment, count: int) -> StageQueue:
+        def make_queue(deployment: Deployment, count: int) -> StageQueue:
             pool, resources = self.pools.of(deployment[1]), self.pools.resources_of(deployment[1])
             machine = shared.index(pool) if pool in shared else None
             limits = self.limits.get(deployment, ReplicaLimits())
             accepts, batch = (
-                limits.accepts or STAGES[deployment[1]].ongoing,
+                limits.accepts or STAGES[deployment[1]].max_ongoing,
                 limits.batch or (MAX_BATCH_SIZE if 0 < resources.gpus <= 1 else 1),
             )
             return StageQueue(".".join(deployment), count, machine, float(resources.threads), accepts, batch)
 
-        lines = tuple(line(deployment, count) for deployment, count in zip(self.deployments, counts, strict=True))
+        queues = tuple(make_queue(deployment, count) for deployment, count in zip(self.deployments, counts, strict=True))
         jobs = tuple(
             tuple(self._visit(task, step.call) for task, step in zip(graph.tasks, plan.steps, strict=True))
             for graph, plan in zip(self.graphs, self._plans, strict=True)
         )
         slots = self.slots if machines else UNLIMITED
-        return Model(lines, jobs, self._family_numbers, self.times.overhead, machines, slots, self.traffic.seed)
+        return Model(queues, jobs, self._family_numbers, self.times.overhead, machines, slots, self.traffic.seed)
 
     def _visit(self, task: Task, call: Call[Any]) -> StageVisit:
         time = self.times.of(task.family, task.stage)
         seconds, (steps, kind) = time.seconds(task.units), sampling_of(call)
         shared = min(steps * time.seconds_per_batch / seconds, 1.0) if kind and seconds else 0.0
-        line = self.deployments.index((task.family, task.stage))
+        queue_index = self.deployments.index((task.family, task.stage))
         hop, speed = self.times.hop.of(task.input_bytes), self.pools.of(task.stage).speed
-        return StageVisit(line, seconds / speed, time.spread, task.inputs, hop, steps, kind, shared, time.host_seconds(task.units))
+        return StageVisit(queue_index, seconds / speed, time.spread, task.inputs, hop, steps, kind, shared, time.host_seconds(task.units))
 
     @property
     def _family_numbers(self) -> tuple[int, ...]:
@@ -134,13 +134,13 @@ class Scenario:
 
 
 def work_of(model: Model, columns: Columns) -> list[float]:
-    """Return the seconds of work for each line. Cancelled jobs count up to their cancellation, as if they never waited.
+    """Return the seconds of work for each queue. Cancelled jobs count up to their cancellation, as if they never waited.
 
     Steps count as in the largest batch, so no fewer replicas can do this work.
-    The host's seconds count where they fill all places of a replica.
+    The host's seconds count where they occupy all calls that a replica accepts at once.
     """
-    work = [0.0] * len(model.lines)
-    places = [0.0] * len(model.lines)
+    work = [0.0] * len(model.queues)
+    occupancy = [0.0] * len(model.queues)
     for kind, visits in enumerate(model.jobs):
         here = columns.kind == kind
         left = (columns.cancelled_at - columns.at)[here] - model.overhead.before - model.overhead.held
@@ -150,8 +150,8 @@ def work_of(model: Model, columns: Columns) -> list[float]:
         for visit in visits:
             begin = max((ends[source] for source in visit.inputs), default=0.0) + visit.hop
             ends.append(begin + visit.seconds + visit.host)
-            line = model.lines[visit.line]
+            queue = model.queues[visit.queue_index]
             alone = whole * visit.seconds + float(np.clip(cancelled - begin, 0.0, visit.seconds).sum())
-            work[visit.line] += alone * (1 - visit.shared + visit.shared / min(line.batch, line.accepts))
-            places[visit.line] += whole * (visit.seconds + visit.host) / line.accepts
-    return list(map(max, work, places))
+            work[visit.queue_index] += alone * (1 - visit.shared + visit.shared / min(queue.batch, queue.accepts))
+            occupancy[visit.queue_index] += whole * (visit.seconds + visit.host) / queue.accepts
+    return list(map(max, work, occupancy))

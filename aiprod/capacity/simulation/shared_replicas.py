@@ -29,7 +29,7 @@ class SharedReplicas(Replicas):
     @cached_property
     def _loaded(self) -> list[SharedProcessState]:
         """Each replica's state, by its number."""
-        return [SharedProcessState() for _ in range(self._line.replicas)]
+        return [SharedProcessState() for _ in range(self._stage_queue.replicas)]
 
     def _unloaded(self, replica: Replica, call: Call) -> frozenset[str]:
         """Return the call's stage (its `stage_id`) if that stage's weights are not on the replica's GPU, else an empty set."""

@@ -1,7 +1,7 @@
 """Run a queueing model as a discrete-event simulation.
 
-Each arriving job waits for one of the dispatcher's slots. Then each of its calls ("visits") is sent to its stage (a
-"line") as soon as its inputs are ready. `model.py` defines these terms.
+Each arriving job waits for one of the dispatcher's slots. Then each of its calls ("visits") is sent to its stage's
+queue as soon as its inputs are ready. `model.py` defines these terms.
 """
 
 from collections import defaultdict, deque
@@ -45,24 +45,24 @@ class Simulation:
         # Clock 0 has a constant speed. Each machine with shared cores has a further clock, which slows down under load.
         self._clocks = [Clock(None), *map(Clock, model.machines)]
         self._api_clock = self._clocks[1 if model.machines else 0]  # the API runs on the first shared machine
-        clocks = [self._clocks[0 if line.machine is None else line.machine + 1] for line in model.lines]  # each line's clock
+        clocks = [self._clocks[0 if queue.machine is None else queue.machine + 1] for queue in model.queues]  # each queue's clock
         gpus = defaultdict[int, GPU](list)
-        # The replicas of each line, simulated by the class that suits it, each with its own seed.
-        self._lines = [
-            _replicas_class_of(line)(line, clock, self._answer, seed=model.seed * len(clocks) + number, gpus=gpus)
-            for number, (line, clock) in enumerate(zip(model.lines, clocks, strict=True))
+        # The replicas of each queue, simulated by the class that suits it, each with its own seed.
+        self._stage_replicas = [
+            _replicas_class_of(queue)(queue, clock, self._answer, seed=model.seed * len(clocks) + number, gpus=gpus)
+            for number, (queue, clock) in enumerate(zip(model.queues, clocks, strict=True))
         ]
         # For each class and visit: the indices of the visits that need its result, once for each time they list it as an input.
-        self._feeds = [
-            [[fed for fed, visit in enumerate(visits) for each in visit.inputs if each == source] for source in range(len(visits))]
+        self._dependants = [
+            [[index for index, visit in enumerate(visits) for each in visit.inputs if each == source] for source in range(len(visits))]
             for visits in model.jobs
         ]
         self._slots = dict.fromkeys(model.family, model.slots)  # free slots, by family
         self._unclaimed = {family: deque[Job]() for family in model.family}  # the jobs that wait for a slot
-        self._at_work = self._peak = 0  # the jobs in progress now, and the most so far
-        # The results for each job: when it was done, how long it waited for a slot, and how long at each line.
-        self._done, self._for_slot = [float("nan")] * len(columns), [0.0] * len(columns)
-        self._waited = [[0.0] * len(columns) for _ in model.lines]
+        self._jobs_in_progress = self._peak = 0  # the jobs in progress now, and the most so far
+        # The results for each job: when it was done, how long it waited for a slot, and how long at each queue.
+        self._done, self._slot_waits = [float("nan")] * len(columns), [0.0] * len(columns)
+        self._waited = [[0.0] * len(columns) for _ in model.queues]
 
     def run(self) -> Outcome:
         columns = self._columns
@@ -71,12 +71,12 @@ class Simulation:
         for number, (at, kind, cancelled_at) in enumerate(arrivals):
             self._run_until(at)
             job = Job(number, kind, next(drawn[kind]).tolist())
-            self._api_clock.delay(self._model.overhead.before, at, self._queue, job)
+            self._api_clock.delay(self._model.overhead.before, at, self._wait_for_slot, job)
             if cancelled_at < inf:
                 self._clocks[0].at(cancelled_at, self._cancel, job)
         self._run_until(inf)
-        busy = np.array([line.busy for line in self._lines])
-        return Outcome(columns, np.array(self._done), np.array(self._waited), np.array(self._for_slot), busy, self._peak)
+        busy = np.array([replicas.busy for replicas in self._stage_replicas])
+        return Outcome(columns, np.array(self._done), np.array(self._waited), np.array(self._slot_waits), busy, self._peak)
 
     def _run_until(self, until: float) -> None:
         if len(self._clocks) == 1:  # the usual case, in a faster loop
@@ -89,7 +89,7 @@ class Simulation:
             _, _, happen, subject = heappop(clock.events)
             happen(subject, now)
 
-    def _queue(self, job: Job, now: float) -> None:
+    def _wait_for_slot(self, job: Job, now: float) -> None:
         job.queued_at, family = now, self._model.family[job.kind]
         self._unclaimed[family].append(job)
         self._claim(family, now)
@@ -101,9 +101,9 @@ class Simulation:
             if (job := waiting.popleft()).is_over:
                 continue
             self._slots[family] -= 1
-            self._at_work += 1
-            self._peak = max(self._peak, self._at_work)
-            self._for_slot[job.number] = now - job.queued_at
+            self._jobs_in_progress += 1
+            self._peak = max(self._peak, self._jobs_in_progress)
+            self._slot_waits[job.number] = now - job.queued_at
             job.begun = now
             job.left = sum(visit.seconds for visit in self._model.jobs[job.kind])
             job.missing = [len(visit.inputs) for visit in self._model.jobs[job.kind]]
@@ -117,23 +117,23 @@ class Simulation:
     def _send(self, job: Job, number: int, now: float) -> None:
         visit = self._model.jobs[job.kind][number]
         call = Call(job, number, visit, visit.steps, job.seconds[number] / visit.steps, job.begun, max(job.left - visit.seconds, 0.0))
-        self._lines[visit.line].clock.delay(visit.hop, now, self._reach, call)
+        self._stage_replicas[visit.queue_index].clock.delay(visit.hop, now, self._reach, call)
 
     def _reach(self, call: Call, now: float) -> None:
         if not call.job.is_over:
             call.sent_at = now
             call.job.calls.append(call)
-            self._lines[call.visit.line].send(call, now)
+            self._stage_replicas[call.visit.queue_index].send(call, now)
 
     def _answer(self, call: Call, now: float) -> None:
         job: Job = call.job
         assert job.missing is not None
         self._leave(call, now)
         job.left -= call.visit.seconds
-        for fed in self._feeds[job.kind][call.number]:
-            job.missing[fed] -= 1
-            if not job.missing[fed]:
-                self._send(job, fed, now)
+        for index in self._dependants[job.kind][call.number]:
+            job.missing[index] -= 1
+            if not job.missing[index]:
+                self._send(job, index, now)
         job.answered += 1
         if job.answered == len(job.missing):
             self._done[job.number] = now + self._model.overhead.after
@@ -142,28 +142,28 @@ class Simulation:
     def _cancel(self, job: Job, now: float) -> None:
         if not job.is_over:
             for call in job.calls[::-1]:
-                self._lines[call.visit.line].cancel(call, now)
+                self._stage_replicas[call.visit.queue_index].cancel(call, now)
                 self._leave(call, now)
             self._finish(job, now)
 
     def _leave(self, call: Call, now: float) -> None:
         call.job.calls.remove(call)
         if (waited := now - call.sent_at - call.worked) > TOLERANCE_SECONDS:
-            self._waited[call.visit.line][call.job.number] += waited
+            self._waited[call.visit.queue_index][call.job.number] += waited
 
     def _finish(self, job: Job, now: float) -> None:
         """End a job, and give its slot to the next one."""
         job.is_over, family = True, self._model.family[job.kind]
         if job.missing is not None:
             self._slots[family] += 1
-            self._at_work -= 1
+            self._jobs_in_progress -= 1
             self._claim(family, now)
 
 
-def _replicas_class_of(line: StageQueue) -> type[Replicas]:
-    if line.min_ranks is not None:
+def _replicas_class_of(queue: StageQueue) -> type[Replicas]:
+    if queue.min_ranks is not None:
         return RankGroups
-    return SharedReplicas if line.is_shared else Replicas
+    return SharedReplicas if queue.is_shared else Replicas
 
 
 def simulate(model: Model, columns: Columns) -> Outcome:

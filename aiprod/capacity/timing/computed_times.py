@@ -25,8 +25,8 @@ def with_estimated_times(times: Times, traffic: Traffic, families: Mapping[str, 
     A stage that cannot be estimated stays missing. Raises InvalidRequestError if the server would refuse a class of the traffic.
     """
     # For each stage: its seconds on the GPU, and its seconds on the CPU, both by the call's units of work.
-    found = defaultdict[Key, dict[float, float]](dict)
-    on_host = defaultdict[Key, dict[float, float]](dict)
+    gpu_times = defaultdict[Key, dict[float, float]](dict)
+    host_times = defaultdict[Key, dict[float, float]](dict)
     for plan in plans_of(traffic, families):
         # Skip steps without work. In a model with two transformers, one of them may get no sampler step.
         tasks = {task.step: task for task in graph_of(plan).tasks if task.units}
@@ -47,18 +47,18 @@ def with_estimated_times(times: Times, traffic: Traffic, families: Mapping[str, 
             streamed = streamed_bytes(family, task.stage, weights=steps[name].weights, passes=passes[name])
             seconds = max(steps[name].seconds(gpu), gpu.copy_seconds(streamed))
             # The simulation divides times by the pool's `speed`. This estimate is already for the pool's GPU, so cancel that out.
-            found[task.family, task.stage][task.units] = seconds * pools.of(task.stage).speed
+            gpu_times[task.family, task.stage][task.units] = seconds * pools.of(task.stage).speed
             if cpu_seconds := steps[name].host_cpu_seconds:
                 # MAX_HOST_CALLS calls encode at once, and share HOST_CORES cores.
-                on_host[task.family, task.stage][task.units] = cpu_seconds * MAX_HOST_CALLS / HOST_CORES
-    if not found:
+                host_times[task.family, task.stage][task.units] = cpu_seconds * MAX_HOST_CALLS / HOST_CORES
+    if not gpu_times:
         return times
     stages = {family: dict(own) for family, own in times.stages.items()}
-    for (model, stage), points in found.items():
-        beside = on_host[model, stage]
-        host = StageTime(points=tuple(sorted(beside.items()))) if beside else None
+    for (model, stage), points in gpu_times.items():
+        host_points = host_times[model, stage]
+        host = StageTime(points=tuple(sorted(host_points.items()))) if host_points else None
         stages.setdefault(model, {})[stage] = StageTime(points=tuple(sorted(points.items())), host=host)
-    names = ", ".join(".".join(key) for key in found)
+    names = ", ".join(".".join(key) for key in gpu_times)
     return times.model_copy(update={"stages": stages, "source": f"{times.source}; computed for {names}"})
 
 

@@ -182,7 +182,7 @@ def images_of(video: Path) -> list[Image.Image]:
             every *= 2
         number += 1
 
-    scan_video_file(video, side=SIDE, see=see)
+    scan_video_file(video, side=SIDE, on_frame=see)
     chosen = dict.fromkeys(np.linspace(0, len(frames) - 1, IMAGES).round().astype(int).tolist())
     return [Image.fromarray(frames[index]) for index in chosen]
 

@@ -82,7 +82,7 @@ def inspect_files(
 
     seen |= zip(
         uncached.values(),
-        scan_video_files(list(uncached), side=SIDE, look=look, watch=lambda: watch(next(done) / len(uncached))),
+        scan_video_files(list(uncached), side=SIDE, inspect=look, watch=lambda: watch(next(done) / len(uncached))),
         strict=True,
     )
     return {file: seen[digest] if isinstance(digest, str) else digest for file, digest in digests.items()}

@@ -33,7 +33,7 @@ def read_made_video(data: bytes, *, name: str, image: InputImage | None = None, 
             for frame in container.decode(stream):
                 pixels = torch.from_numpy(as_rgb(frame).to_ndarray())
                 digest.update(pixels.contiguous().numpy().data)
-                check.see(pixels[None, None])
+                check.add_frames(pixels[None, None])
                 count += 1
             shape = VideoShape(count, stream.height, stream.width, rate)
             has_audio = bool(container.streams.audio)

@@ -25,15 +25,19 @@ FILE_ENDING = re.compile(r"\.[A-Za-z]\w{1,3}$")
 
 def read_csv(lines: Sequence[str], path: str | Path, columns: Columns) -> Table:
     """Read CSV with any of the `SEPARATORS`. Raises InvalidRequestError if it has no header, or has data rows above the header."""
-    # `at` is the index of the header line, and `names` are its cells. `titles` are the lines above it, by line
+    # `header_index` is the index of the header line, and `names` are its cells. `titles` are the lines above it, by line
     # number.
-    at, separator, names = _find_csv_header(lines, path, columns)
-    records = list(_csv_records(lines, at, separator, names))
-    titles = {number: line for number, line in enumerate(lines[:at], 1) if line.strip(f"{SEPARATORS} ") and not NON_DATA_LINE.match(line)}
+    header_index, separator, names = _find_csv_header(lines, path, columns)
+    records = list(_csv_records(lines, header_index, separator, names))
+    titles = {
+        number: line
+        for number, line in enumerate(lines[:header_index], 1)
+        if line.strip(f"{SEPARATORS} ") and not NON_DATA_LINE.match(line)
+    }
     if columns:
         above = {number: _split_title(line, separator, columns[0]) for number, line in titles.items()}
-        _check_titles(above, at + 1, names, records, needed=columns[0], path=path)
-    return Table(records, header_line=at + 1, titles=list(titles.values()))
+        _check_titles(above, header_index + 1, names, records, needed=columns[0], path=path)
+    return Table(records, header_line=header_index + 1, titles=list(titles.values()))
 
 
 def read_sheet(rows: Sheet, path: str | Path, columns: Columns) -> Table:
@@ -42,18 +46,18 @@ def read_sheet(rows: Sheet, path: str | Path, columns: Columns) -> Table:
     Raises InvalidRequestError if there are data rows above the header.
     """
     head = [[cells.get(column, "") for column in range(1, max(cells) + 1)] for _, cells in rows[:HEADER_SEARCH_LINES]]
-    at = _find_header([list(filter(None, cells)) for cells in head], columns)
-    if at is None:
+    header_index = _find_header([list(filter(None, cells)) for cells in head], columns)
+    if header_index is None:
         return Table([])
-    line, names = rows[at]
+    line, names = rows[header_index]
     records = [
         Record(number, fields)
-        for number, cells in rows[at + 1 :]
+        for number, cells in rows[header_index + 1 :]
         if cells != names and not _is_non_data_row(cells.values())
         if (fields := _name_cells((names.get(column, ""), cell) for column, cell in cells.items()))
     ]
-    titles = {number: cells for (number, _), cells in zip(rows[:at], head, strict=False) if not _is_non_data_row(cells)}
-    _check_titles(titles, line, head[at], records, needed=columns[0], path=path)
+    titles = {number: cells for (number, _), cells in zip(rows[:header_index], head, strict=False) if not _is_non_data_row(cells)}
+    _check_titles(titles, line, head[header_index], records, needed=columns[0], path=path)
     return Table(records, header_line=line, titles=[" ".join(filter(None, cells)) for cells in titles.values()])
 
 

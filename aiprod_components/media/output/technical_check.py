@@ -58,13 +58,13 @@ class TechnicalCheck:
         self._frames: list[FrameStats] = []
         self._first: Cells | None = None
         self._last: Cells | None = None
-        self._at_rest: Cells | None = None  # the frame since which nothing has moved
+        self._still_frame: Cells | None = None  # the frame since which nothing has moved
 
-    def see(self, frames: UInt8[Tensor, "1 t H W 3"]) -> None:
-        """Look at the next frames."""
+    def add_frames(self, frames: UInt8[Tensor, "1 t H W 3"]) -> None:
+        """Process the next frames of the video."""
         for cells in cells_of(frames[0]):
-            if self._at_rest is None or _difference(cells, self._at_rest) > STILL_LEVEL:
-                self._at_rest, since = cells, len(self._frames)
+            if self._still_frame is None or _difference(cells, self._still_frame) > STILL_LEVEL:
+                self._still_frame, since = cells, len(self._frames)
             else:
                 since = self._frames[-1].still_since
             change = 0.0 if self._last is None else _difference(cells, self._last)
@@ -73,7 +73,7 @@ class TechnicalCheck:
 
     def findings(self, *, sound: Waveform | None = None, picture: Cells | None = None) -> tuple[Finding, ...]:
         """Return the defects found in the frames and in `sound`. `picture`: the cells of the image that should be the first frame."""
-        found = [self._describe(kind, what, spans) for kind, (find, what) in LOOKS.items() if (spans := find(self._frames, self._rate))]
+        found = [self._describe(kind, what, spans) for kind, (find, what) in DETECTORS.items() if (spans := find(self._frames, self._rate))]
         if sound is not None and sound.samples.square().mean().sqrt() < SILENCE_LEVEL:
             found.append(Finding("silence", 0.0, "no sound can be heard"))
         if picture is not None and self._first is not None and _difference(self._first, picture) > OTHER_IMAGE_LEVEL:
@@ -89,7 +89,7 @@ class TechnicalCheck:
 
 def find_black(frames: Sequence[FrameStats], rate: float) -> list[Span]:
     """Find where the video is black."""
-    edges = [place for place, (one, next_) in enumerate(pairwise([False, *map(_is_black, frames), False])) if one != next_]
+    edges = [index for index, (one, next_) in enumerate(pairwise([False, *map(_is_black, frames), False])) if one != next_]
     return _lasting(list(zip(edges[::2], edges[1::2], strict=True)), BLACK_SECONDS, frames, rate)
 
 
@@ -108,18 +108,18 @@ def find_flicker(frames: Sequence[FrameStats], rate: float) -> list[Span]:
 
     colours = [frame.colour for frame in frames]
     threes = zip(colours, colours[1:], colours[2:], strict=False)
-    return [(place, place + 1) for place, three in enumerate(threes, start=1) if any(map(is_odd, *three))]
+    return [(index, index + 1) for index, three in enumerate(threes, start=1) if any(map(is_odd, *three))]
 
 
 def find_cuts(frames: Sequence[FrameStats], rate: float) -> list[Span]:
     """Find hard cuts: where the content changes abruptly from one frame to the next."""
     changes = [frame.change for frame in frames]
-    beside = [max([*changes[max(place - 1, 1) : place], *changes[place + 1 : place + 2]], default=0.0) for place in range(len(changes))]
-    return [(place, place + 1) for place, change in enumerate(changes) if change >= max(CUT_LEVEL, CUT_RATIO * beside[place])]
+    beside = [max([*changes[max(index - 1, 1) : index], *changes[index + 1 : index + 2]], default=0.0) for index in range(len(changes))]
+    return [(index, index + 1) for index, change in enumerate(changes) if change >= max(CUT_LEVEL, CUT_RATIO * beside[index])]
 
 
 # For each kind of finding: the function that detects it in the frames, and its message.
-LOOKS: dict[str, tuple[Callable[[Sequence[FrameStats], float], list[Span]], str]] = {
+DETECTORS: dict[str, tuple[Callable[[Sequence[FrameStats], float], list[Span]], str]] = {
     "black": (find_black, "black"),
     "no_motion": (find_still, "no motion"),
     "flicker": (find_flicker, "the brightness jumps and returns"),

@@ -24,29 +24,29 @@ class Thumbnails:
     """Builds the thumbnail and sprite sheet of a video of `count` frames as they stream past, without storing the frames."""
 
     def __init__(self, count: int) -> None:
-        self.wanted = _evenly_spaced(count)  # indices of the frames that the sheet shows
+        self.frame_indices = _evenly_spaced(count)  # indices of the frames that the sheet shows
         self._seen = 0
         self._thumbnail = b""
         self._sheet: Image.Image | None = None
 
-    def see(self, frames: UInt8[np.ndarray, "t H W 3"]) -> None:
-        """Look at the next frames."""
+    def add_frames(self, frames: UInt8[np.ndarray, "t H W 3"]) -> None:
+        """Process the next frames of the video."""
         for number, frame in enumerate(frames, start=self._seen):
-            if number in self.wanted:
-                self.add(self.wanted.index(number), Image.fromarray(frame))
+            if number in self.frame_indices:
+                self.add(self.frame_indices.index(number), Image.fromarray(frame))
         self._seen += len(frames)
 
     def add(self, index: int, frame: Image.Image) -> None:
-        """Put `frame`, which is the video's frame number `wanted[index]`, on the sheet. The first one also becomes
+        """Put `frame`, which is the video's frame number `frame_indices[index]`, on the sheet. The first one also becomes
         the thumbnail.
         """
-        across = ceil(sqrt(len(self.wanted)))
-        down = ceil(len(self.wanted) / across)
+        columns = ceil(sqrt(len(self.frame_indices)))
+        rows = ceil(len(self.frame_indices) / columns)
         small = _shrink(frame, width=FRAME_WIDTH, height=SHEET_SIDE // FRAMES_ACROSS)
         if self._sheet is None:
             self._thumbnail = _encode(_shrink(frame, width=THUMBNAIL_WIDTH, height=None), "WEBP")
-            self._sheet = Image.new("RGB", (across * small.width, down * small.height))
-        self._sheet.paste(small, (index % across * small.width, index // across * small.height))
+            self._sheet = Image.new("RGB", (columns * small.width, rows * small.height))
+        self._sheet.paste(small, (index % columns * small.width, index // columns * small.height))
 
     def files(self) -> tuple[bytes, bytes]:
         """Return the first frame as WebP, at most 640 pixels wide, and up to 25 evenly spaced frames, row by row, as one JPEG."""
@@ -58,7 +58,7 @@ class Thumbnails:
 def thumbnail_and_sheet(data: bytes, media_type: str) -> tuple[bytes, bytes]:
     """Return `Thumbnails.files` for a video whose raw frames are not at hand. It is decoded one frame at a time."""
     thumbnails = Thumbnails(_count(data, media_type))
-    for index, frame in enumerate(_frames(data, media_type, set(thumbnails.wanted))):
+    for index, frame in enumerate(_frames(data, media_type, set(thumbnails.frame_indices))):
         thumbnails.add(index, frame)
     return thumbnails.files()
 
@@ -76,13 +76,13 @@ def _count(data: bytes, media_type: str) -> int:
         return container.streams.video[0].frames or sum(packet.size > 0 for packet in container.demux(video=0))
 
 
-def _frames(data: bytes, media_type: str, wanted: set[int]) -> Iterator[Image.Image]:
+def _frames(data: bytes, media_type: str, frame_indices: set[int]) -> Iterator[Image.Image]:
     if media_type != "video/mp4":
         yield Image.open(io.BytesIO(data)).convert("RGB")
         return
     with av.open(io.BytesIO(data), "r") as container:
         for number, frame in enumerate(container.decode(video=0)):
-            if number in wanted:
+            if number in frame_indices:
                 yield Image.fromarray(as_rgb(frame).to_ndarray())
 
 

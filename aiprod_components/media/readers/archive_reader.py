@@ -125,14 +125,14 @@ def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> It
     audio, audio_clock = find_audio(container, codecs=FILM_AUDIO_CODECS), _Clock[AudioFrame](start)
     if audio is None and container.streams.audio:
         yield DamageReport("sound", "its codec is not read")
-    whole, end = 0, Fraction(0)
+    intact_packets, end = 0, Fraction(0)
     is_whole = True
     try:
         for packet in _packets(container, field=field):
             if packet.pts is not None:
                 end = max(end, (packet.pts + (packet.duration or 0)) * packet.time_base)
             if packet.stream.index == stream.index:
-                whole += packet.size > 0 and not packet.is_corrupt
+                intact_packets += packet.size > 0 and not packet.is_corrupt
                 yield from video.decode(packet)
             elif audio is not None and packet.stream.index == audio.index:
                 try:
@@ -141,7 +141,7 @@ def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> It
                         yield from starmap(TimedAudio, audio_clock.push(frame, frame.pts, period=frame.samples / frame.sample_rate))
                 except (FFmpegError, InvalidMediaError):
                     yield DamageReport("sound", "some of it cannot be decoded")
-        check_not_truncated(container, stream, whole=whole, end=float(end), field=field)
+        check_not_truncated(container, stream, intact_packets=intact_packets, end=float(end), field=field)
     except (FFmpegError, InvalidMediaError):
         is_whole = False
     yield from starmap(TimedAudio, audio_clock.release())

@@ -52,9 +52,9 @@ def scan_video_file(descriptor: int, *, field: str, side: int) -> Iterator[Answe
     Raises InvalidMediaError for a damaged or truncated file.
     """
     with open_film(descriptor, field=field) as (container, stream):
-        # `size` is the thumbnails' size, and `whole` counts the intact video packets. `end` is where all tracks end
+        # `size` is the thumbnails' size, and `intact_packets` counts the intact video packets. `end` is where all tracks end
         # and `last` where the last frame ends, in seconds.
-        size, whole, end, last, decoder = (0, 0), 0, Fraction(0), Fraction(0), decoder_of(stream)
+        size, intact_packets, end, last, decoder = (0, 0), 0, Fraction(0), Fraction(0), decoder_of(stream)
         played = Fraction(0)  # the end of all tracks, without what an edit list cuts off
         for packet in container.demux():
             if packet.pts is not None:
@@ -62,17 +62,17 @@ def scan_video_file(descriptor: int, *, field: str, side: int) -> Iterator[Answe
                 end, played = max(end, until), played if packet.is_discard else max(played, until)
             if packet.stream.index != stream.index:
                 continue
-            whole += packet.size > 0 and not packet.is_corrupt
+            intact_packets += packet.size > 0 and not packet.is_corrupt
             for frame in decoder.decode(packet):
                 if frame.pts is None or frame.time_base is None:
                     continue
                 if size == (0, 0):
-                    facts = _properties_of(container, stream, frame, side=side)
-                    size = facts["small"]
-                    yield facts, b""
+                    properties = _properties_of(container, stream, frame, side=side)
+                    size = properties["small"]
+                    yield properties, b""
                 last = (frame.pts + (frame.duration or 0)) * frame.time_base
                 yield {"at": float(frame.pts * frame.time_base)}, _thumbnail(frame, size).tobytes()
-        check_not_truncated(container, stream, whole=whole, end=float(end), field=field)
+        check_not_truncated(container, stream, intact_packets=intact_packets, end=float(end), field=field)
         if size == (0, 0):
             raise damaged_file_error(field, "no frame of it can be decoded")
         stated = _stated_seconds(container, descriptor)

@@ -72,17 +72,17 @@ def measure_video(data: bytes, *, field: str) -> FootageShape:
     """
     frame: VideoFrame | None = None
     shown: list[tuple[int, int]] = []  # start and duration of each frame
-    # `whole` counts the intact video packets, and `end` is the second at which the last track ends.
-    whole, end = 0, Fraction(0)
+    # `intact_packets` counts the intact video packets, and `end` is the second at which the last track ends.
+    intact_packets, end = 0, Fraction(0)
     with open_video(data, field=field) as (container, stream):
         for packet in limit_packets(container.demux(), field=field):
             if packet.pts is not None:
                 end = max(end, (packet.pts + (packet.duration or 0)) * packet.time_base)
             if packet.stream_index == stream.index:
-                whole += packet.size > 0 and not packet.is_corrupt
+                intact_packets += packet.size > 0 and not packet.is_corrupt
                 shown += [(packet.pts, packet.duration or 0)] if packet.pts is not None and not packet.is_discard else []
                 frame = frame or next(iter(stream.decode(packet)), None)
-        check_not_truncated(container, stream, whole=whole, end=float(end), field=field)
+        check_not_truncated(container, stream, intact_packets=intact_packets, end=float(end), field=field)
         if frame is None or not shown:
             raise damaged_file_error(field, "no frame of it can be decoded")
         return _shape_of(stream, frame, sorted(shown), field=field)
@@ -96,11 +96,11 @@ def limit_packets(packets: Iterator[T], *, field: str) -> Iterator[T]:
         yield packet
 
 
-def check_not_truncated(container: InputContainer, stream: VideoStream, *, whole: int, end: float, field: str) -> None:
+def check_not_truncated(container: InputContainer, stream: VideoStream, *, intact_packets: int, end: float, field: str) -> None:
     """Raise InvalidMediaError for a truncated file: an mp4's index lists all packets, a Matroska header states the end of the last one."""
     if container.format.name.startswith("mov"):
-        if whole < len(stream.index_entries):
-            raise damaged_file_error(field, f"only {whole} of its {len(stream.index_entries)} frames are whole")
+        if intact_packets < len(stream.index_entries):
+            raise damaged_file_error(field, f"only {intact_packets} of its {len(stream.index_entries)} frames are whole")
     elif container.duration and end < container.duration / av.time_base - END_SLACK_SECONDS:
         raise damaged_file_error(field, f"it ends after {end:.2f} of its {container.duration / av.time_base:.2f} s")
 

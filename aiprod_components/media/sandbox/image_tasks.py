@@ -42,9 +42,9 @@ class ImageReaders:
         """Send the same answers as `watch_film` does for a video of one frame. `side` is the thumbnail's max side."""
         data = io.FileIO(descriptor, closefd=False).readall()
         image = decode_image(data, field=upload.field)
-        facts = {"width": image.width, "height": image.height, "is_animated": is_animated(data)}
+        properties = {"width": image.width, "height": image.height, "is_animated": is_animated(data)}
         image.thumbnail((side, side))
-        yield facts | {"small": image.size}, b""
+        yield properties | {"small": image.size}, b""
         yield {"at": 0.0}, image.tobytes()
         yield {"end": 0.0}, b""
 

@@ -244,19 +244,19 @@ class Uploads:
         if self._unused:
             name = next(iter(self._unused))
             raise InvalidRequestError(f"{name} is not a file of a request: {_way_to_send(name)}", field=name)
-        media = check_media(pictures=images, footage=videos, sounds=audios)
-        checked = {**media.pictures, **media.footage, **media.sounds}
+        media = check_media(images=images, footage=videos, audio=audios)
+        checked = {**media.images, **media.footage, **media.audio}
         fields: dict[str, Any] = {name: checked[name] for name in ("last_frame", "mask", "mask_video") if name in checked}
         fields |= {name: tuple(checked[at] for at in lists[name]) for name in MAX_REFERENCES if lists[name]}
-        if (image := media.pictures.get("input_reference")) is not None:
+        if (image := media.images.get("input_reference")) is not None:
             fields["image"] = FirstFrame(picture=image, strength=self._given.get("image_strength", 1.0))
         if lists["keyframes"]:
             keyframes = zip(lists["keyframes"], self._given["keyframes"], strict=True)
-            frames = (Keyframe(picture=media.pictures[at], frame=sent.frame, strength=sent.strength) for at, sent in keyframes)
+            frames = (Keyframe(picture=media.images[at], frame=sent.frame, strength=sent.strength) for at, sent in keyframes)
             fields["keyframes"] = tuple(frames)
         if (footage := media.footage.get("reference_video")) is not None:
             fields["reference_video"] = Reference(footage=footage, strength=self._given.get("reference_strength", 1.0))
-        if (heard := media.sounds.get("sound")) is not None:
+        if (heard := media.audio.get("sound")) is not None:
             fields["sound"] = GivenAudio(sound=heard)
         return fields
 

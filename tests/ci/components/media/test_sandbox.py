@@ -51,12 +51,12 @@ def test_one_child_reads_all_media_of_a_request(monkeypatch: pytest.MonkeyPatch)
 
     monkeypatch.setattr(client, "await_ready", lambda process, ready=client.await_ready: (started.append(process.pid), ready(process)))
     still, moving = picture(), footage()
-    media = check_media(pictures={"a": still, "b": still}, footage={"c": moving})
-    assert media.pictures == {"a": InputImage(still), "b": InputImage(still)} and media.footage["c"].shape == FootageShape(
+    media = check_media(images={"a": still, "b": still}, footage={"c": moving})
+    assert media.images == {"a": InputImage(still), "b": InputImage(still)} and media.footage["c"].shape == FootageShape(
         64, 64, 9 / 16, 16.0
     )
     assert len(started) == 1
-    assert check_media(pictures={}, footage={}).pictures == {} and len(started) == 1  # none without media
+    assert check_media(images={}, footage={}).images == {} and len(started) == 1  # none without media
 
 
 def test_the_sandbox_reads_every_format(tmp_path: Path):
@@ -68,12 +68,12 @@ def test_the_sandbox_reads_every_format(tmp_path: Path):
     films = {"mp4 with sound": with_sound(tmp_path, container="mp4"), "mkv with sound": film, "mkv with subtitles": titled}
     load_heic()
     media = check_media(
-        pictures={kind: as_file(Image.new("RGB", (8, 8)), kind) for kind in FORMATS},
+        images={kind: as_file(Image.new("RGB", (8, 8)), kind) for kind in FORMATS},
         footage=films | {container: encoded(gray([40, 50, 60]), tmp_path, container=container) for container in CODECS},
-        sounds={f"{codec} in {container}": audio_file(tone(), container=container, codec=codec) for container, codec, _ in AUDIO_FILES},
+        audio={f"{codec} in {container}": audio_file(tone(), container=container, codec=codec) for container, codec, _ in AUDIO_FILES},
     )
     assert {(film.shape.width, film.shape.height) for film in media.footage.values() if film.shape} == {(64, 48)}
-    assert all(audio.seconds == pytest.approx(1, abs=0.1) for audio in media.sounds.values())
+    assert all(audio.seconds == pytest.approx(1, abs=0.1) for audio in media.audio.values())
 
 
 def test_the_child_has_no_environment_no_open_files_and_no_torch(monkeypatch: pytest.MonkeyPatch, tmp_path: Path):
@@ -97,8 +97,8 @@ def test_this_process_decodes_nothing_itself(monkeypatch: pytest.MonkeyPatch):
     still, moving = picture(), footage()
     for module, name in ((av, "open"), (Image, "open"), (Image, "frombytes"), (Image, "frombuffer")):
         monkeypatch.delattr(module, name)
-    media = check_media(pictures={"a": still}, footage={"b": moving})
-    assert read_image(media.pictures["a"], height=8, width=8).shape == (1, 1, 8, 8, 3)
+    media = check_media(images={"a": still}, footage={"b": moving})
+    assert read_image(media.images["a"], height=8, width=8).shape == (1, 1, 8, 8, 3)
     assert read_footage(media.footage["b"], num_frames=9, height=8, width=8, frame_rate=16.0).shape == (1, 9, 8, 8, 3)
 
 
@@ -236,7 +236,7 @@ def test_cancelled_work_ends_the_child_at_once():
 def test_after_a_refusal_the_remaining_uploads_are_not_read():
     started = time.monotonic()
     with pytest.raises(InvalidMediaError, match="a is not a picture"):
-        check_media(pictures={"a": b"text", "b": large()}, footage={"c": bytes(20_000_000)})
+        check_media(images={"a": b"text", "b": large()}, footage={"c": bytes(20_000_000)})
     assert time.monotonic() - started < 30
 
 

@@ -81,7 +81,7 @@ def test_a_cancelled_video_leaves_its_ranks_to_the_other():
 def test_a_neighbour_on_one_gpu_slows_the_whole_step():
     alone = group()
     beside = StageQueue("decoder", 1, seats=(ReplicaGPUs((3,)),))
-    model = replace(alone, lines=(*alone.lines, beside), jobs=(*alone.jobs, (StageVisit(1, 2),)), family=(0, 0))
+    model = replace(alone, queues=(*alone.queues, beside), jobs=(*alone.jobs, (StageVisit(1, 2),)), family=(0, 0))
     assert ends(model, [0, 1], kind=[0, 1]) == pytest.approx([12, 5])
 
 

@@ -46,11 +46,11 @@ def holds(of: Scenario, slo: str, replicas: tuple[int, ...]) -> bool:
 @pytest.mark.parametrize("slo", [pytest.param("p95=8s", marks=pytest.mark.slow), "p95=12s", "p95=60s", "p50=8s,p99=20s"])
 def test_one_replica_less_anywhere_breaks_the_slo(slo: str) -> None:
     plan = planned(slo)
-    assert plan.verdict.holds and holds(plan.setting, slo, plan.replicas)
+    assert plan.verdict.holds and holds(plan.scenario, slo, plan.replicas)
     assert max(plan.replicas) > 1
     for place, count in enumerate(plan.replicas):
         fewer = (*plan.replicas[:place], count - 1, *plan.replicas[place + 1 :])
-        assert count == 1 or not holds(plan.setting, slo, fewer), plan.setting.deployments[place]
+        assert count == 1 or not holds(plan.scenario, slo, fewer), plan.scenario.deployments[place]
 
 
 def test_a_tighter_slo_needs_more_replicas() -> None:
@@ -83,7 +83,7 @@ def test_the_stage_closest_to_its_capacity_breaks_first() -> None:
     plan = make_plan(replace(setting(of=steady), limits=ONE_CALL), parse_slo("p95=8s"))
     # 2.96 seconds of denoising a second take three replicas, which are almost fully busy; the other stages have a quarter to spare.
     assert (plan.by_stage["denoiser"], plan.by_stage["refiner"], plan.by_stage["vae_decoder"]) == (3, 2, 1)
-    assert plan.breaks.line == "miniature.denoiser" and plan.breaks.factor == pytest.approx(1 / 0.987, rel=0.015)
+    assert plan.breaks.bottleneck == "miniature.denoiser" and plan.breaks.factor == pytest.approx(1 / 0.987, rel=0.015)
     assert plan.breaks.violations
 
 

@@ -59,7 +59,7 @@ def sizes(replicas: int = 1, *, at_once: int = 2) -> PlannedSizes:
 
 
 def test_the_written_config_is_valid_and_has_the_planned_replicas(config: dict[str, Any], plan: Plan, path: Path) -> None:
-    for (family, stage), count in zip(plan.setting.deployments, plan.replicas, strict=True):
+    for (family, stage), count in zip(plan.scenario.deployments, plan.replicas, strict=True):
         assert deployment(config, family, stage)["num_replicas"] == count
     decoder = deployment(config, "miniature", "vae_decoder")
     assert decoder["ray_actor_options"] == {"num_cpus": 1.0, "num_gpus": 0.5, "label_selector": {"aiprod-pool": "decode"}}

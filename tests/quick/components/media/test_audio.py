@@ -106,8 +106,8 @@ def test_the_audio_of_a_video_is_measured_and_read(container: str, tmp_path: Pat
 
 def test_audios_are_checked_along_with_images_and_videos() -> None:
     data = audio_file(tone())
-    media = check_media(pictures={"a": picture()}, footage={"b": footage()}, sounds={"c": data})
-    assert media.sounds == {"c": InputAudio(data)} and media.sounds["c"].seconds == pytest.approx(1.0)
+    media = check_media(images={"a": picture()}, footage={"b": footage()}, audio={"c": data})
+    assert media.audio == {"c": InputAudio(data)} and media.audio["c"].seconds == pytest.approx(1.0)
 
 
 def plain_wav(wave_form: np.ndarray, *, rate: int) -> bytes:

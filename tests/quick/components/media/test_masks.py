@@ -152,4 +152,4 @@ def test_any_mask_that_selects_all_or_nothing_has_a_doubt():
             alpha, level = source.choice([0, 1, 31, 32, 127, 128, 255], 2)
             counts[alpha, level] += source.integers(1, 1000)
         meaning = interpret_mask(counts)
-        assert meaning.doubt or 0 < counts[meaning.weights >= MIN_SELECTED_WEIGHT].sum() < counts.sum()
+        assert meaning.warning or 0 < counts[meaning.weights >= MIN_SELECTED_WEIGHT].sum() < counts.sum()

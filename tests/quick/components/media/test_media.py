@@ -129,10 +129,10 @@ def test_a_file_that_is_no_valid_image_is_refused_with_advice(data: bytes, way_o
 def test_equal_images_are_read_once_and_all_together_are_limited():
     large, other, third = (as_file(Image.new("L", (width, 4000), level)) for width, level in ((8000, 0), (8000, 7), (4000, 9)))
     copies = {f"b{index}": bytes(bytearray(large)) for index in range(9)}
-    seen = check_media(pictures={"a": large, **copies, "c": other}, footage={}).pictures
+    seen = check_media(images={"a": large, **copies, "c": other}, footage={}).images
     assert all(seen[name] is seen["a"] for name in copies) and seen["c"] == InputImage(other)
     with pytest.raises(InvalidMediaError, match=f"d: .*at most {MAX_PIXELS_TOGETHER} pixels together") as caught:
-        check_media(pictures={"a": large, **copies, "c": other, "d": third}, footage={})
+        check_media(images={"a": large, **copies, "c": other, "d": third}, footage={})
     assert caught.value.field == "d"
 
 

@@ -29,7 +29,7 @@ def clip(scene: Scene) -> Tensor:
 
 def texts(frames: Tensor, **given: object) -> dict[str, str]:
     check = TechnicalCheck(RATE)
-    check.see(frames)
+    check.add_frames(frames)
     return {finding.kind: finding.text for finding in check.findings(**given)}  # type: ignore[arg-type]
 
 
@@ -92,7 +92,7 @@ def test_a_scene_that_only_trembles_in_the_vae_has_no_motion() -> None:
 def test_chunks_of_any_length_give_the_same_findings() -> None:
     frames, check = frozen(cut(clip(MOVING).clone())), TechnicalCheck(RATE)
     for chunk in (frames[:, :1], frames[:, 1:1], frames[:, 1:14], frames[:, 14:]):
-        check.see(chunk)
+        check.add_frames(chunk)
     assert {finding.kind: finding.text for finding in check.findings()} == texts(frames) != {}
 
 

@@ -32,7 +32,7 @@ class Door:
         self._opened, self.waiting = threading.Event(), 0
 
     def check(self, **sent: dict[str, bytes]) -> Media:
-        if SLOW in sent["pictures"].values():
+        if SLOW in sent["images"].values():
             self.waiting += 1
             assert self._opened.wait(60)
         return check_media(**sent)

@@ -80,7 +80,7 @@ def test_a_layout_for_accelerated_traffic_has_the_tiny_decoders_seconds_and_room
         ways.append(work_of({}, served.family, [typical], [gpu]).stages["vae_decoder"].ways[0])
     exact, fast = ways
     assert fast.working == exact.working > typical.rehearsal.steps["video"].working
-    assert fast.seconds[gpu.sheet] == pytest.approx(typical.rehearsal.steps["video"].seconds(gpu))
+    assert fast.seconds[gpu.timing_key] == pytest.approx(typical.rehearsal.steps["video"].seconds(gpu))
 
 
 @pytest.mark.slow
