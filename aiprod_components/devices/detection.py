@@ -87,7 +87,8 @@ def nvidia_driver() -> str | None:
 def _way_out(device: torch.device) -> str:
     if device.type == "mps":
         return "MPS needs Apple silicon and macOS 14 or later"
-    cuda, driver = torch.version.cuda, nvidia_driver()
+    cuda = torch.version.cuda
+    driver = nvidia_driver()
     if device.type != "cuda" or cuda is None:
         return f"install the driver that this build of torch needs ({TORCH_BUILDS_URL})"
     minimum = MIN_DRIVER_VERSIONS.get(cuda.partition(".")[0], max(MIN_DRIVER_VERSIONS.values()))
@@ -96,7 +97,8 @@ def _way_out(device: torch.device) -> str:
         return f"{needs}, and this is {driver}; update the driver, or install torch's build for an older CUDA ({TORCH_BUILDS_URL})"
     if not torch.cuda.is_initialized():
         return f"{needs} (here: {driver or 'none found'}), and a container needs the GPU passed in; see what nvidia-smi says in this place"
-    (major, minor), built = torch.cuda.get_device_capability(), torch.cuda.get_arch_list()
+    major, minor = torch.cuda.get_device_capability()
+    built = torch.cuda.get_arch_list()
     # Kernels also run on later GPUs of the same major version.
     if not any(re.fullmatch(rf"sm_{major}[0-{minor}][a-z]?", each) for each in built):
         gpu = f"{torch.cuda.get_device_name()} is sm_{major}{minor}"

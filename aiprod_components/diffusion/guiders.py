@@ -79,7 +79,8 @@ def rescaled(
     """Bring each sample's standard deviation back to that of `like`, completely at rescale 1 (Lin et al. 2023, section 3.4)."""
     if rescale == 0:
         return result
-    wanted, found = _deviation(like, counted), _deviation(result, counted)
+    wanted = _deviation(like, counted)
+    found = _deviation(result, counted)
     ratio = torch.where(found > 0, wanted / found, 1.0)
     return rescale * (result * ratio) + (1 - rescale) * result
 

@@ -80,7 +80,8 @@ def euler_ancestral(x: X, *, sigma: Levels, next_sigma: Levels, memory: Memory |
     The noise in the result always has variance next_sigma^2. After a step from level 1 all of it is fresh.
     """
     velocity = yield Query(x, sigma)
-    data, noise = x - sigma * velocity, x + (1 - sigma) * velocity
+    data = x - sigma * velocity
+    noise = x + (1 - sigma) * velocity
     old = _noise_to_signal_left(sigma, next_sigma)
     mixed = old * noise + (1 - old**2).sqrt() * draw_noise()
     return Point((1 - next_sigma) * data + next_sigma * mixed, None)
@@ -155,7 +156,8 @@ def _noise_to_signal_left(sigma: Levels, next_sigma: Levels) -> Levels:
 
 def _extrapolation(before: Levels, sigma: Levels, next_sigma: Levels) -> Levels:
     """Return h / (2 h_before), or 0 where one of them is infinite (steps from 1 or to 0) and for pinned tokens."""
-    h_before, h = -_noise_to_signal_left(before, sigma).log(), -_noise_to_signal_left(sigma, next_sigma).log()
+    h_before = -_noise_to_signal_left(before, sigma).log()
+    h = -_noise_to_signal_left(sigma, next_sigma).log()
     return torch.where(h.isfinite() & (h_before > 0), h / (2 * h_before), 0.0)
 
 
@@ -164,7 +166,8 @@ def _middle(sigma: Levels, next_sigma: Levels) -> Levels:
 
     The latter is second order too: 1/sigma = 1 + ratio, and x'/sigma' = x/sigma + the integral of data over 1/sigma by the midpoint rule.
     """
-    noise, signal = (sigma * next_sigma).sqrt(), ((1 - sigma) * (1 - next_sigma)).sqrt()
+    noise = (sigma * next_sigma).sqrt()
+    signal = ((1 - sigma) * (1 - next_sigma)).sqrt()
     return torch.where(sigma < 1, noise / (noise + signal), 2 * sigma * next_sigma / (sigma + next_sigma))
 
 

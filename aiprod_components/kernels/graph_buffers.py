@@ -25,7 +25,8 @@ class Buffer:
         own = self.tensor
         if 0 in own.stride():  # an expanded dimension is stored once
             stored = tuple(slice(None if stride else 1) for stride in own.stride())
-            own, source = own[stored], source[stored]
+            own = own[stored]
+            source = source[stored]
         own.copy_(source)
 
     def hold(self, source: Tensor, *, reader: object) -> None:

@@ -31,7 +31,8 @@ def save_model(model: nn.Module, path: Path, *, dtype: torch.dtype = torch.float
         name: t.to("cpu", dtype if t.is_floating_point() else t.dtype, copy=True).contiguous() for name, t in model.state_dict().items()
     }
     config: Any = model.config
-    weights, description = path.with_suffix(".safetensors"), path.with_suffix(".json")
+    weights = path.with_suffix(".safetensors")
+    description = path.with_suffix(".json")
     save_file(tensors, weights)
     description.write_text(json.dumps({"model": type(model).__name__, "config": asdict(config)}, indent=2) + "\n")
     shutil.copymode(description, weights)  # safetensors lets only the owner read its files, and a server may be another user
@@ -67,7 +68,8 @@ def load_model(model_class: type[M], config_class: type, path: Path, *, narrowed
 
     Raises CheckpointError, naming file and way out, when a file is missing or truncated, or describes another model.
     """
-    weights, description = path.with_suffix(".safetensors"), path.with_suffix(".json")
+    weights = path.with_suffix(".safetensors")
+    description = path.with_suffix(".json")
     for file in (weights, description):
         if not file.is_file():
             raise CheckpointError(f"{file} does not exist; train it with `python -m aiprod.training.miniature` or name another folder")

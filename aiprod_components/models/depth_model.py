@@ -24,7 +24,8 @@ class DepthModel:
     """A depth estimation model with its image processor."""
 
     def __init__(self, network: Any, processor: Any) -> None:
-        self._network, self._processor = network, processor
+        self._network = network
+        self._processor = processor
         kind = getattr(network.config, "depth_estimation_type", None)
         self._says_distance = kind == "metric" or (kind is None and network.config.model_type in METRIC_MODEL_TYPES)
 

@@ -23,7 +23,8 @@ class DINOv2:
         config, network = load_pretrained(folder, reader=AutoConfig.from_pretrained, network=AutoModel, what="a DINOv2", option="--dinov2")
         if config.model_type not in MODEL_TYPES:
             raise CheckpointError(f"--dinov2 {folder} is a {config.model_type}; name a DINOv2, such as facebook/dinov2-small")
-        self._network, self._device = network.to(device, torch.float32), device
+        self._network = network.to(device, torch.float32)
+        self._device = device
 
     @torch.inference_mode()
     def features(self, frames: UInt8[Tensor, "T H W 3"]) -> Float[Tensor, "T D"]:

@@ -21,7 +21,8 @@ class PoseModel:
     """A pose estimation model with its image processor."""
 
     def __init__(self, network: Any, processor: Any) -> None:
-        self._network, self._processor = network, processor
+        self._network = network
+        self._processor = processor
 
     @torch.inference_mode()
     def joints(self, frames: UInt8[Tensor, "1 T H W 3"], *, watch: Callable[[], None]) -> Float[Tensor, "T 17 2"]:
@@ -29,7 +30,8 @@ class PoseModel:
 
         `watch` is called before every frame, and may raise an error to stop the work.
         """
-        found, device = list[Tensor](), self._network.device
+        found = list[Tensor]()
+        device = self._network.device
         boxes = [[[0, 0, frames.shape[3], frames.shape[2]]]]  # the person's bounding box is the whole frame
         coco = torch.zeros(1, dtype=torch.long, device=device)  # selects the expert for COCO in ViTPose++
         for frame in frames[0]:

@@ -80,7 +80,8 @@ def load_unmapped(network: Any, folder: Path, **options: Any) -> tuple[Any, Any]
     if hasattr(network, "from_config"):  # an Auto class, which takes no tensors, but knows the class that does
         with torch.device("meta"):
             outline = network.from_config(config, trust_remote_code=False)
-        network, config = type(outline), outline.config
+        network = type(outline)
+        config = outline.config
     loaded, report = network.from_pretrained(None, config=config, state_dict=weights, **options)
     if loaded.can_generate() and (folder / "generation_config.json").is_file():
         loaded.generation_config = GenerationConfig.from_pretrained(folder, local_files_only=True)

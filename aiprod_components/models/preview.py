@@ -21,7 +21,8 @@ class LatentPreview(nn.Module):
 
     def forward(self, latents: Float[Tensor, "B C T h w"]) -> Float[Tensor, "B 3 T H W"]:
         """Return frames whose values are roughly in [0, 1]."""
-        patch, half = self.config.patch, self.config.patch // 2
+        patch = self.config.patch
+        half = self.config.patch // 2
         patches = self.corners(with_border(latents))
         pixels = rearrange(patches, "(b t) (c p q) h w -> b c t (h p) (w q)", b=len(latents), p=patch, q=patch)
         return pixels[..., half:-half, half:-half]

@@ -89,7 +89,9 @@ def _level(channels: int, *widths: int) -> nn.Sequential:
 
 def summarize(clip: FrameReading) -> Float[Tensor, " S"]:
     """Return a clip's statistics: its mean and worst defects, how its shape wavers, and how unevenly its object grows and moves."""
-    outline, stray, distances = clip.faults[:, 0], clip.faults[:, 1], clip.faults[:, 2:]
+    outline = clip.faults[:, 0]
+    stray = clip.faults[:, 1]
+    distances = clip.faults[:, 2:]
     own = distances.index_select(1, distances.mean(dim=0).argmin()[None])[:, 0]  # from the shape that fits the whole clip best
     cover = F.threshold(clip.cover, 0.05, 0.0)
     mass = cover.sum(dim=(1, 2)) + 0.25

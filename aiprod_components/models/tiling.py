@@ -134,7 +134,8 @@ def encode_stream(
     mosaic = _TiledStream(vae.encode, (frames.shape[3] // space, frames.shape[4] // space), tiling=tiling, source=space, target=1)
     for end in range(tiling.chunk, math.ceil(frames.shape[2] / time) + tiling.chunk, tiling.chunk):
         # The first latent frame stands for a single frame, which shifts the start of every later chunk.
-        start, stop = time * (end - tiling.chunk - 1) + 1, time * (end - 1) + 1
+        start = time * (end - tiling.chunk - 1) + 1
+        stop = time * (end - 1) + 1
         yield mosaic.next(load(frames[:, :, max(start, 0) : stop]))
 
 
@@ -147,7 +148,9 @@ class _TiledStream:
     def __init__(
         self, network: Callable[[Tensor, History], Tensor], size: tuple[int, int], *, tiling: Tiling, source: int, target: int
     ) -> None:
-        self._network, self._source, self._target = network, source, target
+        self._network = network
+        self._source = source
+        self._target = target
         self._whole = (target * size[0], target * size[1])
         rows, columns = (
             tuple(zip(tiles, blend_weights(tiles, scale=target), strict=True))

@@ -34,7 +34,8 @@ def _convolution(given: int, made: int, side: int = 3, *, groups: int = 1, bias:
 
 def _block(form: Form, width: int) -> nn.Sequential:
     """Build one residual block. Its input is a frame concatenated with the previous frame; its output is added to the frame."""
-    both, relu = 2 * width, nn.ReLU(inplace=True)
+    both = 2 * width
+    relu = nn.ReLU(inplace=True)
     if form == "super":
         alone = _convolution(both, both, 7, groups=both, bias=False)
         return nn.Sequential(alone, _convolution(both, 2 * both, 1), relu, _convolution(2 * both, width, 1, bias=False))
@@ -85,7 +86,8 @@ class TinyDecoder(nn.Module):
         super().__init__()
         self.config = config
         self._is_super = config.form == "super"
-        channels, widths = config.grid.channels, config.widths
+        channels = config.grid.channels
+        widths = config.widths
         self.enter = _convolution(channels, widths[0], 1, bias=False) if self._is_super else _convolution(channels, widths[0])
         self._levels = [_Level(config.form, widths[n], widths[n + 1], time_factor=config.time_factors[n]) for n in range(LEVELS)]
         self.levels = nn.ModuleList(self._levels)
@@ -123,7 +125,8 @@ def read_tiny_decoder(file: Path, latents: TinyLatents) -> TinyDecoder:
     config = latents.config_in({name: tuple(tensor.shape) for name, tensor in stored.items()}, file)
     with torch.device("meta"):
         network = TinyDecoder(config)
-    names, weights = _names_in_file(network), dict[str, Tensor]()
+    names = _names_in_file(network)
+    weights = dict[str, Tensor]()
     unread = sorted(name for name in stored.keys() - names.values() if name.startswith("decoder."))
     if unread:
         raise CheckpointError(f"tiny_decoder {file} is a form of TAEHV that is not known: it has {unread[0]}; {latents.way_out}")

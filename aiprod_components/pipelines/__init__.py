@@ -90,7 +90,9 @@ def defaults_of(family: Family, pipeline: str | None = None, given: Mapping[str,
     as a LoRA's settings.
     """
     pipeline = pipeline or default_pipeline(family)
-    request, known, guidance = PIPELINES[pipeline], fields_of(pipeline, family), family.sampling.guidance
+    request = PIPELINES[pipeline]
+    known = fields_of(pipeline, family)
+    guidance = family.sampling.guidance
     video = family.refined if request.refines and family.refined is not None else family.video
     defaults = {
         "num_frames": video.num_frames,

@@ -69,7 +69,8 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
 
     def check(self, family: Family) -> None:
         super().check(family)
-        seconds, (_, maximum) = probe_audio(self.sound.sound), self.frame_count_limits(family)
+        seconds = probe_audio(self.sound.sound)
+        _, maximum = self.frame_count_limits(family)
         if self.source_frames > maximum:
             fitting = family.grid.frames_in((int(maximum) - 1) // family.grid.time + 1)
             raise InvalidMediaError(
@@ -83,7 +84,8 @@ class AudioToVideo(Upscaled, GuidedVideo, frozen=True):
         encoded: dict[int, Ref[AudioLatents]] = {}
 
         def condition(steps: PlanBuilder, target: StageChunk) -> Conditioning:
-            chunk, given = target.chunk, first(steps, target)
+            chunk = target.chunk
+            given = first(steps, target)
             if chunk.start + chunk.video.num_frames > self.source_frames:
                 return given  # an extension's chunk
             if chunk.index not in encoded:

@@ -84,7 +84,8 @@ class ICLora(Upscaled, frozen=True):
 
     def sides(self, family: Family) -> range:
         """Return the possible heights and widths. The control signal, which the LoRA may downscale, must fit the latent grid too."""
-        possible, control = super().sides(family), self._find_lora(family)
+        possible = super().sides(family)
+        control = self._find_lora(family)
         if control is None:
             return possible
         numerator, denominator, _ = UPSCALES[self.upscale]
@@ -126,7 +127,8 @@ class ICLora(Upscaled, frozen=True):
         lora = self._lora(family)
         numerator, denominator, _ = UPSCALES[self.upscale]
         for field, side in (("height", self.height), ("width", self.width)):
-            draft, multiple = side * denominator // numerator, family.grid.space * lora.downscale
+            draft = side * denominator // numerator
+            multiple = family.grid.space * lora.downscale
             if draft % multiple:
                 whole = multiple * numerator // denominator
                 raise InvalidRequestError(f"{field} must be a multiple of {whole} for control {self.control}, got {side}", field=field)
@@ -231,7 +233,8 @@ class ICLora(Upscaled, frozen=True):
     def _guides(
         self, steps: PlanBuilder, target: StageChunk, lora: LoraFile | None, family: Family, *, strength: float
     ) -> tuple[Guide, ...]:
-        chunk, video = target.chunk, target.video
+        chunk = target.chunk
+        video = target.video
         if lora is None:
             assert self.image is not None, "its things are moved"
             return guide_by_images(steps, self.tracks, chunk, video, picture=self.image.picture, strength=strength)
@@ -247,7 +250,8 @@ class ICLora(Upscaled, frozen=True):
         self, steps: PlanBuilder, footage: Footage, chunk: Chunk, size: VideoShape, family: Family, *, control: str
     ) -> "Ref[Latents]":
         """Add the steps that encode the control images for one chunk of the reference video."""
-        name, (follows, *edges) = chunk.name("reference"), control.split(SEVERAL)
+        name = chunk.name("reference")
+        follows, *edges = control.split(SEVERAL)
         finds_poses = family.pose_estimator is not None or family.has_flat_world
         is_shown = self.reference_shows == "control" or follows == "tracks" or (follows == "pose" and not finds_poses)
         if is_shown and follows != "flow":

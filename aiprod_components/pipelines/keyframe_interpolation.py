@@ -68,7 +68,9 @@ class KeyframeInterpolation(Upscaled, GuidedVideo, frozen=True):
 
         Only the video's first latent frame stands for a single frame, so only that one can be replaced by an image.
         """
-        chunk, video, given = target.chunk, target.video, Conditioning()
+        chunk = target.chunk
+        video = target.video
+        given = Conditioning()
         encoded: dict[InputImage, Ref[Latents]] = {}
         for number, keyframe in enumerate(self._images(), start=1):
             if not chunk.shows(keyframe.frame):

@@ -197,7 +197,8 @@ class Native(WithDraft, WithFormat, WithCamera, FromImage, Prompted, frozen=True
         """Warn of a mask that was drawn frame by frame, and saved at another rate."""
         if self.mask_video is None:
             return []
-        mask, clip = probe_footage(self.mask_video), probe_footage(footage)
+        mask = probe_footage(self.mask_video)
+        clip = probe_footage(footage)
         is_frame_by_frame = mask.frames_at(mask.frame_rate) == clip.frames_at(clip.frame_rate)
         if not is_frame_by_frame or abs(mask.seconds - clip.seconds) < 0.5 / clip.frame_rate:
             return []

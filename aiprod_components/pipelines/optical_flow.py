@@ -69,7 +69,8 @@ class OpticalFlow(AsMp4, frozen=True):
         if self.num_frames == 1:
             raise InvalidRequestError("num_frames must be 2 or more: motion leads from one frame to the next; got 1", field="num_frames")
         # No latents are made, so the lengths and sizes that only the denoiser needs do not count.
-        grid, limits = replace(family.grid, time=1), replace(family.limits, min_frames=2)
+        grid = replace(family.grid, time=1)
+        limits = replace(family.limits, min_frames=2)
         super().check_shape(replace(family, grid=grid, limits=limits, has_one_size=False, largest_size=None))
 
     def check(self, family: Family) -> None:
@@ -83,7 +84,8 @@ class OpticalFlow(AsMp4, frozen=True):
             )
 
     def warnings_for(self, family: Family) -> list[str]:
-        given, size = probe_footage(self.reference_video.footage), f"{self.width}x{self.height}"
+        given = probe_footage(self.reference_video.footage)
+        size = f"{self.width}x{self.height}"
         if math.isclose(given.width / given.height, self.width / self.height, rel_tol=0.01):
             return []
         return [f"the flow has {size} and shows the middle of the video's {given.width}x{given.height}; scale that to {size} to see all"]

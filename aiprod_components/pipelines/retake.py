@@ -79,7 +79,8 @@ class Retake(GuidedVideo, frozen=True):
         footage = self.reference_video.footage
         shape = probe_footage(footage)
         check_clip_length(footage, num_frames=self.source_frames, frame_rate=self.frame_rate, grid=family.grid, field="reference_video")
-        length, (begin, end) = self.source_frames / self.frame_rate, self.span
+        length = self.source_frames / self.frame_rate
+        begin, end = self.span
         if self.to_seconds > max(length, shape.seconds) + 1e-6:
             raise InvalidRequestError(
                 f"to_seconds must be at most {length:.4g}, the end of the video, got {self.to_seconds:g}", field="to_seconds"
@@ -160,7 +161,8 @@ class Retake(GuidedVideo, frozen=True):
 
     def _pins(self, steps: PlanBuilder, chunk: Chunk, grid: LatentGrid) -> tuple[Pin, ...]:
         source = steps.add(chunk.name("source"), EncodeFootage(self.reference_video.footage, chunk.start, chunk.video, None))
-        strength, (first, behind) = self.reference_video.strength, self._regenerated_frames(chunk, grid)
+        strength = self.reference_video.strength
+        first, behind = self._regenerated_frames(chunk, grid)
         count = grid.shape_of(chunk.video)[1]
         before = Pin(source, 0, strength, (0, first))
         after = Pin(source, grid.frames_in(behind) if behind else 0, strength, (behind, count))
@@ -172,7 +174,8 @@ class Retake(GuidedVideo, frozen=True):
         return (grid.latent_frame(begin), grid.latent_frame(end - 1) + 1) if begin < end else (0, 0)
 
     def _audio_pins(self, steps: PlanBuilder, chunk: Chunk, grid: LatentGrid) -> tuple[AudioPin, ...]:
-        rate, count = chunk.video.frame_rate, grid.audio_tokens_of(chunk.video)
+        rate = chunk.video.frame_rate
+        count = grid.audio_tokens_of(chunk.video)
         start = grid.audio_latent(chunk.start, frame_rate=rate) / grid.audio_rate
         source = steps.add(chunk.name("source_sound"), EncodeAudio(self.reference_video.footage, start, chunk.video))
         first, behind = self._regenerated_audio(chunk, grid)
@@ -181,7 +184,8 @@ class Retake(GuidedVideo, frozen=True):
 
     def _regenerated_audio(self, chunk: Chunk, grid: LatentGrid) -> tuple[int, int]:
         """The audio latents that play while those latent frames are shown: the first, and the one after the last."""
-        rate, count = chunk.video.frame_rate, grid.audio_tokens_of(chunk.video)
+        rate = chunk.video.frame_rate
+        count = grid.audio_tokens_of(chunk.video)
         first, behind = self._regenerated_frames(chunk, grid)
         if self.keep_sound or first == behind:
             return 0, 0
@@ -216,7 +220,8 @@ def possible_rate(shape: FootageShape) -> float:
 
 def _supported_size(shape: FootageShape, family: Family) -> tuple[int, int]:
     """Return height and width on the family's grid: the video's own, or smaller ones of its aspect when they exceed the limits."""
-    limits, space = family.limits, family.grid.space
+    limits = family.limits
+    space = family.grid.space
     scale = min(limits.max_side / max(shape.height, shape.width), math.sqrt(limits.max_pixels / (shape.height * shape.width)))
     sides = (shape.height, shape.width)
     steps = [round(side / space) for side in sides]

@@ -48,7 +48,9 @@ class TextToAudio(GuidedRequest, WithLoras, frozen=True):
 
     def check_shape(self, family: Family) -> None:
         family.limits.check_length(self.video)
-        seconds, minimum, maximum = self.num_frames / self.frame_rate, 1 / family.grid.audio_rate, family.chaining.seconds
+        seconds = self.num_frames / self.frame_rate
+        minimum = 1 / family.grid.audio_rate
+        maximum = family.chaining.seconds
         if not minimum <= seconds <= maximum:
             more = "more" if seconds < minimum else "fewer"
             raise InvalidRequestError(

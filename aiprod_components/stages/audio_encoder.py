@@ -30,7 +30,8 @@ class BaseAudioEncoder:
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
         self._vae: Any = load_shared(family, "audio_encoder", "audio_vae", device=device)
-        self._grid, self._device = family.grid, device
+        self._grid = family.grid
+        self._device = device
         self._rate = int(self._vae.config.sample_rate)
 
     def prepared_bytes(self, call: EncodeAudio | ReadAudio) -> int:

@@ -77,7 +77,8 @@ class BlockRunner:
         """Return all rows' tokens after the last block, given what it has `made` of the chosen rows. Without any, that is not read."""
         if self.is_plain:
             return made
-        rows, start = self._rows, self._start
+        rows = self._rows
+        start = self._start
         is_full = len(rows) == len(self.computed)
         if rows:
             added = _differences(made, start if is_full else tuple(stream[rows] for stream in start), len(rows))

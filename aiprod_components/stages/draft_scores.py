@@ -24,7 +24,8 @@ def choose_draft(stage: SteppedStage[Refine, S, Latents | AudioLatents], call: C
     """Return the draft with the highest score. Drafts that already have a score keep it."""
     drafts = cast(tuple[Latents, ...], call.drafts)
     judged, new = ([draft for draft in drafts if (draft.score is None) == is_new] for is_new in (False, True))
-    passes, total = count(1), len(new) * len(SCORING_NOISE_LEVELS)
+    passes = count(1)
+    total = len(new) * len(SCORING_NOISE_LEVELS)
     # Average the error over several noise levels.
     for draft in new:
         errors = list[Tensor]()

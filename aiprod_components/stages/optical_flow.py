@@ -229,7 +229,8 @@ def _draw(call: DrawFlow, progress: Progress) -> Video:
 
 def _images(call: DrawFlow, progress: Progress) -> Iterator[UInt8[Tensor, "1 t H W 3"]]:
     """Yield the images of all parts, then the last one again. A cancelled call ends after a few of them."""
-    done, image = 0, torch.empty(0)
+    done = 0
+    image = torch.empty(0)
     for flow in cast(tuple[OpticalFlow, ...], call.flows):
         for first in range(0, flow.forward.shape[1], DRAWN_AT_ONCE):
             part = slice(first, first + DRAWN_AT_ONCE)

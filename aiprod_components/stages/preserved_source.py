@@ -39,7 +39,8 @@ def with_preserved_frames(
         copied = [number for number in numbers if any(first <= number < end for first, end in preserved.spans)]
         shown = chunk.clone() if copied else chunk  # other steps may read the same decoded clip
         for number in copied:
-            frame, source = shown[0, number - start], next(sources)
+            frame = shown[0, number - start]
+            source = next(sources)
             frame.copy_(
                 source if masks is None else torch.where(torch.from_numpy(masks[number] >= MIN_SELECTED_WEIGHT)[..., None], frame, source)
             )

@@ -36,20 +36,23 @@ class PromptEnhancer:
     def __init__(self, family: Family, *, device: torch.device) -> None:
         folder = family.language_model()
         self._model = load_once(HelperModel(folder), lambda: load_language_model(folder).to(device), device=device)
-        self._family, self._max_bytes = family, family.limits.max_prompt_bytes
+        self._family = family
+        self._max_bytes = family.limits.max_prompt_bytes
         # The sections that this model's prompts must have, or None for plain sentences.
         self._form = None if family.prompt_form is None else FORMS[family.prompt_form]
 
     def run(self, call: EnhancePrompt, progress: Progress) -> str:
         """Return the enhanced prompt, or the original one when the model fails, so that the video is still generated."""
         # `before`: the prompts of a long video's earlier chunks
-        prompt, before = cast(str, call.prompt), cast(tuple[str, ...], call.before)
+        prompt = cast(str, call.prompt)
+        before = cast(tuple[str, ...], call.before)
         try:
             enhanced, problem = self._enhance(prompt, before, progress)
         except RuntimeError as error:
             if not is_out_of_memory(error):
                 raise
-            enhanced, problem = prompt, "the device is out of memory"
+            enhanced = prompt
+            problem = "the device is out of memory"
         progress.advance(MAX_ENHANCED_TOKENS, MAX_ENHANCED_TOKENS)
         if problem is None:
             return enhanced

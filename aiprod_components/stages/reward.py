@@ -52,7 +52,8 @@ class Reward:
     def run(self, call: ChooseByReward, progress: Progress) -> Latents:
         """Return the draft with the highest score. Drafts that already have a score keep it."""
         drafts = cast(tuple[Latents, ...], call.drafts)
-        judged, new = [draft for draft in drafts if draft.score is not None], [draft for draft in drafts if draft.score is None]
+        judged = [draft for draft in drafts if draft.score is not None]
+        new = [draft for draft in drafts if draft.score is None]
         for index, draft in enumerate(new):
             frames = self._frames(draft, call.video, _DraftProgress(progress, index, len(new)))
             judged.append(replace(draft, score=self._scorer.score(frames, cast(str, call.prompt))))

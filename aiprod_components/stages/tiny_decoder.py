@@ -45,7 +45,8 @@ class TinyDecoderRunner:
 
         Each chunk after the first repeats `overlap` frames of the previous one, which are left out.
         """
-        done, total = 0, sum(clip.shape[2] for clip in clips)
+        done = 0
+        total = sum(clip.shape[2] for clip in clips)
         for number, clip in enumerate(clips):
             repeated = overlap if number else 0
             for features in self._network.features(clip):

@@ -70,7 +70,8 @@ class VideoReward:
             raise refuse(f"model_config.json {'.'.join(map(str, problem['loc']))}: {problem['msg']}") from error
         except (*LOAD_ERRORS, SyntaxError, EOFError) as error:
             raise refuse(first_sentence(error)) from error
-        self._network, self._head = network.to(device), head.to(device)
+        self._network = network.to(device)
+        self._head = head.to(device)
 
     def frames_of(self, video: VideoShape) -> list[int]:
         """Return the numbers of the frames that are looked at: evenly spaced, and an even count, since a token covers two."""
@@ -84,7 +85,8 @@ class VideoReward:
     @torch.inference_mode()
     def rewards(self, frames: UInt8[Tensor, "T H W 3"], prompt: str) -> Float[Tensor, "3"]:
         """Return the rewards of `ASPECTS`, in standard deviations from their means."""
-        device, vision = self._head.device, self._network.config.vision_config
+        device = self._head.device
+        vision = self._network.config.vision_config
         patches, grid = to_patches(frames.to(device), vision, max_pixels=self._settings.max_pixels)
         instruction = self._instruction.replace(PROMPT, prompt.replace("<|", "< |"))  # a prompt must not spell special tokens
         chat = CHAT.format(video="<|video_pad|>" * (len(patches) // vision.spatial_merge_size**2), instruction=instruction)
@@ -111,7 +113,9 @@ def to_patches(frames: UInt8[Tensor, "T H W 3"], vision: Any, *, max_pixels: int
     from transformers.models.qwen2_vl.image_processing_pil_qwen2_vl import smart_resize
     from transformers.utils.constants import OPENAI_CLIP_MEAN, OPENAI_CLIP_STD
 
-    side, merged, pair = vision.patch_size, vision.spatial_merge_size, vision.temporal_patch_size
+    side = vision.patch_size
+    merged = vision.spatial_merge_size
+    pair = vision.temporal_patch_size
     height, width = smart_resize(frames.shape[1], frames.shape[2], side * merged, min(MIN_FRAME_PIXELS, max_pixels), max_pixels)
     pixels = F.interpolate(rearrange(frames, "t h w c -> t c h w") / 255, (height, width), mode="bicubic", antialias=True).clamp(0, 1)
     mean, deviation = torch.tensor([OPENAI_CLIP_MEAN, OPENAI_CLIP_STD], device=frames.device)[..., None, None]

@@ -49,7 +49,8 @@ class TimeAlignment(NamedTuple):
     def of(cls, tokens: Tokens, audio: Tokens) -> "TimeAlignment":
         """Align video tokens and audio tokens. The first sample's times are used, since all samples of a batch have the same."""
         t, h, w = tokens.grid
-        seen, heard = tokens.positions[0, : t * h * w : h * w, 0], audio.positions[0, :, 0]
+        seen = tokens.positions[0, : t * h * w : h * w, 0]
+        heard = audio.positions[0, :, 0]
         apart = heard[:, None] - seen
         frames = apart.abs().argmin(dim=1)
         angles = math.pi / SPAN * apart.gather(1, frames[:, None]) * 2.0 ** torch.arange(WAVES, device=heard.device)
@@ -107,7 +108,9 @@ class SoundStream(nn.Module):
     def __init__(self, config: AudioStreamConfig) -> None:
         super().__init__()
         self.config = config
-        images, audio, inner = config.video_width, config.sound.width, config.bridge_width
+        images = config.video_width
+        audio = config.sound.width
+        inner = config.bridge_width
         blocks = range(config.sound.attention_blocks)
         self.sound = HybridBackbone(config.sound)
         self.look = nn.ModuleList([VideoToAudioBridge(audio, images, inner=inner) for _ in blocks])
@@ -129,7 +132,8 @@ class SoundStream(nn.Module):
         """
         x, shared = backbone.begin(tokens, context)
         s, own = self.sound.begin(audio, context)
-        x, s = backbone.relate(0, x, shared, self_attention_scales), self.sound.relate(0, s, own, self.scales_of(self_attention_scales))
+        x = backbone.relate(0, x, shared, self_attention_scales)
+        s = self.sound.relate(0, s, own, self.scales_of(self_attention_scales))
         x, s = self.after_first(backbone, (x, s), (shared, own), TimeAlignment.of(tokens, audio), self_attention_scales, joined, hears)
         return Velocities(backbone.end(x, shared), self.sound.end(s, own))
 
@@ -148,8 +152,10 @@ class SoundStream(nn.Module):
         hears: bool,
     ) -> tuple[Tensor, Tensor]:
         """Apply all that follows the first block of the video and that of the audio, to `streams` in this order."""
-        (x, s), (shared, own) = streams, shared_by_stream
-        weight, scales = 1.0 if joined is None else joined[:, None, None], self.scales_of(self_attention_scales)
+        x, s = streams
+        shared, own = shared_by_stream
+        weight = 1.0 if joined is None else joined[:, None, None]
+        scales = self.scales_of(self_attention_scales)
         alone = len(backbone.attention_blocks) - len(self.look)  # video blocks before the audio's first
         for index in range(len(backbone.attention_blocks)):
             x = backbone.relate(index, x, shared, self_attention_scales) if index else x
@@ -182,7 +188,8 @@ class SoundStream(nn.Module):
     ) -> Float[Tensor, "B L A"]:
         """Predict the audio for what `watch` returned of a backbone with this `patch`."""
         s, own = self.sound.begin(audio, context)
-        moments, weight = TimeAlignment.of(tokens, audio), 1.0 if joined is None else joined[:, None, None]
+        moments = TimeAlignment.of(tokens, audio)
+        weight = 1.0 if joined is None else joined[:, None, None]
         for index, x in enumerate(seen):
             s = self.sound.relate(index, s, own)
             s = s + weight * self.look[index](x, patch_grid(tokens.grid, patch), moments)

@@ -26,7 +26,8 @@ class ResidualBlock(nn.Module):
     def __init__(self, width: int) -> None:
         super().__init__()
         self.norm = nn.LayerNorm(width)
-        self.conv1, self.conv2 = nn.Conv1d(width, width, 3, padding=1), nn.Conv1d(width, width, 3, padding=1)
+        self.conv1 = nn.Conv1d(width, width, 3, padding=1)
+        self.conv2 = nn.Conv1d(width, width, 3, padding=1)
         nn.init.zeros_(self.conv2.weight)
 
     def forward(self, x: Float[Tensor, "B W T"]) -> Float[Tensor, "B W T"]:
@@ -42,7 +43,8 @@ class AudioVAE(nn.Module):
     def __init__(self, config: AudioVAEConfig) -> None:
         super().__init__()
         self.config = config
-        width, values = config.width, STEREO_CHANNELS * config.bands
+        width = config.width
+        values = STEREO_CHANNELS * config.bands
         encoder: list[nn.Module] = [nn.Conv1d(values, width, 3, padding=1), ResidualBlock(width)]
         decoder: list[nn.Module] = [nn.Conv1d(config.latent_channels, width, 3, padding=1), ResidualBlock(width), ResidualBlock(width)]
         for _ in range(config.halvings):

@@ -145,8 +145,10 @@ class SelfAttention(nn.Module):
     def __init__(self, width: int, heads: int) -> None:
         super().__init__()
         self.heads = heads
-        self.qkv, self.out = nn.Linear(width, 3 * width), nn.Linear(width, width)
-        self.q_norm, self.k_norm = nn.RMSNorm(width // heads), nn.RMSNorm(width // heads)
+        self.qkv = nn.Linear(width, 3 * width)
+        self.out = nn.Linear(width, width)
+        self.q_norm = nn.RMSNorm(width // heads)
+        self.k_norm = nn.RMSNorm(width // heads)
 
     def forward(self, x: Tensor, rope: Rotation) -> Tensor:
         qkv = rearrange(self.qkv(x), "b s (three n d) -> three b n s d", three=3, n=self.heads)
@@ -160,8 +162,11 @@ class CrossAttention(nn.Module):
         super().__init__()
         self.heads = heads
         self.norm = nn.LayerNorm(width)
-        self.q, self.kv, self.out = nn.Linear(width, width), nn.Linear(width, 2 * width), nn.Linear(width, width)
-        self.q_norm, self.k_norm = nn.RMSNorm(width // heads), nn.RMSNorm(width // heads)
+        self.q = nn.Linear(width, width)
+        self.kv = nn.Linear(width, 2 * width)
+        self.out = nn.Linear(width, width)
+        self.q_norm = nn.RMSNorm(width // heads)
+        self.k_norm = nn.RMSNorm(width // heads)
 
     def forward(self, x: Tensor, text: Tensor, mask: Tensor) -> Tensor:
         """Attend from tokens to which the block has applied `norm`."""
@@ -216,7 +221,8 @@ class Shared(NamedTuple):
 
     def select(self, rows: list[int]) -> "Shared":
         """Return the same for these rows of the batch."""
-        (cos, sin), (embeds, mask) = self.rope, self.prompt
+        cos, sin = self.rope
+        embeds, mask = self.prompt
         return self._replace(
             embedded=self.embedded[rows],
             time=self.time[rows],

@@ -59,7 +59,9 @@ class Tokenizer(Protocol):
 class ByteTokenizer:
     """UTF-8 bytes as tokens, numbered as in ByT5 (Xue et al. 2021): 0 is padding, 1 the end, byte b is b + 3."""
 
-    PAD, END, OFFSET = 0, 1, 3
+    PAD = 0
+    END = 1
+    OFFSET = 3
 
     def __init__(self, max_tokens: int) -> None:
         self.max_tokens = max_tokens
@@ -74,7 +76,8 @@ class ByteTokenizer:
         """Tokenize one prompt. Return the ids, terms and words (see `Tokens`) of its bytes and of the end token."""
         text = prompt.encode()
         starts = [0, *accumulate(len(character.encode()) for character in prompt)]  # of each character, in bytes
-        terms, words = [0] * len(text), [0] * len(text)
+        terms = [0] * len(text)
+        words = [0] * len(text)
         for match in match_terms(prompt):
             terms[starts[match.start] : starts[match.end]] = [match.term + 1] * (starts[match.end] - starts[match.start])
         for word in words_in(prompt):
@@ -199,7 +202,8 @@ class TextEncoder(nn.Module):
         if isinstance(self.transformer, PublishedEncoder):
             self.transformer.load_published(folder)
             return
-        reader, network = AutoConfig.from_pretrained, AutoModelForTextEncoding
+        reader = AutoConfig.from_pretrained
+        network = AutoModelForTextEncoding
         config, published = load_pretrained(folder, reader=reader, network=network, what="a T5 or mT5", option="pretrained")
         _check_kind(config, folder)
         weights: dict[str, Tensor] = published.state_dict()

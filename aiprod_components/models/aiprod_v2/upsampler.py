@@ -19,8 +19,10 @@ class ResidualBlock(nn.Module):
 
     def __init__(self, width: int) -> None:
         super().__init__()
-        self.norm1, self.conv1 = nn.GroupNorm(1, width), Conv3d(width, width, 3, padding=1)
-        self.norm2, self.conv2 = nn.GroupNorm(1, width), Conv3d(width, width, 3, padding=1)
+        self.norm1 = nn.GroupNorm(1, width)
+        self.conv1 = Conv3d(width, width, 3, padding=1)
+        self.norm2 = nn.GroupNorm(1, width)
+        self.conv2 = Conv3d(width, width, 3, padding=1)
         nn.init.zeros_(self.conv2.weight)
 
     def forward(self, x: Tensor) -> Tensor:

@@ -70,7 +70,8 @@ class CausalConv3d(Conv3d):
         nn.init.zeros_(self.bias)
 
     def forward(self, x: Tensor, history: History) -> Tensor:  # pyright: ignore[reportIncompatibleMethodOverride]
-        kernel, stride = self.kernel_size[0], self.stride[0]
+        kernel = self.kernel_size[0]
+        stride = self.stride[0]
         if kernel > 1:
             # Both in the same memory format; otherwise `cat` would copy the whole clip into the slower one.
             start = x[:, :, :1].repeat(1, 1, kernel - 1, 1, 1).contiguous(memory_format=torch.channels_last_3d)
@@ -88,8 +89,10 @@ class ChannelNorm(nn.LayerNorm):
 class ResidualBlock(nn.Module):
     def __init__(self, channels: int) -> None:
         super().__init__()
-        self.norm1, self.conv1 = ChannelNorm(channels), CausalConv3d(channels, channels)
-        self.norm2, self.conv2 = ChannelNorm(channels), CausalConv3d(channels, channels)
+        self.norm1 = ChannelNorm(channels)
+        self.conv1 = CausalConv3d(channels, channels)
+        self.norm2 = ChannelNorm(channels)
+        self.conv2 = CausalConv3d(channels, channels)
         nn.init.zeros_(self.conv2.weight)
 
     def forward(self, x: Tensor, history: History) -> Tensor:
@@ -102,7 +105,8 @@ class Downsample(nn.Module):
 
     def __init__(self, in_channels: int, out_channels: int, *, stride: Stride) -> None:
         super().__init__()
-        self.stride, self.out_channels = stride, out_channels
+        self.stride = stride
+        self.out_channels = out_channels
         # Kernels as specified: 4 where the convolution strides, 3 in time where it does not.
         self.convolution = CausalConv3d(in_channels, out_channels, kernel=(4 if stride[0] == 2 else 3, 4, 4), stride=stride)
 
@@ -138,7 +142,8 @@ class TemporalAttention(nn.Module):
 
     def __init__(self, channels: int, *, heads: int, window: int) -> None:
         super().__init__()
-        self.heads, self.window = heads, window
+        self.heads = heads
+        self.window = window
         self.norm = ChannelNorm(channels)
         self.qkv = nn.Linear(channels, 3 * channels)
         self.out = nn.Linear(channels, channels)
@@ -147,7 +152,8 @@ class TemporalAttention(nn.Module):
     def forward(self, x: Tensor, history: History) -> Tensor:
         h = self.norm(x)
         seen = history.window(self, h, start=h[:, :, :0], keep=self.window - 1)
-        batch, height = x.shape[0], x.shape[3]
+        batch = x.shape[0]
+        height = x.shape[3]
         q, k, v = self.qkv(rearrange(seen, "b c t h w -> (b h w) t c")).chunk(3, dim=-1)
         q, k, v = (rearrange(part, "s t (n d) -> s n t d", n=self.heads) for part in (q[:, -x.shape[2] :], k, v))
         attended = F.scaled_dot_product_attention(q, k, v, attn_mask=self._mask(q.shape[2], k.shape[2]).to(q.dtype))
@@ -201,7 +207,8 @@ class Decoder(nn.Module):
 
     def forward(self, z: Tensor, history: History, *, last: int | None = None) -> Tensor:
         """With `last`, return only that many frames from the end. No layer then computes frames that do not reach them."""
-        x, layers = self.attention(z, history), [*self.levels, self.smooth]
+        x = self.attention(z, history)
+        layers = [*self.levels, self.smooth]
         for index, layer in enumerate(self.levels):
             x = layer(_reaching(x, layers[index:], last=last), history)
         x = self.smooth(F.silu(self.norm(_reaching(x, [self.smooth], last=last))), history)
@@ -262,7 +269,8 @@ class VideoVAE(nn.Module):
     def __init__(self, config: VideoVAEConfig) -> None:
         super().__init__()
         self.config = config
-        self.encoder, self.decoder = Encoder(config), Decoder(config)
+        self.encoder = Encoder(config)
+        self.decoder = Decoder(config)
         self.register_buffer("mean", torch.zeros(config.latent_channels))
         self.register_buffer("std", torch.ones(config.latent_channels))
         self.linear = None

@@ -43,7 +43,8 @@ class Vocoder(nn.Module):
         return rearrange(audio, "(b ears) n -> b ears n", ears=spectrogram.shape[1]).clamp(-1, 1)
 
     def _audio(self, magnitudes: Float[Tensor, "C bins T"]) -> Float[Tensor, "C N"]:
-        hop, window = self.config.hop, self.config.window
+        hop = self.config.hop
+        window = self.config.window
         shape = torch.hann_window(window, device=magnitudes.device)
         length = hop * (magnitudes.shape[2] - 1)
         waves = torch.polar(magnitudes, phases(magnitudes, turn=2 * math.pi * hop / window))
@@ -52,7 +53,8 @@ class Vocoder(nn.Module):
             audio = torch.istft(waves, window, hop, window=shape, length=length)
             again = torch.stft(audio, window, hop, window=shape, pad_mode="reflect", return_complex=True)
             ahead = again + MOMENTUM * (again - before)
-            waves, before = magnitudes * ahead / ahead.abs().clamp(min=1e-8), again
+            waves = magnitudes * ahead / ahead.abs().clamp(min=1e-8)
+            before = again
         return torch.istft(waves, window, hop, window=shape, length=length)
 
 

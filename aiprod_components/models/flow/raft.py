@@ -67,7 +67,8 @@ class RAFT(nn.Module):
         frames of `others`.
         """
         hidden, context = self.context_encoder(2 * frames - 1).split([self.config.hidden, self.config.context], dim=1)
-        hidden, context = hidden.tanh(), context.relu()
+        hidden = hidden.tanh()
+        context = context.relu()
         matches = Correlation(features, others, levels=self.config.levels, radius=self.config.radius)
         flow = torch.zeros_like(features[:, :2], dtype=torch.float32)
         for _ in range(updates):
@@ -185,14 +186,16 @@ class ConvGRU(nn.Module):
 
     def forward(self, hidden: Tensor, x: Tensor) -> Tensor:
         both = torch.cat([hidden, x], dim=1)
-        update, reset = self.convz(both).sigmoid(), self.convr(both).sigmoid()
+        update = self.convz(both).sigmoid()
+        reset = self.convr(both).sigmoid()
         return torch.lerp(hidden, self.convq(torch.cat([reset * hidden, x], dim=1)).tanh(), update)
 
 
 class FlowHead(nn.Module):
     def __init__(self, hidden: int, width: int) -> None:
         super().__init__()
-        self.conv1, self.conv2 = nn.Conv2d(hidden, width, 3, padding=1), nn.Conv2d(width, 2, 3, padding=1)
+        self.conv1 = nn.Conv2d(hidden, width, 3, padding=1)
+        self.conv2 = nn.Conv2d(width, 2, 3, padding=1)
 
     def forward(self, hidden: Tensor) -> Tensor:
         return self.conv2(F.relu(self.conv1(hidden)))
@@ -222,7 +225,8 @@ class MaskPredictor(nn.Module):
 
     def __init__(self, hidden: int, width: int) -> None:
         super().__init__()
-        self.convrelu, self.conv = _layer(hidden, width, 3), nn.Conv2d(width, 9 * STRIDE**2, 1)
+        self.convrelu = _layer(hidden, width, 3)
+        self.conv = nn.Conv2d(width, 9 * STRIDE**2, 1)
 
     def forward(self, hidden: Tensor) -> Tensor:
         return MASK_SCALE * self.conv(self.convrelu(hidden))

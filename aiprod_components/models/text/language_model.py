@@ -65,7 +65,8 @@ class LanguageModel:
     def __init__(self, network: Any, tokenizer: Any) -> None:
         from transformers import GenerationConfig  # slow to import, and needed only for prompt enhancement
 
-        self._network, self._tokenizer = network, tokenizer
+        self._network = network
+        self._tokenizer = tokenizer
         self.chats = tokenizer.chat_template is not None
         self._ends = _ids(tokenizer.eos_token_id, network.generation_config.eos_token_id)
         # The folder's sampling settings are ignored, so that the same request gives the same prompt.
@@ -97,7 +98,9 @@ class LanguageModel:
         """Generate greedily. `watch` is called with the number of tokens so far; what it raises stops the work."""
         from transformers import StoppingCriteriaList
 
-        start, ended, loops = tokens.shape[1], False, False
+        start = tokens.shape[1]
+        ended = False
+        loops = False
 
         def has_ended(ids: Int[Tensor, "1 L"], scores: object, **_: object) -> Bool[Tensor, "1"]:
             nonlocal ended, loops

@@ -33,7 +33,8 @@ def make_instruction(prompt: str, *, before: Sequence[str], max_bytes: int) -> s
 
     `before` are the prompts of a long video's earlier chunks, which the new prompt must continue.
     """
-    style, language = _style(), find_language(prompt)
+    style = _style()
+    language = find_language(prompt)
     line = _one_line(prompt)
     # Convert the byte limit to characters, at the prompt's own number of bytes per character.
     characters = min(style["characters"], int(SAFETY * max_bytes * len(line) / max(len(line.encode()), 1)))
@@ -100,7 +101,8 @@ def _is_about(prompt: str, line: str) -> bool:
     """Return whether a word of the line begins like one of the prompt. In other scripts than these it is taken for granted."""
     if find_script(prompt) not in SPACED_SCRIPTS:
         return True
-    wanted, written = _beginnings(prompt), _beginnings(line)
+    wanted = _beginnings(prompt)
+    written = _beginnings(line)
     return not wanted or not wanted.isdisjoint(written)
 
 

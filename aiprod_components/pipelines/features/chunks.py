@@ -158,8 +158,11 @@ class ChunkRecorder:
         kept_frames: PreservedFrames | None = None,
         kept_audio: PreservedAudio | None = None,
     ) -> None:
-        self._request, self._steps, self._family = request, steps, family
-        self._kept_frames, self._kept_audio = kept_frames, kept_audio
+        self._request = request
+        self._steps = steps
+        self._family = family
+        self._kept_frames = kept_frames
+        self._kept_audio = kept_audio
         self._by_chunk = request.chunk_cameras(family)
         self._chunks = chunks_of(request, family)
         self._texts = request.texts(steps, family)
@@ -272,9 +275,11 @@ class ChunkRecorder:
         """
         if not before:
             return given
-        length, again = self._audio_lengths[target.chunk.index - 1][0], self._audio_lengths[target.chunk.index][1]
+        length = self._audio_lengths[target.chunk.index - 1][0]
+        again = self._audio_lengths[target.chunk.index][1]
         audio = (AudioPin(before[-1], 0, (length - again, length)),) if again else ()
-        previous, overlap = self._chunks[target.chunk.index - 1], self._family.chaining.overlap
+        previous = self._chunks[target.chunk.index - 1]
+        overlap = self._family.chaining.overlap
         if is_shown and (decoded := self._decode(previous, before[-1])) is not None:
             encode = EncodeDecodedTail(decoded, replace(target.video, num_frames=self._family.grid.frames_in(overlap)))
         else:
@@ -302,10 +307,12 @@ class ChunkRecorder:
 
         Chunks begin at the audio latent nearest to their first frame, so that rounding errors do not add up.
         """
-        grid, end = self._family.grid, 0
+        grid = self._family.grid
+        end = 0
         found: list[tuple[int, int]] = []
         for chunk in self._chunks:
-            start, length = grid.audio_latent(chunk.start, frame_rate=chunk.video.frame_rate), grid.audio_tokens_of(chunk.video)
+            start = grid.audio_latent(chunk.start, frame_rate=chunk.video.frame_rate)
+            length = grid.audio_tokens_of(chunk.video)
             found.append((length, max(end - start, 0)))
             end = start + length
         return found
@@ -327,13 +334,15 @@ class ChunkRecorder:
         return lambda steps: steps.add("sound", DecodeAudio(tuple(clips), self._request.video, heard))
 
     def _finish(self, clips: list[Ref["Latents"]], *, sound: AudioSource) -> None:
-        family, video = self._family, self._request.video
+        family = self._family
+        video = self._request.video
         overlap = family.grid.frames_in(family.chaining.overlap) if len(clips) > 1 else 0
         heard = sound(self._steps) if self._request.has_audio_track else None
         decoded = () if self._request.double_frame_rate else tuple(self._decoded)
         if self._request.double_frame_rate:
             clips = [self._double_frames(chunk, clip) for chunk, clip in zip(self._chunks, clips, strict=True)]
-            video, overlap = at_double_rate(video), max(2 * overlap - 1, 0)
+            video = at_double_rate(video)
+            overlap = max(2 * overlap - 1, 0)
         noticed = (self._image, tuple(self._chosen), self._request.quality_threshold or 0.0)
         shown = self._chunks[len(decoded)].start + overlap if decoded else 0
         call = DecodeVideo(tuple(clips), video, overlap, self._request.output_format, heard, *noticed, decoded, shown)

@@ -27,7 +27,8 @@ def as_draft(plan: Plan, family: Family) -> Plan:
     step = sampled_step(plan)
     call = cast(Denoise | Sample, step.call)
     fraction = MAX_COST_WITH_UPLOADS if uses_uploads(plan)[step.name] else MAX_COST
-    min_steps, max_cost = math.ceil(MIN_STEP_FRACTION * call.steps), fraction * cost_of(plan)
+    min_steps = math.ceil(MIN_STEP_FRACTION * call.steps)
+    max_cost = fraction * cost_of(plan)
 
     def draft_of(steps: int) -> Plan:
         return with_tiny_decoder(_cut(plan, step, steps=steps), family)
@@ -46,7 +47,8 @@ def sampled_step(plan: Plan) -> Step:
 def steps_shared_with_video(draft: Plan) -> tuple[Step, ...]:
     """Return the steps that a draft shares with its video. The others only decode the draft."""
     # `showing` collects the steps that depend on the sampled step.
-    sampled, showing = sampled_step(draft).name, set[str]()
+    sampled = sampled_step(draft).name
+    showing = set[str]()
     for step in draft.steps:
         if sampled in step.inputs or not showing.isdisjoint(step.inputs):
             showing.add(step.name)
@@ -65,12 +67,14 @@ def without_pause(plan: Plan) -> Plan:
 
 def _cut(plan: Plan, sampled: Step, *, steps: int) -> Plan:
     """Return the plan that stops the step `sampled` after `steps` sampler steps and decodes the result, without unneeded steps."""
-    call, video = cast(Denoise | Sample, sampled.call), cast(DecodeVideo, plan.steps[-1].call)
+    call = cast(Denoise | Sample, sampled.call)
+    video = cast(DecodeVideo, plan.steps[-1].call)
     is_whole = steps == call.steps and not (isinstance(call, Sample) and call.high_steps is not None)  # which would yield no latents
     audio = _given_audio(plan, video) if call.video.num_frames == video.video.num_frames else None
     shown = DecodeVideo((Ref(sampled.name),), call.video, container=video.container, sound=audio)
     changed = {sampled.name: call if is_whole else Pause(call, steps), plan.output: shown}
-    remaining, needed = list[Step](), {plan.output}
+    remaining = list[Step]()
+    needed = {plan.output}
     for step in reversed(plan.steps):
         if step.name in needed:
             remaining.append(replace(step, call=changed.get(step.name, step.call)))

@@ -27,7 +27,9 @@ def with_stream_parts(plan: Plan) -> Plan:
         # The step that makes this chunk is not always a `Refine`, but every such call has the chunk's shape in its
         # field `video`.
         shape = cast(Refine, calls[cast(Ref[Any], clip).step]).video
-        name, audio, audio_start = f"part_{number + 1}", video.sound, 0.0
+        name = f"part_{number + 1}"
+        audio = video.sound
+        audio_start = 0.0
         if isinstance(whole_audio, DecodeAudio):
             # Decode the audio together with the previous chunk's. On its own it would start with a click.
             first = max(number - 1, 0)

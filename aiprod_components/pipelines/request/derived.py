@@ -30,7 +30,8 @@ def extend_request(request: VideoRequest, *, prompt: str, num_frames: int, famil
         raise InvalidRequestError(f"extends: a video of {request.pipeline} cannot be extended; ask for a longer one", field="extends")
     prompt = remix_request(request, prompt=prompt).prompt  # only to validate the prompt
     check_text(prompt, family=family, field="prompt")
-    more, max_added = num_frames - num_frames % family.grid.time, family.limits.max_frames - request.num_frames
+    more = num_frames - num_frames % family.grid.time
+    max_added = family.limits.max_frames - request.num_frames
     if not family.grid.time <= more <= max_added:
         raise InvalidRequestError(_error_of(num_frames, max_added=max_added, request=request, family=family), field="num_frames")
     longer = {"num_frames": request.num_frames + more, "extends": (*request.extends, request.num_frames), "output_format": "mp4"}

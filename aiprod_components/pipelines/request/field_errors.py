@@ -68,7 +68,8 @@ def explain(
     if first["type"] == "extra_forbidden":
         return unknown_field_error(field, known=known if len(first["loc"]) == 1 else [], absent=absent)
     if first["type"] == "too_long" and "ctx" in first:
-        maximum, items = first["ctx"]["max_length"], first["input"]
+        maximum = first["ctx"]["max_length"]
+        items = first["input"]
         return InvalidRequestError(f"{field} must have at most {maximum} items, got {len(items)}; leave some out", field=field)
     message = first["msg"].removeprefix("Value error, ")
     return InvalidRequestError(f"{field}: {message}, got {shown(first['input'])}", field=field)

@@ -64,7 +64,8 @@ class GuidedRequest(Prompted, frozen=True):
             raise InvalidRequestError(
                 f"skip_guidance: no block of {family.name} can go without attention; leave it out", field="skip_guidance"
             )
-        last, skipped = family.attention_blocks - 1, self.skip_guidance.blocks
+        last = family.attention_blocks - 1
+        skipped = self.skip_guidance.blocks
         if not skipped:
             raise InvalidRequestError("skip_guidance.blocks is required", field="skip_guidance.blocks", subcode=Subcode.FIELD_MISSING)
         if any(block > last for block in skipped):
@@ -85,7 +86,8 @@ class GuidedRequest(Prompted, frozen=True):
 
     @property
     def guidance(self) -> Guidance:
-        skip, projected = self.skip_guidance, self.projected_guidance
+        skip = self.skip_guidance
+        projected = self.projected_guidance
         return Guidance(
             scale=self.guidance_scale,
             rescale=self.guidance_rescale,
@@ -164,7 +166,8 @@ class GuidedVideo(GuidedRequest, Chunked, frozen=True):
 
     @property
     def _audio_guidance(self) -> Guidance:
-        requested, images = self.audio_guidance, self.guidance
+        requested = self.audio_guidance
+        images = self.guidance
         return Guidance(
             scale=requested.scale,
             rescale=requested.rescale,

@@ -43,7 +43,8 @@ def has_readable_audio(footage: Footage) -> bool:
 
 def audio_warnings(footage: Footage, *, field: str = "reference_video") -> list[str]:
     """Return warnings about what is lost of a clip's audio when a video keeps or follows it."""
-    shape, name = probe_footage(footage), field.partition(".")[0]
+    shape = probe_footage(footage)
+    name = field.partition(".")[0]
     if shape.sound_tracks and not shape.sound_seconds:
         return [Loss(f"{field}: its sound cannot be decoded, so it counts as silent; save the clip with AAC sound", field=name)]
     warnings: list[str] = []

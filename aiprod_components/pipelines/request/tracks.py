@@ -50,7 +50,9 @@ def guide_by_images(
     steps: PlanBuilder, tracks: tuple[Track, ...], chunk: Chunk, size: VideoShape, *, picture: InputImage, strength: float
 ) -> tuple[Guide, ...]:
     """Return guides that need no LoRA: copies of the first frame `picture` in which the objects are moved along their tracks."""
-    here, still, last = _within(tracks, chunk, size), replace(size, num_frames=1), size.num_frames - 1
+    here = _within(tracks, chunk, size)
+    still = replace(size, num_frames=1)
+    last = size.num_frames - 1
     frames = sorted({last * number // IMAGES_PER_CHUNK for number in range(1, IMAGES_PER_CHUNK + 1)} - {0})
     calls = {frame: EncodeMoved(picture, here, frame, size.height, size.width) for frame in frames}
     return tuple(Guide(steps.add(chunk.name(f"moved_to_{frame}"), call), still, frame, strength) for frame, call in calls.items())

@@ -126,7 +126,8 @@ class VideoRequest(BaseModel, frozen=True):
 
     def lengths(self, family: Family) -> range:
         """The numbers of frames that a video of this frame rate can have."""
-        minimum, maximum = family.limits.min_frames, min(family.limits.max_frames, int(family.limits.max_seconds * self.frame_rate + 1e-6))
+        minimum = family.limits.min_frames
+        maximum = min(family.limits.max_frames, int(family.limits.max_seconds * self.frame_rate + 1e-6))
         return range(minimum, max(maximum, minimum) + 1, family.grid.time)
 
     def sides(self, family: Family) -> range:
@@ -172,7 +173,8 @@ class VideoRequest(BaseModel, frozen=True):
         What is beyond its limits stays as it is, except for OpenAI's sizes.
         `frames` is the exact length where `num_frames` is rounded.
         """
-        lengths, (fewest, maximum) = self.lengths(family), self.frame_count_limits(family)
+        lengths = self.lengths(family)
+        fewest, maximum = self.frame_count_limits(family)
         fields: dict[str, int] = {}
         if 0 < self.num_frames < lengths.stop and self.num_frames not in lengths:
             fields["num_frames"] = nearest(

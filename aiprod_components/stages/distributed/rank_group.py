@@ -144,7 +144,8 @@ class RankWorker:
     """Executes rank 0's calls on another rank. Its process must end when it raises an error."""
 
     def __init__(self, factory: Factory, setup: RankSetup, *, device: torch.device) -> None:
-        self._setup, self._device = setup, device
+        self._setup = setup
+        self._device = device
         self._networks = SharedNetworks()
         self._made: dict[int, Any] = {}
         self._make(0, factory)
@@ -214,7 +215,8 @@ class RankGroup:
 
     def __init__(self, factory: Factory, ranks: Ranks, *, device: torch.device) -> None:
         """Start all ranks at the same time. Raises AiprodError when one fails, or when this many cannot share the work."""
-        self._timeout, self._device = ranks.timeout, device
+        self._timeout = ranks.timeout
+        self._device = device
         self._share = ranks.share
         self._failure: str | None = None
         self._closed = False

@@ -108,5 +108,6 @@ class SubgroupMember:
     @torch.inference_mode()
     def release(self, is_wanted: bool) -> OffloadedState | None:
         """Drop the state that is held, and return all of it if it `is_wanted`."""
-        state, self._state = self._state, None
+        state = self._state
+        self._state = None
         return OffloadedState(state) if is_wanted else None
