@@ -57,8 +57,8 @@ class Connection:
                 if response.is_success:
                     return response
                 error = error_of(response)
-            except NoAnswerError as lost:
-                error = lost
+            except NoAnswerError as no_answer:
+                error = no_answer
             delay = (retries or self.retries).delay(failures, response)
             if delay is None:
                 raise error

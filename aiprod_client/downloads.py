@@ -41,9 +41,9 @@ async def download(connection: Connection, request: Request, target: Target | No
                         data = file.getvalue() if isinstance(file, io.BytesIO) and target is None else b""
                         return Content(part.media_type, part.size, data)
                     error = error_of(response)
-            except NoAnswerError as lost:
+            except NoAnswerError as no_answer:
                 response = None
-                error = lost
+                error = no_answer
             failures = 0 if part.size > size_before else failures + 1  # an attempt that brought new bytes resets the count
             delay = connection.retries.delay(failures, response)
             if delay is None:

@@ -57,7 +57,7 @@ async def play(connection: Connection, video: str | VideoJob, *, offset: int, pa
         await connection.send(routes.retrieve(video))
     failures = Failures(connection.retries, patience=patience)
     while True:
-        before = offset
+        start_offset = offset
         response = None
         try:
             async with connection.open(routes.stream(video, offset=offset)) as response:
@@ -66,13 +66,13 @@ async def play(connection: Connection, video: str | VideoJob, *, offset: int, pa
                         offset += len(chunk)
                         failures.clear()
                         yield chunk
-                    if offset == before:
+                    if offset == start_offset:
                         return
                     continue
                 error = error_of(response)
-        except NoAnswerError as lost:
+        except NoAnswerError as no_answer:
             response = None
-            error = lost
+            error = no_answer
         job = None
         if error.code in ("timeout", "unreachable", "http_error", "conflict"):
             with suppress(AiprodClientError):

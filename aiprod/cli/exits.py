@@ -21,6 +21,7 @@ from aiprod_components.extras import explain_import
 # The exit codes.
 FAILED = 1
 BAD_INPUT = 2
+
 HIDE_BARS_VARIABLE = "HF_HUB_DISABLE_PROGRESS_BARS"  # the environment variable that hides the progress bars of downloads
 RESTART_WAIT_SECONDS = 600.0  # how long a command waits for its server to restart in the middle of a job
 
@@ -48,7 +49,7 @@ def warn(text: str) -> None:
 
 
 def first_given_option(options: Mapping[str, object]) -> str | None:
-    """Return the name of the first option whose value is not None, False or empty, for an error message."""
+    """Return the name of the first option that the user has set, or None. `options` has each option's value."""
     return next((name for name, value in options.items() if value), None)
 
 

@@ -65,7 +65,8 @@ class DeviceStages:
         for name in names:
             if name not in self._loaded:
                 self._gpu.add(name, partial(self._loaded.get, name))
-                self._loaded[name] = self._compute(name, partial(self._gpu.load, name, partial(self._make, name)), load_out_of_memory_error)
+                load_on_gpu = partial(self._gpu.load, name, partial(self._make, name))
+                self._loaded[name] = self._compute(name, load_on_gpu, load_out_of_memory_error)
 
     def run(self, name: str, call: Any, progress: Progress) -> Any:
         """Run a call on the named stage, and return its result. Raises DeviceMemoryError."""

@@ -42,20 +42,20 @@ def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:
     model, and CheckpointError for a damaged one.
     """
     family = make_family(FAMILY, weights=str(folder.absolute()))
-    lacking = (
+    missing = (
         [MODEL_CARD_FILE] if not (folder / MODEL_CARD_FILE).is_file() else [name for name in REQUIRED_NETWORKS if not family.has(name)]
     )
-    if lacking:
+    if missing:
         raise InvalidRequestError(
-            f"{folder} is not finished: it has no {', '.join(lacking)}; run the `aiprod train` command that began it again, "
+            f"{folder} is not finished: it has no {', '.join(missing)}; run the `aiprod train` command that began it again, "
             "which goes on where it stopped",
             field="run",
         )
     _check_tokenizer(family, folder)
     others = sorted(file for pattern in OTHER_FILE_PATTERNS for file in folder.glob(pattern))
     model_card = (folder / MODEL_CARD_FILE).read_bytes().replace(PLACEHOLDER, repository.encode())
-    shown = [file for file in sorted(folder.glob("samples/*.mp4")) if os.fsencode(f"samples/{file.name}") in model_card]
-    files = [file for file in (*_network_files(family, folder), *others, *shown) if file.is_file() and not file.name.startswith(".")]
+    samples = [file for file in sorted(folder.glob("samples/*.mp4")) if os.fsencode(f"samples/{file.name}") in model_card]
+    files = [file for file in (*_network_files(family, folder), *others, *samples) if file.is_file() and not file.name.startswith(".")]
     return {MODEL_CARD_FILE: model_card, **{file.relative_to(folder).as_posix(): _without_private(file) for file in files}}
 
 

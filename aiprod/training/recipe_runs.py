@@ -41,21 +41,21 @@ def begin_run(settings: dict[str, Any], *, folder: Path, output: Path, step: int
     if (folder / "recipe.yaml").is_file():
         raise InvalidRequestError(f"{folder} is the run of a LoRA or a new model; name another --folder", field="folder")
     check_folder(folder, names=("log.jsonl", BACKUP_FOLDER), marks=(SETTINGS, "checkpoint.pt"), field="folder")
-    now = {name: value for name, value in settings.items() if name not in MACHINE_FIELDS} | {"output": str(output.resolve())}
+    current = {name: value for name, value in settings.items() if name not in MACHINE_FIELDS} | {"output": str(output.resolve())}
     relative_output = os.path.relpath(output.resolve(), folder.resolve())
     if step and (folder / SETTINGS).is_file():
-        then = json.loads((folder / SETTINGS).read_bytes())
+        recorded = json.loads((folder / SETTINGS).read_bytes())
         # Another output path is accepted if the whole project was copied, or if the weights were moved.
-        if then.get(RELATIVE_OUTPUT_KEY) == relative_output or not Path(then["output"]).exists():
-            then["output"] = now["output"]
+        if recorded.get(RELATIVE_OUTPUT_KEY) == relative_output or not Path(recorded["output"]).exists():
+            recorded["output"] = current["output"]
         # The schedule may change as long as steps are left.
         changeable = ("schedule",) if step < settings["schedule"]["steps"] else ()
-        changed = (name for name in now if name not in changeable and then.get(name, now[name]) != now[name])
+        changed = (name for name in current if name not in changeable and recorded.get(name, current[name]) != current[name])
         if name := next(changed, None):
-            message = f"{folder} has taken {step} steps with {name} {then[name]}, and not {now[name]}; name another --folder"
+            message = f"{folder} has taken {step} steps with {name} {recorded[name]}, and not {current[name]}; name another --folder"
             raise InvalidRequestError(message, field="folder")
     folder.mkdir(parents=True, exist_ok=True)
-    write_file(folder / SETTINGS, json.dumps(now | {RELATIVE_OUTPUT_KEY: relative_output}, indent=2))
+    write_file(folder / SETTINGS, json.dumps(current | {RELATIVE_OUTPUT_KEY: relative_output}, indent=2))
     if not (folder / BACKUP_FOLDER).exists():
         with replacing(folder / BACKUP_FOLDER) as partial:
             (partial / "loras").mkdir(parents=True)

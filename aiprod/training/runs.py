@@ -41,7 +41,7 @@ class Training:
     name: str
     folder: Path
     recipe: TuningRecipe | ModelRecipe
-    note: Callable[[Watcher], None]  # records the start in the run's folder; only one process calls it
+    record_start: Callable[[Watcher], None]  # records the start in the run's folder; only one process calls it
     # Every rank iterates over this; after the last part, it finishes the run.
     parts: Callable[[Watcher], Generator[PartToTrain]]
     is_elastic: bool = False  # the run fits in GPU memory with any number of workers
@@ -53,10 +53,11 @@ class Training:
         self.train_parts(watcher)
 
     def begin(self, watcher: Watcher) -> None:
+        """Check that the run's trackers are installed, and record its start."""
         for kind in self.recipe.report_to:  # checked first: a missing tracker in the saved recipe would fail every later start
             load_tracker(kind)
         with full_disk_errors(self.folder):
-            self.note(watcher)
+            self.record_start(watcher)
 
     def train_parts(self, watcher: Watcher) -> None:
         """Train each part from where it was. Several ranks all call this, and the first writes the files."""

@@ -40,8 +40,8 @@ def doctor(
 
         file = out or default_report_path(DEFAULT_REPORT)
         check_output(file)
-        named = _fetch_model(model, arg or [], request or []) if model else None
-        _check_gpus(file, only=only or "", model=named, as_json=as_json)
+        named_model = _fetch_model(model, arg or [], request or []) if model else None
+        _check_gpus(file, only=only or "", model=named_model, as_json=as_json)
         return
     if gpu_option := first_given_option({"--out": out, "--only": only, "--model": model}):
         raise InvalidRequestError(f"{gpu_option} needs --gpu; add that, or leave it out", field="gpu")
@@ -61,9 +61,9 @@ def _fetch_model(model: str, args: list[str], fields: list[str]) -> "NamedModel"
 
     name, pipeline = split_model(model)
     request = typical_request(fields) | ({"pipeline": pipeline} if pipeline else {})
-    named = NamedModel(family_args(name, None, args), request)
-    named.fetch()
-    return named
+    named_model = NamedModel(family_args(name, None, args), request)
+    named_model.fetch()
+    return named_model
 
 
 def _check_gpus(file: Path, *, only: str, model: "NamedModel | None", as_json: bool) -> None:

@@ -91,14 +91,14 @@ class Check(Protocol):
 
 @dataclass(frozen=True)
 class Kernel:
-    """Checks a single operation. `forms` returns two functions: the optimized implementation and the plain one."""
+    """Checks a single operation. `implementations` returns two functions: the optimized implementation and the plain one."""
 
-    forms: Callable[[CheckContext], tuple[Callable[[], Tensor], Callable[[], Tensor]]]
+    implementations: Callable[[CheckContext], tuple[Callable[[], Tensor], Callable[[], Tensor]]]
     tolerance: float = FLOAT32_TOLERANCE  # one rounding to bfloat16 stays within this tolerance too
     reference: str = "plain PyTorch"
 
     def prepare(self, context: CheckContext) -> tuple[Computation, Computation]:
-        optimized, plain = self.forms(context)
+        optimized, plain = self.implementations(context)
         return lambda: iter([("result", optimized())]), lambda: iter([("result", plain())])
 
 

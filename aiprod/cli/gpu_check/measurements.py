@@ -57,9 +57,9 @@ def half_precision_dtype() -> torch.dtype:
 def time_call(work: Callable[[], object], *, duration: float) -> float:
     """Repeat a call for about `duration` seconds, and return its mean time. The first call, which compiles, does not count."""
     work()
-    once = _mean_seconds(work, repeats=1)
-    repeats = min(round(duration / once), MAX_REPEATS)
-    return _mean_seconds(work, repeats=repeats) if repeats > 1 else once
+    first_seconds = _mean_seconds(work, repeats=1)
+    repeats = min(round(duration / first_seconds), MAX_REPEATS)
+    return _mean_seconds(work, repeats=repeats) if repeats > 1 else first_seconds
 
 
 def _mean_seconds(work: Callable[[], object], *, repeats: int) -> float:

@@ -58,15 +58,15 @@ def calibrate(
     # The output may be the file of `--arg magnitudes`: its other tables are kept. `read_tables` refuses any other existing file.
     check_output(output)
     existing_tables = read_tables(output) if output.is_file() else ()
-    exact = replace(settings, acceleration=EXACT, draft=None, stream=None)
+    exact_settings = replace(settings, acceleration=EXACT, draft=None, stream=None)
 
     @cache
     def make(model: str) -> "Family":
         args = family_args(model, weights, arg or ())
         return build_family({name: value for name, value in args.items() if name not in SERVER_ONLY_ARGS})
 
-    seeded = [replace(exact, seed=(settings.seed or 0) + number) for number in range(len(prompts))]
-    planned = [plan_for_model(prompt, each, make=make, weights=weights) for prompt, each in zip(prompts, seeded, strict=True)]
+    seeded_settings = [replace(exact_settings, seed=(settings.seed or 0) + number) for number in range(len(prompts))]
+    planned = [plan_for_model(prompt, each, make=make, weights=weights) for prompt, each in zip(prompts, seeded_settings, strict=True)]
     family = planned[0].family
     make_warning_printer()([warning for each in planned for warning in each.warnings])
 

@@ -67,9 +67,9 @@ def _pull_part(model: str, pulled: Pull) -> Path | None:
     if (name := find_name(model)) is None:
         return None
     cached_files = name.files_here()
-    former = pulled.former[name].files_here() if name in pulled.former else []  # cached at the previous commit
+    former_files = pulled.former[name].files_here() if name in pulled.former else []  # cached at the previous commit
     is_model = not {INDEX, MODULAR_INDEX, MODEL_FILE, DENOISER_CONFIG}.isdisjoint(name.sizes)
-    files = [file for file in dict.fromkeys(cached_files if is_model else cached_files + former) if file in name.sizes]
+    files = [file for file in dict.fromkeys(cached_files if is_model else cached_files + former_files) if file in name.sizes]
     folder = name.fetch(files)
     return None if is_model or not files else folder
 

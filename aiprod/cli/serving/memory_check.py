@@ -41,9 +41,9 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
     gpus = generated_config.find_gpus() if placed else ()
     if not gpus:
         return None
-    sampling = {each.family for each in placed if each.stage in SAMPLING_STAGES}
+    sampling_families = {each.family for each in placed if each.stage in SAMPLING_STAGES}
     for family in families:
-        if family.name in sampling:
+        if family.name in sampling_families:
             generated_config.check_bfloat16(family, gpus)
     gpu = max(gpus, key=lambda gpu: gpu.memory_gb)
     groups = certain_groups(placed, gpu_count=len(gpus))
@@ -58,9 +58,9 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
     if (minimum := ram_of(placed, gpu).min_bytes) > host_memory.total_bytes():
         raise ServerError(_ram_shortage(f"at least {format_bytes(minimum)}", families))
     # Rehearse the groups that leave little memory for activations. The findings are the reasons why no video fits, by family.
-    tight = [group for group in groups if _max_weights(group, families) + MIN_WORKING_BYTES > gpu.memory_gb * 1e9]
-    if tight:
-        with start_rehearsal(REFUSALS, _rehearsal_inputs(config, tight, gpu), is_urgent=True) as findings:
+    tight_groups = [group for group in groups if _max_weights(group, families) + MIN_WORKING_BYTES > gpu.memory_gb * 1e9]
+    if tight_groups:
+        with start_rehearsal(REFUSALS, _rehearsal_inputs(config, tight_groups, gpu), is_urgent=True) as findings:
             refusals = findings()
         # The server starts if at least one family fits.
         if refusals and all(refusals.get(family.name) for family in families):
@@ -72,12 +72,12 @@ def check_memory(config: ServeConfig, families: Sequence[Family]) -> GPUKind | N
 def memory_warnings(config: ServeConfig, families: Sequence[Family], gpu: GPUKind, warn: Callable[[str], None]) -> Iterator[None]:
     """Rehearse each family's default video while the block runs, and call `warn` from a thread for each GPU that is too small."""
     placed = find_placed_stages(config, families)
-    _, waiting, loading = ram_of(placed, gpu)  # bytes of RAM: for offloaded weights, and more while loading
-    if waiting > host_memory.ram_for_weights():
-        shortage = _ram_shortage(f"up to {format_bytes(waiting)}", families)
+    _, offloaded_bytes, loading_bytes = ram_of(placed, gpu)  # bytes of RAM: for offloaded weights, and more while loading
+    if offloaded_bytes > host_memory.ram_for_weights():
+        shortage = _ram_shortage(f"up to {format_bytes(offloaded_bytes)}", families)
         warn(f"warning: {shortage}")
-    elif waiting + loading > host_memory.ram_for_weights():
-        warn(f"warning: {_ram_shortage_while_loading(waiting + loading)}")
+    elif offloaded_bytes + loading_bytes > host_memory.ram_for_weights():
+        warn(f"warning: {_ram_shortage_while_loading(offloaded_bytes + loading_bytes)}")
     with start_rehearsal(WARNINGS, _rehearsal_inputs(config, likely_groups(placed), gpu), is_urgent=False) as findings:
 
         def tell() -> None:

@@ -59,27 +59,27 @@ def planned_config(
         reason = "runs on another server" if is_remote else "finds no GPU here"
         raise InvalidRequestError(f"--slo {slo} plans GPUs, and {names} {reason}; leave it out", field="slo")
     if not gpus:
-        made = generated_config.make_cpu_config(*models)
-        made.with_api_args(api_args).write(path)
-        say(made.summary)
+        generated = generated_config.make_cpu_config(*models)
+        generated.with_api_args(api_args).write(path)
+        say(generated.summary)
         yield
         return
 
     if remote:
         problem = f"{remote[0]} runs on another server, and has no place in a layout of GPUs"
         raise InvalidRequestError(f"{problem}; --save a config for the others, and add it there", field="model")
-    used = generated_config.gpus_to_use(gpus)
+    used_gpus = generated_config.gpus_to_use(gpus)
     models = list(models)
     for number, family in enumerate(families):
-        if precision := generated_config.precision_for(used, family, models[number]):
-            say(f"the {used[0].name} has no bfloat16, so {family.name} gets precision: float32")
+        if precision := generated_config.precision_for(used_gpus, family, models[number]):
+            say(f"the {used_gpus[0].name} has no bfloat16, so {family.name} gets precision: float32")
             models[number] = {**models[number], **precision}
-    smallest = min(used, key=lambda gpu: gpu.memory_gb)
+    smallest = min(used_gpus, key=lambda gpu: gpu.memory_gb)
     estimate = costs_of([estimate_work(args, smallest) for args in models], source=None)
     uses_float32 = any(args.get("precision") == "float32" for args in models)  # the estimate counts two bytes for a weight
-    waits_for_rehearsal = pools or bool(request) or goal is not None or uses_float32 or needs_rehearsal(estimate, used)
+    waits_for_rehearsal = pools or bool(request) or goal is not None or uses_float32 or needs_rehearsal(estimate, used_gpus)
     make = partial(generated_config.make_config, gpus=gpus, ram=ram_for_weights(), pools=pools, goal=goal)
-    question = {"families": models, "gpus": [asdict(gpu) for gpu in used], "request": request, "with_ranks": goal is not None}
+    question = {"families": models, "gpus": [asdict(gpu) for gpu in used_gpus], "request": request, "with_ranks": goal is not None}
     ended = threading.Event()
     with start_rehearsal(COSTS, question, is_urgent=waits_for_rehearsal) as findings:
 
@@ -98,16 +98,16 @@ def planned_config(
         def tell_figures() -> None:
             with suppress(ServerError):  # the check of memory warns of that
                 later = make(rehearsed())
-                is_served = later.config["applications"][0] == made.config["applications"][0]
+                is_served = later.config["applications"][0] == generated.config["applications"][0]
                 if is_served and later.choice is not None and later.choice.source:
                     say("\n".join(figures_of(later.choice)))
 
-        made = make(rehearsed() if waits_for_rehearsal else estimate)
-        made.with_api_args(api_args).write(path)
-        if waits_for_rehearsal and made.choice is not None:
-            say("\n".join(lines_of(made.choice)))
+        generated = make(rehearsed() if waits_for_rehearsal else estimate)
+        generated.with_api_args(api_args).write(path)
+        if waits_for_rehearsal and generated.choice is not None:
+            say("\n".join(lines_of(generated.choice)))
         else:
-            say(made.summary)
+            say(generated.summary)
             threading.Thread(target=tell_figures, daemon=True).start()
         try:
             yield

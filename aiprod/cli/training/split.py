@@ -60,12 +60,12 @@ def split(
     if not clips:
         raise InvalidRequestError(f"{film} has no part of {SHORTEST:g} s or more that shows something; name another video", field="film")
     scenes = sum(result.outcome.scenes for result in results if result.outcome is not None)
-    earlier = sum(len(result.clips) for result in results if result.was_done)
+    earlier_clips = sum(len(result.clips) for result in results if result.was_done)
     clip_noun = "clips" if len(clips) > 1 else "clip"
     scene_noun = "scenes" if scenes > 1 else "scene"
-    made = f"{len(clips)} {clip_noun} of {scenes} {scene_noun}"
-    there = f", of which {earlier} were there" if earlier else ""
-    err.say(f"{output}: {made}{there}; next: aiprod data caption {shlex.quote(str(output))}")
+    count_text = f"{len(clips)} {clip_noun} of {scenes} {scene_noun}"
+    earlier_text = f", of which {earlier_clips} were there" if earlier_clips else ""
+    err.say(f"{output}: {count_text}{earlier_text}; next: aiprod data caption {shlex.quote(str(output))}")
     print_result(output, {"output": str(output), "scenes": scenes, "clips": list(map(str, clips)), "faults": errors}, as_json=as_json)
     if errors:
         raise typer.Exit(FAILED)

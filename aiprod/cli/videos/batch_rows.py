@@ -78,11 +78,11 @@ def read_rows(
         raise InvalidRequestError(message, field="file")
     left_out = {column.casefold() for column in ignored}
     columns = dict.fromkeys(column for record in records for column in record.fields if column.casefold() not in left_out)
-    # `roles` maps a column's name to the request field that the column sets.
-    roles = _chosen_columns(path, columns, {"prompt": prompt_column, "input_reference": image_column})
+    # The request field that each column sets.
+    field_by_column = _chosen_columns(path, columns, {"prompt": prompt_column, "input_reference": image_column})
     if prompt_column is None and not all(record.error for record in records):
-        roles = _prompt_columns(path, columns, say) | roles
-    reader = _RowReader(settings, folder=path.parent, ignored=left_out, roles=roles, plain_prompts=plain_prompts)
+        field_by_column = _prompt_columns(path, columns, say) | field_by_column
+    reader = _RowReader(settings, folder=path.parent, ignored=left_out, roles=field_by_column, plain_prompts=plain_prompts)
     rows = [row for position, record in enumerate(records, 1) for row in reader.read(record, position)]
     if reader.left_out:
         say(f"these columns are not fields of a request, and are left out: {_listed(sorted(reader.left_out))}")
@@ -93,13 +93,13 @@ def read_rows(
 
 def _chosen_columns(path: Path, columns: Collection[str], chosen: Mapping[str, str | None]) -> dict[str, str]:
     """Return the field of each column that an option names. Raises InvalidRequestError."""
-    roles: dict[str, str] = {}
+    field_by_column: dict[str, str] = {}
     for field, name in chosen.items():
         if name is not None:
             if not (found := [column for column in columns if same_name(column, name)]):
                 raise InvalidRequestError(f"{path} has no column {shown(name)}; name one of {_listed(columns)}", field="file")
-            roles |= dict.fromkeys(found, field)
-    return roles
+            field_by_column |= dict.fromkeys(found, field)
+    return field_by_column
 
 
 def _prompt_columns(path: Path, columns: Collection[str], say: Say) -> dict[str, str]:

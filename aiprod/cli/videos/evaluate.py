@@ -58,4 +58,5 @@ def evaluate(one: Folder, other: Folder, dinov2: Dino = None, fvd: I3D = None, l
         print_json(asdict(found))
         return
     distances = {name: getattr(found, field) for field, name in METRIC_LABELS.items()}
-    print_fields([("pairs", str(found.pairs)), *((name, f"{far:.4g}") for name, far in distances.items() if far is not None)])
+    measured = [(name, f"{distance:.4g}") for name, distance in distances.items() if distance is not None]
+    print_fields([("pairs", str(found.pairs)), *measured])

@@ -56,8 +56,8 @@ def expand_act_id(client: Client, typed: str) -> str:
 
 def _as_full_id(typed: str, *, kind: str) -> str | None:
     """Return the id if all of its digits were typed. Then no list need be read."""
-    beginning = id_prefix_of(typed, kind=kind) or ""
-    return beginning if re.fullmatch(rf"{kind}_[0-9a-f]{{32}}", beginning) else None
+    prefix = id_prefix_of(typed, kind=kind) or ""
+    return prefix if re.fullmatch(rf"{kind}_[0-9a-f]{{32}}", prefix) else None
 
 
 def _own_video_ids(client: Client, typed: str) -> Iterator[str]:

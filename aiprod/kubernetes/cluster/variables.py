@@ -70,20 +70,20 @@ def keep_digests(server: ApiServer, service: Manifest) -> None:
 
 
 class Variables:
-    """Compares a running service's ConfigMaps with its head's annotation. `due` is the digest that the head should have."""
+    """Compares a running service's ConfigMaps with its head's annotation. `expected_digest` is the digest that the head should have."""
 
     def __init__(self, server: ApiServer, service: Service) -> None:
         self._server = server
         self._service = service
         self._path = ray_path(service.namespace, "rayservices", service.name)
         stored = server.find(self._path) or {}
-        self.due = _expected_digest(stored, CONFIG_MAP, _digest(server, stored, service.namespace, CONFIG_MAP))
-        self.is_changed = self.due != annotations_of(head_template(stored)).get(ANNOTATIONS[CONFIG_MAP])
+        self.expected_digest = _expected_digest(stored, CONFIG_MAP, _digest(server, stored, service.namespace, CONFIG_MAP))
+        self.is_changed = self.expected_digest != annotations_of(head_template(stored)).get(ANNOTATIONS[CONFIG_MAP])
         self._names = {reference["name"] for _, reference in references(stored, CONFIG_MAP)}
 
     def take_up(self) -> None:
         """Let KubeRay start a cluster with the present values."""
-        patch = head_annotations_patch({ANNOTATIONS[CONFIG_MAP]: self.due})
+        patch = head_annotations_patch({ANNOTATIONS[CONFIG_MAP]: self.expected_digest})
         self._server.patch(self._path, patch, content_type=MERGE_PATCH, fieldManager=DIGESTS_MANAGER)
 
     def copy_for(self, cluster: Cluster) -> Iterator[str]:
@@ -94,7 +94,10 @@ class Variables:
         namespace = self._service.namespace
         path = ray_path(namespace, "rayclusters", cluster.name)
         stored = self._server.find(path)
-        if stored is None or annotations_of(stored["spec"]["headGroupSpec"]["template"]).get(ANNOTATIONS[CONFIG_MAP]) != self.due:
+        if (
+            stored is None
+            or annotations_of(stored["spec"]["headGroupSpec"]["template"]).get(ANNOTATIONS[CONFIG_MAP]) != self.expected_digest
+        ):
             return
         owner = {"apiVersion": stored["apiVersion"], "kind": stored["kind"], "name": cluster.name, "uid": stored["metadata"]["uid"]}
         for name in sorted(self._names):

@@ -47,7 +47,7 @@ class WorkerGroup:
 class Demand:
     """The resources that a deployment needs to start, and the worker groups that its selector matches."""
 
-    at: str  # the deployment's name in messages
+    name: str  # the deployment's name in messages
     per_node: float  # max replicas on one node
     needs: Mapping[str, float]  # the resources of one replica
     replicas: int  # how many replicas it starts with
@@ -132,7 +132,7 @@ def _demands(config: ServeConfig, groups: Sequence[WorkerGroup]) -> Iterator[Dem
     for deployment in config.deployments:
         amounts = {name: deployment.needs.get(name) for name in RESOURCE_NOUNS}
         yield Demand(
-            at=deployment.qualified_name,
+            name=deployment.qualified_name,
             per_node=deployment.max_replicas_per_node or math.inf,
             needs={name: amount for name, amount in amounts.items() if amount},
             replicas=deployment.first_replicas,
@@ -150,13 +150,13 @@ def _placement_errors(demands: Sequence[Demand], groups: Sequence[WorkerGroup]) 
         capacity = sum(map(demand.capacity_in, demand.groups))
         if not demand.groups:
             selector = ", ".join(f"{key}: {value}" for key, value in demand.selector.items())
-            yield f"{demand.at} selects {selector}, which no pool has; the pools are {_names(groups)}"
+            yield f"{demand.name} selects {selector}, which no pool has; the pools are {_names(groups)}"
         elif not capacity:
             pods = ", ".join(f"{each.name} has {_amounts(each.resources)}" for each in demand.groups)
-            problem = f"{demand.at} needs {_amounts(demand.needs)}, and a pod of {pods}"
+            problem = f"{demand.name} needs {_amounts(demand.needs)}, and a pod of {pods}"
             yield f"{problem}; ask for less, or enlarge the pods in pools.yaml"
         elif capacity < demand.replicas:
-            problem = f"{demand.at} starts with {demand.replicas} replicas"
+            problem = f"{demand.name} starts with {demand.replicas} replicas"
             yield f"{problem}, and {capacity:g} fit in {_names(demand.groups)}; raise max in pools.yaml"
 
 
@@ -166,7 +166,7 @@ def _unknown_pools(demands: Sequence[Demand], groups: Sequence[WorkerGroup]) -> 
     for demand in (each for each in demands if POOL_LABEL in each.selector):
         for name in selector_values(demand.selector[POOL_LABEL]):
             if name not in pools:
-                yield f"{demand.at} names the unknown pool {name}; the pools are {_names(groups)}"
+                yield f"{demand.name} names the unknown pool {name}; the pools are {_names(groups)}"
 
 
 def _crowding_errors(demands: Sequence[Demand]) -> Iterator[str]:
@@ -184,7 +184,7 @@ def _crowding_errors(demands: Sequence[Demand]) -> Iterator[str]:
                 )
             there = sum(group.pods * group.resources.get(resource, math.inf) for group in groups)
             if needed > there + EPSILON:
-                problem = f"{', '.join(each.at for each in users)} start with {needed:g} {noun}"
+                problem = f"{', '.join(each.name for each in users)} start with {needed:g} {noun}"
                 yield f"{problem}, and there are {there:g} in {names}; raise max in pools.yaml"
 
 

@@ -55,7 +55,7 @@ logger = logging.getLogger(__name__)
 LOG_EVERY = 10  # steps between two lines of the log
 LOG = "log.jsonl"
 
-Figures = dict[str, float]  # metrics by name, such as the loss
+StepMetrics = dict[str, float]  # metrics by name, such as the loss
 
 
 class Schedule(Strict):
@@ -73,8 +73,8 @@ class Schedule(Strict):
         progress = (step + 1) / self.steps
         if progress < self.warmup:
             return self.learning_rate * progress / self.warmup
-        fall = (progress - self.warmup) / (1 - self.warmup)
-        return self.learning_rate * (0.01 + 0.99 * 0.5 * (1 + math.cos(math.pi * fall)))
+        decay_progress = (progress - self.warmup) / (1 - self.warmup)
+        return self.learning_rate * (0.01 + 0.99 * 0.5 * (1 + math.cos(math.pi * decay_progress)))
 
 
 class Loss(NamedTuple):
@@ -88,7 +88,7 @@ class Loss(NamedTuple):
 class _Batch(NamedTuple):
     """Holds one rank's result for one batch of a step."""
 
-    figures: Figures
+    figures: StepMetrics
     clips: tuple[str, ...]
     error: str | None  # why the step must be skipped, or None
     has_unreadable_clip: bool = False  # a clip could not be decoded
@@ -99,7 +99,7 @@ class Observer:
     """Holds the loop's callbacks: `warn` for skipped steps and damaged checkpoints, and `track` for each step's logged metrics."""
 
     warn: Callable[[str], None] = logger.warning
-    track: Callable[[int, Figures], None] = lambda step, figures: None
+    track: Callable[[int, StepMetrics], None] = lambda step, figures: None
 
 
 @dataclass
@@ -145,10 +145,10 @@ class Loop:
         update = get_ema_multi_avg_fn(min(self.schedule.ema_decay, (1 + self.step) / (10 + self.step)))
         update(self._averages, [parameter.detach() for parameter in self._optimized], self.step)
 
-    def run(self, *, watch: Callable[[int, Figures | None], None]) -> None:
+    def run(self, *, watch: Callable[[int, StepMetrics | None], None]) -> None:
         """Take all steps that are left. After each, `watch` is told its number, and now and then the figures that were logged."""
         saved = time.monotonic()
-        recent = list[Figures]()
+        recent = list[StepMetrics]()
         resumed = {"resumed_from": self.step} if self.step else {}  # for the first line that is logged
         skipped = SkippedSteps(self.schedule.steps)
         if not self.step and is_rank_zero():
@@ -175,7 +175,7 @@ class Loop:
                 self.saved_step = self.step
             watch(self.step, figures)
 
-    def _take_step(self) -> Figures | SkipReason:
+    def _take_step(self) -> StepMetrics | SkipReason:
         batches = all_gather_items(self._accumulate())
         if self.masters is not None:
             self.masters.collect()
@@ -248,7 +248,7 @@ class Loop:
             parameter.copy_(average)
             average.copy_(own)
 
-    def log(self, figures: Figures, **counts: int) -> None:
+    def log(self, figures: StepMetrics, **counts: int) -> None:
         self._append(counts | {name: float(f"{value:.5g}") for name, value in figures.items()})
         self.observer.track(self.step, figures)
 
@@ -339,7 +339,7 @@ def _find_error(batches: Sequence[_Batch], norm: Tensor) -> SkipReason | None:
     return SkipReason(reason, clips, has_unreadable_clip=any(batch.has_unreadable_clip for batch in failed))
 
 
-def _means(figures: Sequence[Figures]) -> Figures:
+def _means(figures: Sequence[StepMetrics]) -> StepMetrics:
     return {name: fmean(each[name] for each in figures) for name in figures[0]}
 
 

@@ -9,7 +9,7 @@ from aiprod_components.files.written_values import Strict
 
 
 class Stress(Strict):
-    """Configures which aspects the loss emphasizes. With all values at 0, nothing is emphasized."""
+    """Configures which aspects the loss emphasizes; it is a recipe's `stress`. With all values at 0, nothing is emphasized."""
 
     # Shifts the mean logit of the sampled noise levels: more noise teaches composition, less teaches detail.
     composition: float = 0.0

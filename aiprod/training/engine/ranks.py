@@ -46,9 +46,9 @@ def broadcast_decision(answer: bool, *, device: torch.device) -> bool:
     """Return rank 0's `answer` on every rank. Use it for decisions that could differ between ranks, such as those based on a clock."""
     if count_ranks() == 1:
         return answer
-    said = torch.tensor(int(answer), device=device)
-    dist.broadcast(said, src=0)
-    return bool(said.item())
+    flag = torch.tensor(int(answer), device=device)
+    dist.broadcast(flag, src=0)
+    return bool(flag.item())
 
 
 def set_threads(threads: int) -> None:

@@ -64,8 +64,8 @@ def record_start(settings: Mapping[str, Any], rows: Sequence[Row], folder: Path,
     changed: dict[str, tuple[Any, Any]] = {}
     clips: dict[str, list[str]] = {}
     if any(steps.values()) and is_run(folder):
-        then, now = (dict(_flattened(each)) for each in (read_yaml(folder / RECIPE_FILE).content, settings))
-        changed = {name: (then[name], now[name]) for name in now if name in then and then[name] != now[name]}
+        previous, current = (dict(_flattened(each)) for each in (read_yaml(folder / RECIPE_FILE).content, settings))
+        changed = {name: (previous[name], current[name]) for name in current if name in previous and previous[name] != current[name]}
         clips = _compare_clips(read_recorded_clips(folder), rows)
     if changed or clips:
         record = {"time": datetime.now(UTC).isoformat(timespec="seconds"), "steps": steps, "settings": changed, "clips": clips}
@@ -99,9 +99,9 @@ def check_same_dataset(rows: Sequence[Row], folder: Path, *, data: str, begun_on
     They are if half of them are known. While the run's own are still where they were, those of another place must be an exact copy.
     """
     noted = read_recorded_clips(folder)
-    then, now = ({row["digest"] for row in each if row.get("reason") is None} for each in (noted, rows))
+    previous, current = ({row["digest"] for row in each if row.get("reason") is None} for each in (noted, rows))
     is_beside = Path(begun_on).exists() and not is_same_file(Path(begun_on), Path(data))
-    if 2 * len(then & now) < min(len(then), len(now)) or (is_beside and _compare_clips(noted, rows)):
+    if 2 * len(previous & current) < min(len(previous), len(current)) or (is_beside and _compare_clips(noted, rows)):
         resume_command = shlex.join(["aiprod", "train", str(folder), f"data={data}"])
         raise InvalidRequestError(
             f"{folder} has learnt other clips than those of {data}; add --folder ANOTHER to begin a new run, or let it go on with "

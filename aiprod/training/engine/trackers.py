@@ -6,7 +6,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal, Protocol
 
-from aiprod.training.engine.loop import Figures, Observer
+from aiprod.training.engine.loop import Observer, StepMetrics
 from aiprod.training.engine.ranks import is_rank_zero
 from aiprod_components.errors import InvalidRequestError
 
@@ -74,7 +74,7 @@ class Trackers:
         twice.
         """
 
-        def track(step: int, figures: Figures) -> None:
+        def track(step: int, figures: StepMetrics) -> None:
             named = {f"{part}/{name}" if part else name: value for name, value in figures.items()}
             for tracker in self._trackers:
                 tracker.log(named, step=earlier_steps + step)

@@ -19,7 +19,7 @@ from aiprod.training.data.cache import Cache, Control, Example, default_cache, r
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.checkpoints import read_checkpoint, saved_step
 from aiprod.training.engine.cpu_offload import MasterWeights
-from aiprod.training.engine.loop import Figures, Loop, Observer, Schedule, step_rng
+from aiprod.training.engine.loop import Loop, Observer, Schedule, StepMetrics, step_rng
 from aiprod.training.engine.optimizer import Muon
 from aiprod.training.engine.precision import autocast
 from aiprod.training.engine.ranks import count_ranks, is_rank_zero, own_shard, shard, wait_for_all
@@ -167,7 +167,7 @@ def _train(
     result = _Result(run, expert, flow, network, adapters)
     loop = make_loop(recipe, flow, result.trained, folder=own, observer=observer, seen=seen_by_steps(recipe, run.family))
 
-    def watch_step(step: int, figures: Figures | None) -> None:
+    def watch_step(step: int, figures: StepMetrics | None) -> None:
         show(step)
         if sampler.prompts and (step % recipe.samples.every == 0 or step == recipe.steps):
             with loop.averaged():

@@ -16,7 +16,7 @@ from torch import Tensor, nn
 from aiprod.training.data.prefetcher import Prefetcher
 from aiprod.training.engine.checkpoints import read_checkpoint
 from aiprod.training.engine.cpu_offload import MasterWeights
-from aiprod.training.engine.loop import Figures, Loop, Loss, Observer, Schedule, step_rng
+from aiprod.training.engine.loop import Loop, Loss, Observer, Schedule, StepMetrics, step_rng
 from aiprod.training.engine.matrix_optimizer import MatrixOptimizer
 from aiprod.training.engine.precision import autocast, check_precision, fastest_dtype, lacks_bfloat16
 from aiprod.training.engine.ranks import broadcast_weights, is_rank_zero, set_threads
@@ -132,7 +132,7 @@ class Objective(Generic[R, M]):
         file = self.workspace.output / "loras" / f"{lora.name}.safetensors"
         save_lora(lora, file, metadata={"family": self.workspace.family, **header})
 
-    def train(self, folder: Path, *, watch: Callable[[int], None] = lambda step: None, observer: Observer | None = None) -> Figures:
+    def train(self, folder: Path, *, watch: Callable[[int], None] = lambda step: None, observer: Observer | None = None) -> StepMetrics:
         """Train to the last step, from where the run in `folder` was, write the result, and return its figures on held-out data.
 
         Raises DeviceMemoryError, with the settings that need less, when the device runs out of memory.
@@ -196,10 +196,10 @@ class Objective(Generic[R, M]):
         check_precision(recipe.precision, device=recipe.device)
         return fastest_dtype(recipe.device) if recipe.precision == "fastest" else getattr(torch, recipe.precision)
 
-    def _carry_out(self, loop: Loop, watch: Callable[[int], None]) -> Figures:
+    def _carry_out(self, loop: Loop, watch: Callable[[int], None]) -> StepMetrics:
         recipe, start = self.recipe, loop.extra_state["start"]
 
-        def evaluate() -> Figures:
+        def evaluate() -> StepMetrics:
             with torch.no_grad(), autocast(recipe.device, loop.dtype):
                 figures = {name: value.item() for name, value in self.held_out().items()}
                 self.on_checkpoint(loop.step)
@@ -207,7 +207,7 @@ class Objective(Generic[R, M]):
                 loop.log(figures)
             return figures
 
-        def watch_step(step: int, _: Figures | None) -> None:
+        def watch_step(step: int, _: StepMetrics | None) -> None:
             watch(step)
             if is_rank_zero() and step == loop.saved_step < recipe.schedule.steps:
                 with loop.averaged():

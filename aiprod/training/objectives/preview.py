@@ -17,7 +17,7 @@ from jaxtyping import Float, Float64, UInt8
 from pydantic import PositiveFloat, PositiveInt
 from torch import Tensor
 
-from aiprod.training.engine.loop import Figures, Observer
+from aiprod.training.engine.loop import Observer, StepMetrics
 from aiprod.training.engine.ranks import is_rank_zero, set_threads
 from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.sources import Pixels, Source
@@ -59,7 +59,7 @@ class PreviewObjective:
         self.model = LatentPreview(recipe.model)
 
     @torch.no_grad()
-    def train(self, folder: Path, *, watch: Callable[[int], None] = lambda done: None, observer: Observer | None = None) -> Figures:
+    def train(self, folder: Path, *, watch: Callable[[int], None] = lambda done: None, observer: Observer | None = None) -> StepMetrics:
         """Fit the weights, write them, and return their error on held-out clips.
 
         The fit has no checkpoints and no log. In a distributed run, rank 0 does all the work.

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 import torch
 
-from aiprod.training.engine.loop import Figures, Observer
+from aiprod.training.engine.loop import Observer, StepMetrics
 from aiprod.training.engine.ranks import all_gather_items, count_ranks, own_rank, own_shard, wait_for_all
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.objectives.audio import AudioVAEObjective, VocoderObjective
@@ -52,7 +52,7 @@ PREFETCHED = 4  # max batches that are prefetched
 class Trainable(Protocol):
     """Trains one part in a folder, and returns its metrics on held-out clips."""
 
-    def train(self, folder: Path, *, watch: Callable[[int], None], observer: Observer) -> Figures: ...
+    def train(self, folder: Path, *, watch: Callable[[int], None], observer: Observer) -> StepMetrics: ...
 
 
 class PartObjectives:
