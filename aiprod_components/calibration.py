@@ -45,7 +45,7 @@ def calibrated_step(plan: Plan, family: Family) -> Step:
         raise InvalidRequestError(f"{other} is another model's stage; leave first_frame_model out", field="first_frame_model")
     step = next((step for step in plan.steps if isinstance(step.call, Denoise | Sample)), None)
     if step is None:
-        way_out = "name a model that is served here, and a pipeline that makes pictures"
+        way_out = "name a model that is served here, and a pipeline that makes videos or images"
         raise InvalidRequestError(f"pipeline {plan.pipeline} has no passes that could be skipped; {way_out}", field="pipeline")
     call = cast(Denoise | Sample, step.call)
     if error := skipping_error(call, family):

@@ -252,7 +252,9 @@ class WeightsChangedError(UnavailableError):
 
     def __init__(self, message: str, *, family: str = "", stage: str = "", fingerprint: str = "", **parts: Unpack[_Parts]) -> None:
         super().__init__(message, **parts)
-        self.family, self.stage, self.fingerprint = family, stage, fingerprint
+        self.family = family
+        self.stage = stage
+        self.fingerprint = fingerprint
 
 
 class ConfigError(AiprodError):

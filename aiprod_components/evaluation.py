@@ -33,7 +33,8 @@ from aiprod_components.models.reward import RewardHead
 from aiprod_components.values import VideoShape
 
 VIDEO_SUFFIXES = (".mp4", ".mov", ".webm")  # file extensions of the videos that are compared
-CLIP_FRAMES, CLIP_FRAME_RATE = 17, 16.0  # frames and frame rate at which videos are compared: their first second
+CLIP_FRAMES = 17  # videos are compared by this many frames at CLIP_FRAME_RATE: their first second
+CLIP_FRAME_RATE = 16.0
 INPUT_SIDE = 224  # input size of I3D, AlexNet and DINOv2, in pixels
 DINO_STEP = 4  # DINOv2 sees every fourth frame, since neighbouring frames are nearly equal
 FVD_FRAMES = 16  # frames per clip for FVD, as in papers
@@ -77,13 +78,18 @@ def compare_videos(
 
     Raises InvalidMediaError for a video that cannot be read, and CheckpointError for weights.
     """
-    encode, extract_motion = miniature_latents(), None if i3d is None else motion_features(i3d)
+    encode = miniature_latents()
+    extract_motion = None if i3d is None else motion_features(i3d)
     lpips = None if alexnet is None else load_lpips(alexnet)
     dino = None if dinov2 is None else DINOv2(dinov2, device=best_device())
-    dino_features, all_procedural = list[tuple[Tensor, ...]](), True
-    head, reward_features = cast(RewardHead, make_family("miniature").load("reward")), list[tuple[Tensor, ...]]()
-    latent_features, i3d_features = list[tuple[Tensor, ...]](), list[tuple[Tensor, ...]]()
-    latent_distances, lpips_distances = list[float](), list[float]()
+    dino_features = list[tuple[Tensor, ...]]()
+    all_procedural = True
+    head = cast(RewardHead, make_family("miniature").load("reward"))
+    reward_features = list[tuple[Tensor, ...]]()
+    latent_features = list[tuple[Tensor, ...]]()
+    i3d_features = list[tuple[Tensor, ...]]()
+    latent_distances = list[float]()
+    lpips_distances = list[float]()
     for number, pair in enumerate(pairs, start=1):
         clips = [read_clip(path) for path in pair]
         latents = [encode(clip) for clip in clips]
@@ -173,7 +179,8 @@ def read_clip(path: Path) -> Clip:
 def miniature_latents() -> Callable[[Clip], Float[Tensor, "C N"]]:
     """Return a function that encodes a clip with the miniature's VAE, at the size that it was trained on."""
     family = make_family("miniature")
-    vae, size = cast(VideoVAE, family.load("vae")), (family.video.height, family.video.width)
+    vae = cast(VideoVAE, family.load("vae"))
+    size = (family.video.height, family.video.width)
 
     def encode(clip: Clip) -> Float[Tensor, "C N"]:
         frames = rearrange(to_unit(clip), "1 c t h w -> t c h w")

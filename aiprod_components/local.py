@@ -31,7 +31,8 @@ class LocalStages:
     """A family's stages in this process. Each is loaded at its first use."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
-        self._family, self._device = family, device
+        self._family = family
+        self._device = device
         self._loaded: dict[str, Stage[Any, Any]] = {}
 
     def __getitem__(self, name: str) -> Stage[Any, Any]:

@@ -109,7 +109,9 @@ class PlanBuilder:
     """Collects the calls that a pipeline makes."""
 
     def __init__(self, *, family: str, pipeline: str, grid: LatentGrid) -> None:
-        self._family, self._pipeline, self._grid = family, pipeline, grid
+        self._family = family
+        self._pipeline = pipeline
+        self._grid = grid
         self._steps: dict[str, Step] = {}
 
     def add(self, name: str, call: Call[T]) -> Ref[T]:

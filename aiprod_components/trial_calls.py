@@ -31,7 +31,8 @@ META = torch.device("meta")
 # The tensor methods that read values, which a tensor on the meta device does not have.
 VALUE_READERS = ("cpu", "item", "tolist", "__bool__", "__int__", "__float__", "__index__", "equal", "allclose")
 ONE_STAGE_PIPELINE = "ti2vid_one_stage"  # the pipeline of small dummy calls, if the family has it and the stage is not of stage 2
-UPLOAD_SIDE, SAMPLE_RATE = 64, 16_000  # of the dummy uploads: side in pixels, and audio samples per second
+UPLOAD_SIDE = 64  # width and height of a dummy image, in pixels
+SAMPLE_RATE = 16_000  # of dummy audio
 # The request fields that a plan needs in order to include each optional stage.
 FIELDS_FOR_STAGE: Mapping[str, Mapping[str, Any]] = {
     "prompt_enhancer": {"enhance_prompt": True},
@@ -71,7 +72,8 @@ def _plan(family: Family, name: str, *, is_small: bool) -> Plan:
         fields |= {field: value for field, value in cheapest.items() if field in known}
     if is_small:
         usual = parse_request(fields, family=family)
-        lengths, side = usual.lengths(family), usual.sides(family)[0]
+        lengths = usual.lengths(family)
+        side = usual.sides(family)[0]
         fields |= {"num_frames": next((each for each in lengths if each > 1), 1)}
         fields |= {} if family.has_one_size else {"height": side, "width": side}
     return parse_request(fields, family=family).plan(family)
@@ -112,7 +114,8 @@ class _WithoutNumbers(TorchFunctionMode):
     """
 
     def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None) -> Any:
-        name, given = getattr(func, "__name__", ""), dict(kwargs or {})
+        name = getattr(func, "__name__", "")
+        given = dict(kwargs or {})
         parts = list[Any]()
         _mapped([args, given], parts.append)
         if not any(isinstance(each, Tensor) and each.is_meta for each in parts):

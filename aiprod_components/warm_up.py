@@ -36,18 +36,20 @@ def warm_up(family: Family, name: str, stage: Any, *, device: torch.device) -> N
     if family.missing_for(REFINING if name in REFINING else [name]):  # no request can use this stage
         return
     try:
-        if not (compiles and _try_default_size(family, name, stage)):
+        has_run_default_size = compiles and _try_default_size(family, name, stage)
+        if not has_run_default_size:
             _run_dummy_call(family, name, stage, is_small=True)
         elif device.type != "cpu":
             with without_compiling():  # otherwise the blocks would be compiled for this size too
                 _run_dummy_call(family, name, stage, is_small=True)
     except Exception as error:  # compilers and kernels raise errors of any type
         cause = f"{type(error).__name__}: {' '.join(str(error).split())[:400]}"
-        way_out = (
-            "see `aiprod fit` for the memory that it needs"
-            if is_out_of_memory(error)
-            else f"{'leave compile out, or see' if compiles else 'see'} with `aiprod doctor --gpu` which options work here"
-        )
+        if is_out_of_memory(error):
+            way_out = "see `aiprod fit` for the memory that it needs"
+        elif compiles:
+            way_out = "leave compile out, or see with `aiprod doctor --gpu` which options work here"
+        else:
+            way_out = "see with `aiprod doctor --gpu` which options work here"
         raise ConfigError(f"stage {name} of {family.name} failed on {device.type} in its warm-up ({cause}); {way_out}") from error
     if device.type != "cpu":
         torch.get_device_module(device).empty_cache()  # other stages may share the GPU
@@ -73,7 +75,8 @@ def _run_dummy_call(family: Family, name: str, stage: Any, *, is_small: bool) ->
     except Exception:  # the dummy call could not be built; the stage itself may still work
         log.exception("stage %s is not warmed up: no call could be made for it", name)
         return
-    progress = _FirstSteps(WARM_UP_STEPS if is_small else 1) if name in (*SAMPLING_STAGES, "prompt_enhancer") else NoProgress()
+    steps = WARM_UP_STEPS if is_small else 1
+    progress = _FirstSteps(steps) if name in (*SAMPLING_STAGES, "prompt_enhancer") else NoProgress()
     with suppress(CancelledError):
         if isinstance(stage, SteppedStage):
             run_steps(stage, call, progress, watch=cast(Any, stage.preview))

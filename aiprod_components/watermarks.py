@@ -28,7 +28,8 @@ Pixels = UInt8[Tensor, "1 t H W 3"]
 LABEL_TEXT = "AI"
 OPACITY = 0.6
 
-KEY_VARIABLE, PUBLIC_KEY = "AIPROD_WATERMARK_KEY", "aiprod"  # the variable with the invisible mark's key, and the default key
+KEY_VARIABLE = "AIPROD_WATERMARK_KEY"  # the environment variable with the invisible mark's key
+PUBLIC_KEY = "aiprod"  # the key that is used if that variable is not set
 PATTERN_CELLS = 64  # cells per side of the invisible pattern, which repeats over the frame
 MARK_AMPLITUDE = 2  # how much brighter or darker the mark makes a pixel, of 255
 SMALL_FRAME_SIDE = 256  # frames with a shorter side below this have cells of 2 pixels instead of 4: small frames need more cells

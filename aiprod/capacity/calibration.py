@@ -34,9 +34,11 @@ from deployments.service.parsing.request_reader import RequestReader
 COMPLETED = "completed"  # the status of a finished video in the API
 # How a job's measured overhead is split. The fraction BEFORE_CLAIM_FRACTION passes before a dispatcher can claim the job. IN_SLOT_FRACTION
 # passes while the job occupies one of the dispatcher's slots. The rest passes after the job's end.
-BEFORE_CLAIM_FRACTION, IN_SLOT_FRACTION = 0.25, 0.4
+BEFORE_CLAIM_FRACTION = 0.25
+IN_SLOT_FRACTION = 0.4
 # The contention exponent (`times.Contention`) is found by bisection between 0 and MAX_EXPONENT, in BISECTION_STEPS steps.
-MAX_EXPONENT, BISECTION_STEPS = 4.0, 12
+MAX_EXPONENT = 4.0
+BISECTION_STEPS = 12
 # If even MAX_EXPONENT slows the steps by less than this factor, too few of them overlapped to fit an exponent.
 MIN_SLOWDOWN = 1.05
 
@@ -118,7 +120,8 @@ def calibrate_from_jobs(jobs: Sequence[Mapping[str, Any]], served: ServedConfig,
     """
     reader = RequestReader(served.families)
     silent = RequestReader({name: family.without_audio() for name, family in served.families.items()})
-    made = [found for job in jobs if (found := _read_job(job, reader if _has_audio(job) else silent)) is not None]
+    parsed = (_read_job(job, reader if _has_audio(job) else silent) for job in jobs)
+    made = [video for video in parsed if video is not None]
     if not made:
         raise InvalidRequestError(
             f"server: none of its {len(jobs)} videos is finished and has all receipts; make some, then calibrate", field="server"
@@ -236,7 +239,8 @@ def _overhead_of(alone: Sequence[FinishedVideo]) -> Overhead:
 def _contention(scenario: Scenario, rows: Sequence[Row], made: Sequence[FinishedVideo]) -> Contention:
     """Fit the exponent with which the simulated steps take as long in total as the measured ones."""
     measured = sum(receipt.run_seconds for each in made for _, receipt in each.calls)
-    model, columns = scenario.model([1] * len(scenario.deployments)), _columns_of(rows, scenario.traffic)
+    model = scenario.model([1] * len(scenario.deployments))
+    columns = _columns_of(rows, scenario.traffic)
 
     def busy(exponent: float) -> float:
         machines = tuple(replace(machine, exponent=exponent) for machine in model.machines)

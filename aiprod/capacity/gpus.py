@@ -157,4 +157,4 @@ def find_gpu(text: str, *, also: Sequence[GPUKind] = ()) -> GPUKind:
     if not (SIZE.fullmatch(text.strip()) or BARE_SIZE.fullmatch(text)):
         # Its speed is not that of a known GPU with the same memory.
         return GPUKind(text.strip(), sizes[-1], has_bfloat16=_named_in(text, OLDER_GPUS) is None)
-    return next((gpu for gpu in GPUS if gpu.sold_as == sizes[0]), GPUKind(f"a card of {sizes[0]:g} GB", sizes[0]))
+    return next((gpu for gpu in GPUS if gpu.sold_as == sizes[0]), GPUKind(f"a GPU of {sizes[0]:g} GB", sizes[0]))

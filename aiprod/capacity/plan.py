@@ -238,7 +238,8 @@ def find_break(scenario: Scenario, search: Search, replicas: Sequence[int]) -> B
         denser = search if factor == 1 else replace(search, columns=scenario.traffic.scaled(factor).columns())
         return denser.judge(replicas, denser.part)
 
-    holding, broken = 1.0, None
+    holding = 1.0
+    broken = None
     for factor in (1.0, *TRAFFIC_FACTORS):
         if not (verdict := judge(factor)).holds:
             broken = factor, verdict
@@ -252,7 +253,8 @@ def find_break(scenario: Scenario, search: Search, replicas: Sequence[int]) -> B
         if (found := judge(middle)).holds:
             holding = middle
         else:
-            factor, verdict = middle, found
+            factor = middle
+            verdict = found
     return BreakingPoint(factor, factor, verdict.bottleneck, verdict.violations)
 
 

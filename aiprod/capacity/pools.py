@@ -232,7 +232,7 @@ def with_gpus(pools: Sequence[Pool]) -> list[Pool]:
     """Return the pools that have GPUs. Raises InvalidRequestError if none has."""
     if found := [pool for pool in pools if pool.max_gpus]:
         return found
-    way_out = "give one an accelerator, or name the cards as in --gpus H100:8"
+    way_out = "give one an accelerator, or name the GPUs as in --gpus H100:8"
     raise InvalidRequestError(f"pools: no pool has a GPU; {way_out}", field="pools")
 
 

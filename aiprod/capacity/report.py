@@ -10,7 +10,8 @@ from aiprod.capacity.slo import QUANTILES, quantile_name
 
 def report_of(plan: Plan, served: ServedConfig) -> dict[str, Any]:
     """Return the JSON report of a plan. `served` is the serve config that was planned for."""
-    scenario, outcome = plan.scenario, plan.verdict.outcome
+    scenario = plan.scenario
+    outcome = plan.verdict.outcome
     return {
         "traffic": scenario.traffic.name,
         "seconds": scenario.traffic.seconds,
@@ -53,7 +54,8 @@ def throughput_of(outcome: Outcome, seconds: float) -> float:
 
 def _stages(plan: Plan) -> list[dict[str, Any]]:
     """Return each deployment's pool, replicas, utilization, and mean wait per completed video."""
-    scenario, outcome = plan.scenario, plan.verdict.outcome
+    scenario = plan.scenario
+    outcome = plan.verdict.outcome
     completed = max(int(outcome.completed.sum()), 1)
     return [
         {

@@ -11,8 +11,8 @@ from aiprod_components.pipelines import default_pipeline, fields_of, parse_reque
 from aiprod_components.pipelines.request.video_request import VideoRequest
 from aiprod_components.values import InputImage
 
-# Any prompt will do. ONE_STAGE_PIPELINE names the pipeline without upsampler and refiner.
-PROMPT, ONE_STAGE_PIPELINE = "waves break on black rocks", "ti2vid_one_stage"
+PROMPT = "waves break on black rocks"  # any prompt will do
+ONE_STAGE_PIPELINE = "ti2vid_one_stage"  # the pipeline without upsampler and refiner
 # Request fields that turn off all guidance.
 UNGUIDED: Mapping[str, Any] = {"guidance_scale": 1.0, "modality_guidance_scale": 1.0, "skip_guidance": None, "audio_guidance": {}}
 

@@ -164,7 +164,8 @@ def _deployment_of(application: dict[str, Any], name: str) -> dict[str, Any]:
 
 
 def _size_stage(deployment: dict[str, Any], replicas: int, stage: str, pools: Pools) -> None:
-    pool, resources = pools.of(stage), pools.resources_of(stage)
+    pool = pools.of(stage)
+    resources = pools.resources_of(stage)
     deployment.pop("autoscaling_config", None)
     deployment["num_replicas"] = replicas
     deployment["user_config"] = {**(deployment.get("user_config") or {}), "threads": resources.threads}

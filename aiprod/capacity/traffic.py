@@ -147,7 +147,8 @@ class Traffic(Strict):
         times: list[Floats] = []
         ends: list[Floats] = []
         for index, each in enumerate(self.classes):
-            rng, fate = np.random.default_rng([self.seed, index, 0]), np.random.default_rng([self.seed, index, 1])
+            rng = np.random.default_rng([self.seed, index, 0])
+            fate = np.random.default_rng([self.seed, index, 1])
             at = each.arrival.times(self.seconds, rng)
             times.append(at)
             ends.append(np.where(fate.random(len(at)) < each.cancels, at + each.cancel_after, np.inf))

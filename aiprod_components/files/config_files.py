@@ -91,7 +91,8 @@ class YamlFile:
 
         A list's element can also be found by its `name` key. Parts of the path that the file lacks are skipped.
         """
-        node, line = self.node, self.node.start_mark.line
+        node = self.node
+        line = self.node.start_mark.line
         for part in place:
             line, node = next(_children(node, str(part)), (line, node))
         return line + 1
@@ -129,7 +130,8 @@ def read_yaml(path: str | Path, *, refuse: ErrorType = InvalidRequestError) -> Y
         raise refuse(f"{path}: line {line} has the character {chr(int(error.character))!r}; remove it", field=str(path)) from error
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
-        line, problem = (mark.line + 1 if mark else 1), " ".join(str(error.problem or error.context).split())
+        line = mark.line + 1 if mark else 1
+        problem = " ".join(str(error.problem or error.context).split())
         advice = next((advice for words, advice in YAML_ADVICE.items() if words in str(error)), "correct it there")
         raise refuse(f"{path}: line {line} is not YAML: {problem}; {_advice(text, line, advice)}", field=str(path)) from error
     except ValueError as error:  # a date such as 2026-02-30

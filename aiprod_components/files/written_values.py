@@ -83,10 +83,12 @@ def describe_validation_error(content: Any, error: ErrorDetails, model: type[Bas
     location, value = _walk(content, error["loc"])
     parts = [at] if at else []
     if error["type"] == "missing":
-        field = _dotted((*parts, *location, missing := str(error["loc"][-1])))
+        missing = str(error["loc"][-1])
+        field = _dotted((*parts, *location, missing))
         unknown = value.keys() - known_at(model, error["loc"][:-1]) if isinstance(value, Mapping) else ()
         misspelt = near(missing, sorted(map(str, unknown)))
-        return field, f"{field} is missing; {f'correct {misspelt}' if misspelt else 'add it'}"
+        hint = f"correct {misspelt}" if misspelt else "add it"
+        return field, f"{field} is missing; {hint}"
     field = _dotted((*parts, *location)) or "the file"
     if error["type"] == "extra_forbidden":
         known = known_at(model, error["loc"][:-1])
@@ -149,7 +151,8 @@ def _correct(content: Any, error: ErrorDetails, model: type[BaseModel]) -> bool:
     location, value = _walk(content, error["loc"])
     parent: Any = _walk(content, location[:-1])[1]
     key: Any = location[-1] if location else None
-    context, kind = error.get("ctx", {}), error["type"]
+    context = error.get("ctx", {})
+    kind = error["type"]
     if kind == "missing":
         return _rename(value, to=str(error["loc"][-1]))
     if kind == "union_tag_not_found":
@@ -158,7 +161,9 @@ def _correct(content: Any, error: ErrorDetails, model: type[BaseModel]) -> bool:
         meant = named(location[-1], known_at(model, error["loc"][:-1]))
         return meant is not None and _rename(parent, to=meant)
     if kind == "union_tag_invalid":
-        parent, key, choices = value, context["discriminator"].strip("'"), context["expected_tags"]
+        parent = value
+        key = context["discriminator"].strip("'")
+        choices = context["expected_tags"]
     else:
         choices = context.get("expected", "")
     if key is None or not isinstance(parent[key], str):

@@ -94,11 +94,10 @@ def fullest_commit(cache: Path, path: str, revision: str) -> str | None:
     newest = _read_ref(cache / "refs" / revision)
     refs = [ref for ref in (cache / "refs").rglob("*") if ref.name != MAIN and not ref.name.endswith(f"@{MAIN}")]
     others = {each.name for each in cache.glob("snapshots/*")} - set(map(_read_ref, refs)) if revision == MAIN else set[str]()
-    sizes = {
-        commit: sum(file.stat().st_size for file in files)
-        for commit in filter(None, [newest, *sorted(filter(COMMIT.fullmatch, others))])
-        if (files := files_in_snapshot(cache, commit, path))
-    }
+    sizes: dict[str, int] = {}
+    for commit in filter(None, [newest, *sorted(filter(COMMIT.fullmatch, others))]):
+        if files := files_in_snapshot(cache, commit, path):
+            sizes[commit] = sum(file.stat().st_size for file in files)
     return max(sizes, key=lambda commit: sizes[commit], default=None)
 
 
@@ -113,7 +112,8 @@ def link_unchanged(repository: str, commit: str, listed: Mapping[str, ListedFile
     for other in snapshots.glob("*"):
         theirs = cached_listing(repository, other.name) if COMMIT.fullmatch(other.name) else {}
         for path, entry in listed.items():
-            twin, link = other / path, snapshots / commit / path
+            twin = other / path
+            link = snapshots / commit / path
             with suppress(OSError):  # it is fetched instead
                 is_same = theirs[path] == entry if path in theirs else _is_blob_of(twin.readlink().name, entry)
                 if is_same and twin.is_file() and twin.readlink().parent.name == "blobs":
@@ -135,7 +135,7 @@ def find_wrong(root: Path, paths: Iterable[str], listed: Mapping[str, ListedFile
 
 def are_of_two_versions(shards: Iterable[Path]) -> bool:
     """Return whether an interrupted `hf download` has left these shards mixed from different commits."""
-    notes = [note for file in shards if (note := read_note(file)) is not None]
+    notes = [note for note in map(read_note, shards) if note is not None]
     if len(commits := {note.commit for note in notes}) < 2:
         return False
     lists = [cached_listing("any/name", commit, local_dir=notes[0].root) for commit in commits]

@@ -57,7 +57,8 @@ LARGE_BYTES = 1e9  # downloads of at least this size are announced
 FREE_SPACE_HINT = "free some with `hf cache rm`, or set HF_HOME to a folder on a larger disk"
 # The suffixes of weight files. Older models, such as mT5, have only pickles, from which nothing but tensors is
 # loaded.
-SAFETENSORS_SUFFIX, PICKLE_SUFFIX = ".safetensors", ".bin"
+SAFETENSORS_SUFFIX = ".safetensors"
+PICKLE_SUFFIX = ".bin"
 # The files that `transformers` needs: configs, tokenizers, and the weights in one format only.
 MODEL_FILES = ("*.json", "*.safetensors", "*.model", "*.txt", "*.jinja")
 
@@ -280,7 +281,8 @@ def _resolve(repository: str, revision: str, path: str) -> HubName:
     """
     from huggingface_hub import constants
 
-    cache, pull = cache_of(repository), _PULL.get()
+    cache = cache_of(repository)
+    pull = _PULL.get()
     if pull is not None and (known := pull.newest.get((repository, path, revision))):
         return known
     previous = pinned_commit(cache, path, revision)
@@ -412,7 +414,8 @@ def fetch_header(name: HubName) -> Path:
 def _list_files(name: HubName, patterns: Collection[str]) -> tuple[HubName, list[str]]:
     """Return a folder with its files that match, or the folder of a file with that file and its config."""
     if "" in name.sizes:
-        folder, file = replace(name, path=name.path.rpartition("/")[0]), PurePosixPath(name.path)
+        folder = replace(name, path=name.path.rpartition("/")[0])
+        file = PurePosixPath(name.path)
         return folder, [each for each in dict.fromkeys((file.name, f"{file.stem}.json", "adapter_config.json")) if each in folder.sizes]
     files = [file for file in name.sizes if "/" not in file and any(fnmatch(file, pattern) for pattern in patterns)]
     if not files:

@@ -201,10 +201,12 @@ def to_played(samples: Samples, *, rate: int, count: int) -> Float[np.ndarray, "
 
 def _resample(run: list[AudioBlock], *, sample_rate: int, task: Task) -> Samples:
     """Join the blocks and convert them to stereo at `sample_rate`."""
-    layout, rate = run[0].layout, run[0].rate
+    layout = run[0].layout
+    rate = run[0].rate
     whole = np.concatenate([block.samples for block in run], axis=1)
     if len(whole) == 1:
-        whole, layout = np.repeat(whole, STEREO, axis=0), "stereo"
+        whole = np.repeat(whole, STEREO, axis=0)
+        layout = "stereo"
     try:
         # Interleaved, since PyAV accepts at most seven planar channels.
         frame = av.AudioFrame.from_ndarray(np.ascontiguousarray(whole.T).reshape(1, -1), format="flt", layout=layout)
@@ -214,7 +216,9 @@ def _resample(run: list[AudioBlock], *, sample_rate: int, task: Task) -> Samples
 
 
 def _as_stereo(frame: av.AudioFrame, *, rate: int, sample_rate: int) -> Samples:
-    frame.sample_rate, frame.pts, frame.time_base = rate, 0, Fraction(1, rate)
+    frame.sample_rate = rate
+    frame.pts = 0
+    frame.time_base = Fraction(1, rate)
     resampler = av.AudioResampler(format="fltp", layout="stereo", rate=sample_rate)
     resampled = [part.to_ndarray() for part in (*resampler.resample(frame), *resampler.resample(None))]
     return np.concatenate([np.zeros((STEREO, 0), np.float32), *resampled], axis=1)

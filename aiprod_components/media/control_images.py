@@ -21,20 +21,23 @@ from aiprod_components.values import Track, VideoShape
 # Each track gets the next colour; the list repeats.
 TRACK_COLOURS = ((255, 64, 64), (64, 255, 64), (64, 128, 255), (255, 255, 64), (255, 64, 255), (64, 255, 255))
 # Radii of the disc at a track's current position and of the line behind it, as fractions of the frame height.
-DISC_RADIUS, TRAIL_RADIUS = 0.045, 0.012
+DISC_RADIUS = 0.045
+TRAIL_RADIUS = 0.012
 OBJECT_RADIUS = 0.2  # how far a tracked object extends from its centre, in frame heights
 OBJECT_CONTRAST = 32.0  # a pixel that differs from the background by this many levels belongs fully to an object
 DETAIL_DOWNSCALE = 4  # downscaling factor of the `detail` control
 MAX_PATTERN_CONTRAST = 52  # max levels by which a background's pattern differs from its base colour
 # The rotation of a shape is measured for these numbers of corners. A shape whose moments (see `draw_pose_of`) are all
 # below `MAX_ROUND_MOMENT` counts as round, and has no rotation.
-CORNER_COUNTS, MAX_ROUND_MOMENT = (3, 4, 5), 0.15
+CORNER_COUNTS = (3, 4, 5)
+MAX_ROUND_MOMENT = 0.15
 # OpenPose's 18 joints, each as the midpoint of two of COCO's 17 keypoints. The order sets the colours, which pose
 # LoRAs have learned.
 JOINTS = ((0, 0), (5, 6), *((joint, joint) for joint in (6, 8, 10, 5, 7, 9, 12, 14, 16, 11, 13, 15, 2, 1, 4, 3)))
 # Sequences of indices into `JOINTS`; each two neighbours are the ends of a limb.
 LIMB_CHAINS = ((1, 2), (1, 5), (2, 3, 4), (5, 6, 7), (1, 8, 9, 10), (1, 11, 12, 13), (1, 0, 14, 16), (0, 15, 17))
-LIMB_RADIUS, LIMB_BRIGHTNESS = 0.008, 0.6  # a limb's radius as a fraction of the frame height, and its brightness relative to the joints
+LIMB_RADIUS = 0.008  # as a fraction of the frame height
+LIMB_BRIGHTNESS = 0.6  # relative to the joints
 
 
 def position_at(track: Track, frame: int) -> tuple[float, float]:
@@ -87,10 +90,12 @@ def draw_pose_of(thing: Bool[Tensor, "T H W"]) -> UInt8[Tensor, "1 T H W 3"]:
     The k-th moment of a shape with k corners, the sum of z^k over its pixels z, turns k times as fast as the shape.
     """
     height, width = thing.shape[1:]
-    images, is_seen = torch.zeros(1, len(thing), height, width, 3, dtype=torch.uint8), thing.any(dim=(1, 2))
+    images = torch.zeros(1, len(thing), height, width, 3, dtype=torch.uint8)
+    is_seen = thing.any(dim=(1, 2))
     if not is_seen.any():
         return images
-    places, cover = (torch.arange(width) + 0.5) + 1j * (torch.arange(height)[:, None] + 0.5), thing[is_seen]
+    places = (torch.arange(width) + 0.5) + 1j * (torch.arange(height)[:, None] + 0.5)
+    cover = thing[is_seen]
     areas = cover.sum(dim=(1, 2))
     middles = (places * cover).sum(dim=(1, 2)) / areas
     around = ((places - middles[:, None, None]) * cover).flatten(start_dim=1)
@@ -152,9 +157,12 @@ def move_things(image: UInt8[Tensor, "H W 3"], tracks: Sequence[Track], *, frame
     Whatever differs from the surrounding background counts as the object. Its old position is filled with that background.
     """
     height, width, _ = image.shape
-    moved, reach, lifted = image.float(), round(OBJECT_RADIUS * height), list[tuple[Tensor, Tensor, int, int]]()
+    moved = image.float()
+    reach = round(OBJECT_RADIUS * height)
+    lifted = list[tuple[Tensor, Tensor, int, int]]()
     for track in tracks:
-        (x, y), (new_x, new_y) = position_at(track, min(track)[0]), position_at(track, frame)
+        x, y = position_at(track, min(track)[0])
+        new_x, new_y = position_at(track, frame)
         top, left = max(round(y) - reach, 0), max(round(x) - reach, 0)
         old = moved[top : round(y) + reach, left : round(x) + reach]
         ground = _ground_of(old)

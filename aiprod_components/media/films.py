@@ -198,7 +198,8 @@ def read_film_audio(path: Path, *, seconds: float) -> Float[np.ndarray, "2 N"]:
 def stream_film_audio(path: Path, spans: Iterable[tuple[float, float]]) -> Iterator[Float[np.ndarray, "2 N"]]:
     """Yield what `read_film_audio` returns for each span of seconds, in rising order. One span is in memory at a time."""
     with reading(path, "read_film_audio") as (task, answers):
-        incoming, buffered = receive_blocks(task, answers, any_length=True), list[AudioBlock]()
+        incoming = receive_blocks(task, answers, any_length=True)
+        buffered = list[AudioBlock]()
         for begin, end in spans:
             while (not buffered or buffered[-1].start < end) and (block := next(incoming, None)) is not None:
                 buffered.append(block)
@@ -231,12 +232,14 @@ class _FileTask(Generic[T]):
 
 def _read_many(orders: Sequence[_FileTask[T]], *, watch: Callable[[], None]) -> list[T | InvalidMediaError]:
     """Divide the files among as many threads as there are processors. A confined process opens nothing, so all its files are open."""
-    threads, is_over = usable_cores(), Event()
+    threads = usable_cores()
+    is_over = Event()
     open_files = resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2 // threads
     size = max(min(ceil(len(orders) / threads), open_files, MAX_FILES_PER_PROCESS), 1)
 
     def read(first: int) -> list[T | InvalidMediaError]:
-        batch, results = orders[first : first + size], list[T | InvalidMediaError]()
+        batch = orders[first : first + size]
+        results = list[T | InvalidMediaError]()
         while len(results) < len(batch) and not is_over.is_set():
             with closing(_read_together(batch[len(results) :])) as incoming:
                 for result in takewhile(lambda _: not is_over.is_set(), incoming):
@@ -254,7 +257,8 @@ def _read_many(orders: Sequence[_FileTask[T]], *, watch: Callable[[], None]) -> 
 def _read_together(orders: Sequence[_FileTask[T]]) -> Generator[T | InvalidMediaError]:
     """Yield the results of one process until it is lost, and at least one. Only its first file is blamed for that: others try again."""
     with ExitStack() as stack:
-        tasks, descriptors = list[Task | InvalidMediaError](), list[int]()
+        tasks = list[Task | InvalidMediaError]()
+        descriptors = list[int]()
         for order in orders:
             try:
                 descriptors.append(stack.enter_context(order.path.open("rb", buffering=0)).fileno())

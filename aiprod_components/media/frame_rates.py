@@ -26,8 +26,10 @@ def measure_rate(times: list[float], *, stated: float, tick: float) -> Fraction 
         return None
     # `span` is the seconds from the first frame to the last, `steps` the frame periods in each gap, and `periods`
     # their sum.
-    span, steps = sum(gaps), _count_periods(gaps)
-    periods, rounding = sum(steps), min(tick, MAX_ROUNDING_SECONDS) + 1e-9
+    span = sum(gaps)
+    steps = _count_periods(gaps)
+    periods = sum(steps)
+    rounding = min(tick, MAX_ROUNDING_SECONDS) + 1e-9
     # The frames are even if nothing but the rounding of timestamps moves them off a constant rate.
     is_even = all(abs(gap - step * span / periods) <= rounding for gap, step in zip(gaps, steps, strict=True))
     # A candidate rate predicts the span. Errors up to `ignored_error` seconds count as equal, and up to `max_error` the

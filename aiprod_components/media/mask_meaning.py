@@ -12,7 +12,8 @@ from jaxtyping import Int, UInt8
 
 LEVELS = np.arange(256)
 MIN_SELECTED_WEIGHT = 128  # a pixel with at least this weight counts as selected
-DARK, BRIGHT = 32, 224  # levels below DARK count as black and from BRIGHT on as white, which allows for compression noise
+DARK = 32  # lower levels count as black, which allows for compression noise
+BRIGHT = 224  # this level and higher ones count as white
 FEW_LEVELS = 8  # a drawing has at most this many levels, unlike a photo
 NOISE_LEVELS = 10  # levels by which compression changes a flat colour
 PLAIN_MASK_HINT = "to be sure, send white on black, without transparency"  # the advice at the end of a warning
@@ -72,7 +73,8 @@ def _by_levels(levels: Histogram) -> MaskInterpretation:
 def _by_transparency(counts: Counts, *, lowest: int, highest: int) -> MaskInterpretation:
     """Interpret a mask with transparency: decide whether its opaque part or its transparent part is the selection."""
     opacity = np.clip((LEVELS[:, None] - lowest) / (highest - lowest), 0, 1)
-    strokes, hole = _weight_table(255 * opacity), _weight_table(255 * (1 - opacity))
+    strokes = _weight_table(255 * opacity)
+    hole = _weight_table(255 * (1 - opacity))
     is_small = counts[strokes >= MIN_SELECTED_WEIGHT].sum() < counts.sum() / 2
     solid = counts[opacity[:, 0] > 0.9].sum(axis=0)  # the colours of soft edges are unreliable
     fractions = solid / solid.sum()

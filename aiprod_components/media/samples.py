@@ -29,7 +29,8 @@ def sample_upload(upload: InputImage | Footage, *, per_second: float, seconds: f
     # is one less than the number of samples.
     span = max(min(seconds, shape.seconds - 1 / shape.frame_rate), 0.0)
     gaps = ceil(span * min(per_second, shape.frame_rate))
-    rate, scale = gaps / span if gaps else 1.0, min(MAX_SAMPLE_SIDE / max(shape.height, shape.width), 1.0)
+    rate = gaps / span if gaps else 1.0
+    scale = min(MAX_SAMPLE_SIDE / max(shape.height, shape.width), 1.0)
     height, width = (max(round(side * scale), 1) for side in (shape.height, shape.width))
     for number, frame in enumerate(read_footage(upload, num_frames=gaps + 1, height=height, width=width, frame_rate=rate)[0]):
         yield number / rate, Image.fromarray(frame)
@@ -68,12 +69,14 @@ def _images(data: bytes) -> Sampled:
 
 def _subsample(frames: Iterable[tuple[float, T]], per_second: float) -> Iterator[tuple[float, T]]:
     """Yield the first frame of each period, and the last frame of all."""
-    period, left_out = None, None
+    period = None
+    left_out = None
     for at, frame in frames:
         if (own := int(at * per_second + 1e-6)) == period:
             left_out = at, frame
         else:
-            period, left_out = own, None
+            period = own
+            left_out = None
             yield at, frame
     if left_out is not None:
         yield left_out

@@ -33,7 +33,9 @@ def check_media(*, images: Mapping[str, bytes], footage: Mapping[str, bytes], au
 
     Raises InvalidMediaError if one is refused, or if the images together are too large.
     """
-    image_tasks, video_tasks, audio_tasks = _tasks(images, image_task), _tasks(footage, footage_task), _tasks(audio, audio_task)
+    image_tasks = _tasks(images, image_task)
+    video_tasks = _tasks(footage, footage_task)
+    audio_tasks = _tasks(audio, audio_task)
     if not image_tasks and not video_tasks and not audio_tasks:
         return Media({}, {}, {})
     with read_in_sandbox([*image_tasks.values(), *video_tasks.values(), *audio_tasks.values()], limits=CHECK_LIMITS) as answers:

@@ -140,7 +140,7 @@ class FixedGPUs:
             if waited > timeout * BACKOFF_FACTOR ** self._tries[name]:
                 overdue.append(name)
         if overdue and any(bid.ready > bid.min_replicas for bid in bids.values()):
-            log.warning("deployment %s has no replica: others free a card", ", ".join(overdue))
+            log.warning("deployment %s has no replica: others free a GPU", ", ".join(overdue))
             self._tries.update(overdue)
             self._proven = min(sum(bid.gpus * bid.ready for bid in bids.values()), self.args.count)
             self._doubted_until = now + timeout

@@ -65,7 +65,8 @@ def seconds_left(
     tasks: Iterable[Task], rates: Rates, *, ended: Iterable[str] = (), progress: Mapping[str, float] | None = None
 ) -> dict[str, float]:
     """Return a job's remaining seconds by stage. `progress` has the finished share of running steps. Finished stages are omitted."""
-    finished, shares = set(ended), progress or {}
+    finished = set(ended)
+    shares = progress or {}
     left: dict[str, float] = {}
     for task in tasks:
         if task.step not in finished:

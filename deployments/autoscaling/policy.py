@@ -25,7 +25,9 @@ from deployments.config.defaults import FAMILY
 READ_SECONDS = 1.0  # interval between reads of the pending work
 NEED_TOLERANCE = 0.1  # a need that exceeds the replica count by less than this starts no further replica
 EPSILON = 1e-9  # tolerance for the rounding error of sums
-NEED_KEY, NEED_TIME_KEY = "aiprod_need", "aiprod_at"  # keys in Serve's state of a deployment: the smoothed need, and its time
+# Keys in Serve's state of a deployment: the smoothed need, and when it was computed.
+NEED_KEY = "aiprod_need"
+NEED_TIME_KEY = "aiprod_at"
 
 Contexts = Mapping[str, AutoscalingContext]  # by the name of the deployment
 
@@ -70,9 +72,11 @@ def _load(stage: str, work: LiveWork, spans: list[float]) -> float:
 def _span_of(stage: str, work: LiveWork, spans: list[float], *, replicas: float) -> float:
     """Return the shortest span in which this many replicas can serve the stage's jobs. Groups with a longer span keep theirs."""
     groups = sorted((span, group.seconds[stage]) for group, span in zip(work, spans, strict=True) if stage in group.seconds)
-    load, seconds = _load(stage, work, spans), 0.0  # replicas for groups that keep their span; work of the others
+    load = _load(stage, work, spans)  # busy replicas for the groups that keep their span
+    seconds = 0.0  # total work of the other groups
     for index, (span, spent) in enumerate(groups):
-        load, seconds = load - spent / span, seconds + spent
+        load = load - spent / span
+        seconds = seconds + spent
         next_span = groups[index + 1][0] if index + 1 < len(groups) else math.inf
         if load < replicas and seconds <= (replicas - load) * next_span:
             return seconds / (replicas - load)
@@ -133,7 +137,8 @@ def _now(contexts: Contexts) -> float:
 
 
 def _bounded(need: float, stage: Stage, *, is_needed: bool) -> int:
-    fewest, enough = math.ceil(need - NEED_TOLERANCE), math.ceil(need)
+    fewest = math.ceil(need - NEED_TOLERANCE)
+    enough = math.ceil(need)
     count = max(min(max(stage.replicas, fewest), enough), math.floor(stage.smoothed_need + 0.5), 1 if is_needed else 0)
     return min(max(count, stage.min_replicas), stage.max_replicas)
 
@@ -204,7 +209,8 @@ class WorkPolicy:
 
     def _stage(self, context: AutoscalingContext) -> Stage:
         now = context.current_time or 0.0
-        need, at = context.policy_state.get(NEED_KEY, 0.0), context.policy_state.get(NEED_TIME_KEY, now)
+        need = context.policy_state.get(NEED_KEY, 0.0)
+        at = context.policy_state.get(NEED_TIME_KEY, now)
         return Stage(
             replicas=context.target_num_replicas,
             min_replicas=context.capacity_adjusted_min_replicas,

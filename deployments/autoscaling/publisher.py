@@ -24,8 +24,10 @@ class LiveWorkPublisher:
 
     def __init__(self, jobs: LiveJobs, families: Collection[str], write: Callable[[str, LiveWork], None]) -> None:
         self._write = write
-        self._jobs, self._families = jobs, families
-        self._rates, self._learned_at = Rates(), 0.0  # `_learned_at`: completion time of the last job in `_rates`
+        self._jobs = jobs
+        self._families = families
+        self._rates = Rates()
+        self._learned_at = 0.0  # completion time of the last job that `_rates` includes
 
     def publish(self, hosts: Mapping[str, str] = NO_HOSTS) -> None:
         """Update the records. Blocks: call it in a thread.

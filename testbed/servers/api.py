@@ -69,7 +69,7 @@ class Api:
         for name, (_, content) in files.items():
             self.storage.artifacts.put(file_key(prefix, name), content)
         sizes = {name: [kind, len(content)] for name, (kind, content) in files.items()}
-        findings = [{"kind": "cut", "at_seconds": 0.25, "text": "another picture at 0.25 s"}]
+        findings = [{"kind": "cut", "at_seconds": 0.25, "text": "a hard cut at 0.25 s"}]
         output = {"prefix": prefix, "files": sizes, "frames_digest": "0" * 64, "findings": findings}
         self.storage.jobs.finish(Claim.of(job), output, list(receipts), 3600)
 

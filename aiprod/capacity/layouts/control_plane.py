@@ -14,8 +14,10 @@ from deployments.service.documents.videos import Video
 
 # The CPU seconds that a dispatcher spends on each job and each progress report, and that an ingress spends on each
 # job and each client's poll. Measured on a 2 GHz Xeon with PostgreSQL (benchmarks/control-plane.md).
-DISPATCHER_JOB_SECONDS, DISPATCHER_REPORT_SECONDS = 0.103, 0.008
-INGRESS_JOB_SECONDS, INGRESS_POLL_SECONDS = 0.069, 0.007
+DISPATCHER_JOB_SECONDS = 0.103
+DISPATCHER_REPORT_SECONDS = 0.008
+INGRESS_JOB_SECONDS = 0.069
+INGRESS_POLL_SECONDS = 0.007
 TARGET_UTILIZATION = 0.5  # planned utilization of each process's one core
 MIN_REPLICAS = 2  # so that the API survives the loss of one replica
 # At most one API replica per this many GPUs; otherwise a tiny model would get dozens of API pods for one GPU.
@@ -59,7 +61,8 @@ def plan_control_plane(layout: Layout) -> ControlPlane:
 
 def count_polls(seconds: float) -> int:
     """Return the polls of a client that follows the server's hint, for a job that runs so long."""
-    polls, age = 0, 0.0
+    polls = 0
+    age = 0.0
     while age < seconds:
         video = cast(Video, {"created_at": 0, "progress": int(100 * age / seconds), "queue_position": None})
         age += poll_after(video, now=age)
@@ -69,7 +72,8 @@ def count_polls(seconds: float) -> int:
 
 def count_reports(seconds: float) -> int:
     """Return the maximum number of progress reports from a call that runs this long while no client watches."""
-    reports, worked = 0, 0.0
+    reports = 0
+    worked = 0.0
     while worked < seconds:
         worked += min(max(REPORT_SECONDS, REPORT_FRACTION * worked), MAX_SECONDS)
         reports += 1

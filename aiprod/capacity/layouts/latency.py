@@ -59,8 +59,8 @@ def plan_for_goal(
     slo.check_has_latency()
     plain = plan_layout(costs, pools, form=form, machine=machine)
     if plain.source is None or not requests_of(costs):
-        way_out = "name the report of `aiprod doctor --gpu` as the card of `aiprod capacity`, or leave --slo out"
-        raise InvalidRequestError(f"slo: {slo} needs the seconds of these cards, which are not known; {way_out}", field="slo")
+        way_out = "name the report of `aiprod doctor --gpu` as the GPU of `aiprod capacity`, or leave --slo out"
+        raise InvalidRequestError(f"slo: {slo} needs the seconds of these GPUs, which are not known; {way_out}", field="slo")
     groups = plan_groups(costs, pools, machine=machine, node_gpus=node_gpus)
     layouts = [_with_fixed_replicas(each) for each in (plain.layout, *groups) if not (only_pools and each.has_shared_group)]
     layout, goal = _best_at_highest_rate(costs, layouts, slo) if traffic is None else _best_for_traffic(costs, layouts, slo, traffic)

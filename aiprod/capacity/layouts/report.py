@@ -121,7 +121,7 @@ def _line_of(deployment: Deployment, choice: LayoutChoice) -> str:
 def figures_of(choice: LayoutChoice) -> list[str]:
     """Return the videos an hour, their price, the bottleneck and the alternative that lost."""
     if choice.source is None:
-        return ["videos an hour are not computed: the seconds of this model on these cards are not known"]
+        return ["videos an hour are not computed: the seconds of this model on these GPUs are not known"]
     layout = choice.layout
     lines = [_yield_of(layout), f"bottleneck: {layout.bottleneck}; encoding takes {layout.cores:.1f} cores"]
     if layout.limit is not None:

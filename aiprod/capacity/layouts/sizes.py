@@ -22,7 +22,7 @@ RAY_UNITS = 10_000  # Ray counts a GPU in this many units
 SWAPPING_FRACTION = 0.6
 BATCH_SLOTS = MAX_BATCH_SIZE + 2  # job slots for a full batch, plus one job that is being encoded and one that is being decoded
 # Texts for `Layout.limit`, which says why a layout with multi-GPU replicas leaves GPU time unused.
-GROUPS_LIMIT = "the groups of ranks, which divide the cards in larger parts than single replicas"
+GROUPS_LIMIT = "the groups of ranks, which divide the GPUs in larger parts than single replicas"
 SHARED_GROUP_LIMIT = "the ranks' exchanges, and the stages that use no ranks"
 
 
@@ -48,7 +48,9 @@ def size_layout(
     has_groups = any(each.ranks > 1 for each in steady_state.seconds)
     group_limit = SHARED_GROUP_LIMIT if steady_state.bottleneck.is_shared else GROUPS_LIMIT
     # If the utilization is below the goal, give the reasons: groups of ranks or GPU memory, and too few cores.
-    limits = [group_limit if has_groups else _memory_limit(steady_state, supplies, machine)] if gpu_use < TARGET_GPU_UTILIZATION else []
+    limits: list[str] = []
+    if gpu_use < TARGET_GPU_UTILIZATION:
+        limits.append(group_limit if has_groups else _memory_limit(steady_state, supplies, machine))
     if use < min(TARGET_GPU_UTILIZATION, gpu_use) and period > steady_state.period:
         limits.append(f"the host: encoding needs {needed_cores:.1f} cores, and has {cores:g}")
 
@@ -125,11 +127,11 @@ def _memory_limit(steady_state: SteadyState, supplies: Sequence[GPUSupply], mach
     elif len(processes) == 1:
         effect = "so it waits while weights take turns"
     else:
-        effect = f"so not every card can help {steady_state.bottleneck.name}"
+        effect = f"so not every GPU can help {steady_state.bottleneck.name}"
         roomy = (each.weights + max(cost.ways[0].working for cost in each.stages.values()) for each in processes)
         peaks = list(roomy)
     needed = ALLOCATOR_OVERHEAD * (sum(peaks) + offloaded) + len(processes) * CUDA_CONTEXT_GB * 1e9
-    sizes = f"all stages together need {format_bytes(needed)}, and a card has {gpu.memory_gb:.4g} GB"
+    sizes = f"all stages together need {format_bytes(needed)}, and a GPU has {gpu.memory_gb:.4g} GB"
     return f"GPU memory: {sizes}, {effect}"
 
 

@@ -25,7 +25,8 @@ SUGGESTED_RANKS = (2, 4, 8)  # the numbers of GPUs per replica that can be sugge
 # Options that save GPU memory. Each has its name, its value, and the stages that it affects.
 # SPLIT puts a denoiser's two transformers into two stages. OFFLOAD streams a network's blocks from RAM in every pass.
 # PRECOMPUTE offloads what a video needs only once: the text encoder, and the layers that read only noise levels.
-SPLIT, OFFLOAD = Saving("split", "true", ("denoiser",)), Saving("offload", GROUP, tuple(RESIDENT_FRACTIONS))
+SPLIT = Saving("split", "true", ("denoiser",))
+OFFLOAD = Saving("offload", GROUP, tuple(RESIDENT_FRACTIONS))
 PRECOMPUTE = Saving("offload", CONDITIONING, ("text_encoder", "denoiser"))
 
 

@@ -84,7 +84,8 @@ def _fits(needs: Mapping[PlacedStage, StageNeeds], gpu: GPUKind) -> bool:
 
 def _way_out(group: Group, family: Family, rehearsal: Rehearsal, gpu: GPUKind) -> str:
     """Name the fewest options with which the rehearsed request fits, and the GPUs on which it does without them."""
-    needs, options = _needs_of(group, family, rehearsal, gpu), _fitting_options(group, family, rehearsal, gpu)
+    needs = _needs_of(group, family, rehearsal, gpu)
+    options = _fitting_options(group, family, rehearsal, gpu)
     ways = [f"set {options} in the args of {family.name}"] if options else []
     if len(group) > 1 and all(_fits({placed: each}, gpu) for placed, each in needs.items()):
         ways.append("spread these stages over more GPUs")

@@ -38,7 +38,8 @@ from aiprod_components.kernels.fused import kernel_count_hook
 from aiprod_components.kernels.graphs import count_as_replay
 
 shapes.meta_nonzero_assume_all_nonzero = True  # assume that a boolean mask selects every element
-META, CPU = torch.device("meta"), torch.device("cpu")
+META = torch.device("meta")
+CPU = torch.device("cpu")
 # Operations that read a tensor's values, which meta tensors lack. The meter answers them with True or 1.
 # That is enough, because stages only ask whether values are finite, or whether any is above zero.
 VALUE_READING_OPS = {"_local_scalar_dense", "item"}
@@ -168,23 +169,29 @@ class Meter(TorchDispatchMode):
         return made
 
     def _count(self, work: Callable[[], Any]) -> tuple[Any, CachedCounts]:
-        start, peak, operations = self._bytes_in_use, self.peak, self.operations
-        self.peak, self.operations = start, Counter()
+        start = self._bytes_in_use
+        peak = self.peak
+        operations = self.operations
+        self.peak = start
+        self.operations = Counter()
         try:
             made = work()
             return made, CachedCounts(self.peak - start, self.operations, _form_of(made))
         finally:
             operations.update(self.operations)
-            self.peak, self.operations = max(peak, self.peak), operations
+            self.peak = max(peak, self.peak)
+            self.operations = operations
 
     @contextmanager
     def _repeating(self, counted: CachedCounts) -> Iterator[None]:
         """Count a call again, instead of the block that makes its results."""
-        peak, operations = max(self.peak, self._bytes_in_use + counted.peak_increase), self.operations
+        peak = max(self.peak, self._bytes_in_use + counted.peak_increase)
+        operations = self.operations
         self.operations = Counter()
         yield
         operations.update(counted.operations)
-        self.peak, self.operations = peak, operations
+        self.peak = peak
+        self.operations = operations
 
     def _make(self, form: Any) -> Any:
         def make(each: TensorSpec) -> Tensor:
@@ -257,7 +264,8 @@ class Meter(TorchDispatchMode):
     def _convolve_as_onednn(self, given: Tensor, weight: Tensor, bias: Tensor | None, *settings: Any) -> Tensor:
         """Count a convolution with the copies that oneDNN makes inside it, which are no operations of PyTorch."""
         padding, stride, dilation, groups = settings
-        convolve, args = aten.convolution.default, (given, weight, bias, stride, padding, dilation, False, [0], groups)
+        convolve = aten.convolution.default
+        args = (given, weight, bias, stride, padding, dilation, False, [0], groups)
         made = torch.empty_like(convolve(*args), memory_format=onednn.layout_of(given, weight))
         self._note(convolve, args, {}, list(_on_device(args)), made)
         self.peak = max(self.peak, self._bytes_in_use + onednn.workspace(given, weight, made))

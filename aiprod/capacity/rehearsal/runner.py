@@ -99,7 +99,8 @@ class Rehearsal:
             raise ConfigError(f"{other} is another model's stage, and only one model is rehearsed; leave first_frame_model out")
         if gpu is not None:
             family = replace(family, vae_budget=budget_on_own_gpu(family, gpu.memory_gb * 1e9))
-        self._family, self._plan = outlined(family), plan
+        self._family = outlined(family)
+        self._plan = plan
         self._backend = _backend_of(family)
         self._calls: dict[str, Call[Any]] = {}
         self.steps: dict[str, StageNeeds] = {}

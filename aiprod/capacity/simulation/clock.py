@@ -22,10 +22,13 @@ class Clock:
 
     def __init__(self, machine: Machine | None) -> None:
         self.events: list[tuple[float, int, Callback, Any]] = []  # a heap of (reading, sequence number, callback, subject)
-        self._machine, self._sequence_numbers = machine, count()  # the counter breaks ties between events
-        self._cores_in_demand, self._speed = 0.0, 1.0  # cores in demand, and the clock's resulting speed
+        self._machine = machine
+        self._sequence_numbers = count()  # break ties between events at the same reading
+        self._cores_in_demand = 0.0
+        self._speed = 1.0  # of this clock, relative to the global time
         # The clock's reading when its speed last changed, and the global time of that change.
-        self._reading, self._since = 0.0, 0.0
+        self._reading = 0.0
+        self._since = 0.0
 
     def read(self, now: float) -> float:
         """Return the clock's reading at the global time `now`."""
@@ -55,7 +58,8 @@ class Clock:
     def want(self, threads: float, now: float) -> None:
         """Add `threads` to the cores in demand, or release cores with a negative number. This changes the clock's speed."""
         if self._machine is not None:
-            self._reading, self._since = self.read(now), now
+            self._reading = self.read(now)
+            self._since = now
             self._cores_in_demand += threads
             self._speed = self._machine.pace(self._cores_in_demand)
 

@@ -21,7 +21,8 @@ def plan_of(request: Mapping[str, Any], *, reader: RequestReader) -> Plan:
 
 def plans_of(traffic: Traffic, families: Mapping[str, Family]) -> tuple[Plan, ...]:
     """Plan a request of each class. Raises InvalidRequestError naming the class that the server would refuse."""
-    reader, plans = RequestReader(families), list[Plan]()
+    reader = RequestReader(families)
+    plans = list[Plan]()
     for index, each in enumerate(traffic.classes):
         try:
             plans.append(plan_of(each.request, reader=reader))

@@ -83,11 +83,15 @@ class Replicas:
 
     def __init__(self, queue: StageQueue, clock: Clock, answer: Callback, *, seed: int, gpus: Mapping[int, GPU]) -> None:
         self._gpus = gpus
-        self.clock, self.busy = clock, 0.0
-        self._stage_queue, self._answer, self._random = queue, answer, Random(seed).random
+        self.clock = clock
+        self.busy = 0.0
+        self._stage_queue = queue
+        self._answer = answer
+        self._random = Random(seed).random
         self._sizes = BatchSizes(queue.batch)
         self._occupied: dict[int, Replica] = {}  # by number; a queue may have no limit
-        self._count, self._full = queue.replicas, 0
+        self._count = queue.replicas
+        self._full = 0
         self._unaccepted = deque[Call]()
 
     def send(self, call: Call, now: float) -> None:
@@ -168,7 +172,8 @@ class Replicas:
         return task.steps_done(now) if task and call in task.calls else 0
 
     def _accept(self, call: Call, replica: Replica, now: float) -> None:
-        call.replica, call.since = replica, now
+        call.replica = replica
+        call.since = now
         replica.calls.append(call)
         replica.accepted += 1
         self._full += replica.accepted == self._stage_queue.accepts
@@ -187,7 +192,9 @@ class Replicas:
                 del self._occupied[replica.number]
             return
         first = calls[0]
-        together, steps, seconds = [first], first.left, first.step_seconds
+        together = [first]
+        steps = first.left
+        seconds = first.step_seconds
         if len(calls) > 1:
             ranked = self._rank(replica, now)
             first = ranked[0]

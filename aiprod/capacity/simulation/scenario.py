@@ -59,7 +59,8 @@ class Scenario:
         - `audio_decoder`: families whose audio is optional are planned without audio, which takes little time beside the frames.
         - `reward`: the denoiser is planned to choose between drafts itself, unless the config names a reward model.
         """
-        named, families = {stage for pool in self.pools.pools for stage in pool.stages}, dict(self.families)
+        named = {stage for pool in self.pools.pools for stage in pool.stages}
+        families = dict(self.families)
         if "audio_decoder" not in named:
             families |= {name: family.without_audio() for name, family in families.items() if family.architecture.audio_is_optional}
         if "reward" not in named:
@@ -84,13 +85,12 @@ class Scenario:
         counts = [UNLIMITED] * len(self.deployments) if replicas is None else replicas
 
         def make_queue(deployment: Deployment, count: int) -> StageQueue:
-            pool, resources = self.pools.of(deployment[1]), self.pools.resources_of(deployment[1])
+            pool = self.pools.of(deployment[1])
+            resources = self.pools.resources_of(deployment[1])
             machine = shared.index(pool) if pool in shared else None
             limits = self.limits.get(deployment, ReplicaLimits())
-            accepts, batch = (
-                limits.accepts or STAGES[deployment[1]].max_ongoing,
-                limits.batch or (MAX_BATCH_SIZE if 0 < resources.gpus <= 1 else 1),
-            )
+            accepts = limits.accepts or STAGES[deployment[1]].max_ongoing
+            batch = limits.batch or (MAX_BATCH_SIZE if 0 < resources.gpus <= 1 else 1)
             return StageQueue(".".join(deployment), count, machine, float(resources.threads), accepts, batch)
 
         queues = tuple(make_queue(deployment, count) for deployment, count in zip(self.deployments, counts, strict=True))
@@ -103,10 +103,12 @@ class Scenario:
 
     def _visit(self, task: Task, call: Call[Any]) -> StageVisit:
         time = self.times.of(task.family, task.stage)
-        seconds, (steps, kind) = time.seconds(task.units), sampling_of(call)
+        seconds = time.seconds(task.units)
+        steps, kind = sampling_of(call)
         shared = min(steps * time.seconds_per_batch / seconds, 1.0) if kind and seconds else 0.0
         queue_index = self.deployments.index((task.family, task.stage))
-        hop, speed = self.times.hop.of(task.input_bytes), self.pools.of(task.stage).speed
+        hop = self.times.hop.of(task.input_bytes)
+        speed = self.pools.of(task.stage).speed
         return StageVisit(queue_index, seconds / speed, time.spread, task.inputs, hop, steps, kind, shared, time.host_seconds(task.units))
 
     @property

@@ -41,7 +41,8 @@ class Simulation:
     """Runs a queueing model once. `columns` has the arrivals, as arrays of their times and classes."""
 
     def __init__(self, model: Model, columns: Columns) -> None:
-        self._model, self._columns = model, columns
+        self._model = model
+        self._columns = columns
         # Clock 0 has a constant speed. Each machine with shared cores has a further clock, which slows down under load.
         self._clocks = [Clock(None), *map(Clock, model.machines)]
         self._api_clock = self._clocks[1 if model.machines else 0]  # the API runs on the first shared machine
@@ -61,7 +62,8 @@ class Simulation:
         self._unclaimed = {family: deque[Job]() for family in model.family}  # the jobs that wait for a slot
         self._jobs_in_progress = self._peak = 0  # the jobs in progress now, and the most so far
         # The results for each job: when it was done, how long it waited for a slot, and how long at each queue.
-        self._done, self._slot_waits = [float("nan")] * len(columns), [0.0] * len(columns)
+        self._done = [float("nan")] * len(columns)
+        self._slot_waits = [0.0] * len(columns)
         self._waited = [[0.0] * len(columns) for _ in model.queues]
 
     def run(self) -> Outcome:
@@ -90,7 +92,8 @@ class Simulation:
             happen(subject, now)
 
     def _wait_for_slot(self, job: Job, now: float) -> None:
-        job.queued_at, family = now, self._model.family[job.kind]
+        job.queued_at = now
+        family = self._model.family[job.kind]
         self._unclaimed[family].append(job)
         self._claim(family, now)
 
@@ -153,7 +156,8 @@ class Simulation:
 
     def _finish(self, job: Job, now: float) -> None:
         """End a job, and give its slot to the next one."""
-        job.is_over, family = True, self._model.family[job.kind]
+        job.is_over = True
+        family = self._model.family[job.kind]
         if job.missing is not None:
             self._slots[family] += 1
             self._jobs_in_progress -= 1

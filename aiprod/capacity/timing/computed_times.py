@@ -31,7 +31,8 @@ def with_estimated_times(times: Times, traffic: Traffic, families: Mapping[str, 
         # Skip steps without work. In a model with two transformers, one of them may get no sampler step.
         tasks = {task.step: task for task in graph_of(plan).tasks if task.units}
         # The steps that need an estimate, each with the GPU that it runs on.
-        missing = {task.step: gpu for task in tasks.values() if (gpu := _gpu_for(task.family, task.stage, times, pools)) is not None}
+        gpus = {task.step: _gpu_for(task.family, task.stage, times, pools) for task in tasks.values()}
+        missing = {step: gpu for step, gpu in gpus.items() if gpu is not None}
         if not missing:
             continue
         from aiprod.capacity.rehearsal.runner import Rehearsal  # torch takes seconds to import

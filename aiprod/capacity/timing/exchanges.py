@@ -98,7 +98,7 @@ class Parallelism:
 
     def _exchange_seconds(self, gpu: GPUKind) -> float:
         """An exchange is taken to cost its host as much as a fused function. It cuts a CUDA graph, whose next piece costs that again."""
-        assert gpu.speeds is not None, "only cards of known speed get ranks"
+        assert gpu.speeds is not None, "only GPUs of known speed get ranks"
         return (1 + self.has_graphs) * gpu.speeds.on_host(is_fused=True)
 
 

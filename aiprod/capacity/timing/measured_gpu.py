@@ -10,7 +10,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_json
 
 Precision = Literal["float8", "16 bits", "tf32", "float32"]  # the precision of a matmul
-MEASURE_AGAIN = "run `aiprod doctor --gpu` on the card to write a new report"  # the hint in error messages
+MEASURE_AGAIN = "run `aiprod doctor --gpu` on the GPU to write a new report"  # the hint in error messages
 
 
 class MeasuredGPU(BaseModel):
@@ -21,11 +21,11 @@ class MeasuredGPU(BaseModel):
     name: str
     memory_gb: float
     has_bfloat16: bool
-    products: dict[Precision, float] = Field(description="TFLOP/s of matrix products; numbers that the card lacks are missing.")
+    products: dict[Precision, float] = Field(description="TFLOP/s of matrix products; precisions that the GPU lacks are missing.")
     attention: dict[str, float] = Field(description="TFLOP/s by backend: default for what torch chooses, cudnn, flash, efficient.")
     convolution: float = Field(description="TFLOP/s in 16 bits.")
     bandwidth: float = Field(description="GB/s that a kernel reads and writes in GPU memory.")
-    copy_speed: float = Field(description="GB/s to the card from main memory that is not pinned.")
+    copy_speed: float = Field(description="GB/s to the GPU from RAM that is not pinned.")
     launch_seconds: float = Field(description="The host's time for one small operation of torch.")
 
 
@@ -39,7 +39,7 @@ def read_report(path: str) -> MeasuredGPU:
     report = read_json(Path(path).expanduser())
     figures = report.get("card") if isinstance(report, dict) else None
     if figures is None:
-        problem = f"{path} has no speeds of a card: it was made on a CPU, by an older version, or without their check"
+        problem = f"{path} has no speeds of a GPU: it was made on a CPU, by an older version, or without their check"
         raise InvalidRequestError(f"{problem}; {MEASURE_AGAIN}", field="card")
     try:
         gpu = MeasuredGPU.model_validate(figures)

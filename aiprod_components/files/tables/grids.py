@@ -25,8 +25,7 @@ FILE_ENDING = re.compile(r"\.[A-Za-z]\w{1,3}$")
 
 def read_csv(lines: Sequence[str], path: str | Path, columns: Columns) -> Table:
     """Read CSV with any of the `SEPARATORS`. Raises InvalidRequestError if it has no header, or has data rows above the header."""
-    # `header_index` is the index of the header line, and `names` are its cells. `titles` are the lines above it, by line
-    # number.
+    # `names` are the cells of the header line. `titles` are the lines above it, by line number.
     header_index, separator, names = _find_csv_header(lines, path, columns)
     records = list(_csv_records(lines, header_index, separator, names))
     titles = {
@@ -50,12 +49,13 @@ def read_sheet(rows: Sheet, path: str | Path, columns: Columns) -> Table:
     if header_index is None:
         return Table([])
     line, names = rows[header_index]
-    records = [
-        Record(number, fields)
-        for number, cells in rows[header_index + 1 :]
-        if cells != names and not _is_non_data_row(cells.values())
-        if (fields := _name_cells((names.get(column, ""), cell) for column, cell in cells.items()))
-    ]
+    records: list[Record] = []
+    for number, cells in rows[header_index + 1 :]:
+        if cells == names or _is_non_data_row(cells.values()):  # a repeated header, or a comment
+            continue
+        fields = _name_cells((names.get(column, ""), cell) for column, cell in cells.items())
+        if fields:
+            records.append(Record(number, fields))
     titles = {number: cells for (number, _), cells in zip(rows[:header_index], head, strict=False) if not _is_non_data_row(cells)}
     _check_titles(titles, line, head[header_index], records, needed=columns[0], path=path)
     return Table(records, header_line=line, titles=[" ".join(filter(None, cells)) for cells in titles.values()])
@@ -99,7 +99,8 @@ def _resembles(title: Mapping[str, Any], row: Mapping[str, Any]) -> bool:
     number in one of them.
     """
     pairs = [(str(title[name]), str(row[name])) for name in title.keys() & row.keys()]
-    has_file = any((ending := FILE_ENDING.search(theirs)) and own.endswith(ending[0]) for own, theirs in pairs)
+    endings = ((own, FILE_ENDING.search(theirs)) for own, theirs in pairs)
+    has_file = any(ending and own.endswith(ending[0]) for own, ending in endings)
     has_number = any(NUMBER.fullmatch(own) and NUMBER.fullmatch(theirs) for own, theirs in pairs)
     return has_file or (has_number and title.keys() == row.keys())
 
@@ -118,7 +119,9 @@ def _find_header(rows: Sequence[Sequence[str]], columns: Columns) -> int | None:
         filled = 0 if best_is_usual and not is_usual else sum(bool(cell) and not cell.isdecimal() for cell in cells)
         is_below_title = is_usual and best is not None and _is_title(rows[best], columns[0])
         if (known, filled) > best_rank or ((known, filled) == best_rank and is_below_title):
-            best, best_rank, best_is_usual = at, (known, filled), is_usual
+            best = at
+            best_rank = (known, filled)
+            best_is_usual = is_usual
     return best
 
 
@@ -147,7 +150,8 @@ def _csv_records(lines: Sequence[str], at: int, separator: str, names: Sequence[
         cells, taken = _cells(lines, range(at, line if line < swallowed else len(lines)), separator)
         if cells is None:
             swallowed = max(swallowed, at + taken)
-            cells, taken = _loose_cells(lines[at], separator), 1
+            cells = _loose_cells(lines[at], separator)
+            taken = 1
         if cells and cells[-1] and len(cells) == len(names) + 1 and ROW_NAME.match(lines[at]):
             del cells[0]
         elif cells and len(names) == taken == 1 and not QUOTED_CELL.match(lines[at]):

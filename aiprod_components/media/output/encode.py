@@ -108,7 +108,8 @@ class _AudioTrack:
     """The audio track of a file, written along with the frames, so that players find both close together."""
 
     def __init__(self, container: OutputContainer, audio: Waveform) -> None:
-        self._container, self._rate = container, audio.sample_rate
+        self._container = container
+        self._rate = audio.sample_rate
         self._samples = audio.samples[0].clamp(-1, 1).contiguous().numpy()
         self._layout = CHANNEL_LAYOUTS[len(self._samples)]
         self._stream = container.add_stream("aac", rate=self._rate, options={"b": AUDIO_BITS_PER_SECOND})
@@ -121,7 +122,9 @@ class _AudioTrack:
         part = self._samples[:, self._written : end]
         silence = np.zeros((len(part), end - self._written - part.shape[1]), np.float32)
         frame = av.AudioFrame.from_ndarray(np.concatenate([part, silence], axis=1), format="fltp", layout=self._layout)
-        frame.sample_rate, frame.pts, frame.time_base = self._rate, self._written, Fraction(1, self._rate)
+        frame.sample_rate = self._rate
+        frame.pts = self._written
+        frame.time_base = Fraction(1, self._rate)
         self._container.mux(self._stream.encode(frame))
         self._written = end
 

@@ -20,8 +20,8 @@ from aiprod_components.values import exact_rate
 
 # FFmpeg's muxer options to write a header without samples, then one fragment whose packets keep their timestamps.
 MUXER_OPTIONS = {"movflags": "empty_moov+frag_custom+frag_discont+default_base_moof+skip_trailer", "avoid_negative_ts": "disabled"}
-# The samples in one AAC packet, and the number of packets before and after a packet that its encoding depends on.
-PACKET_SAMPLES, OVERLAP_PACKETS = 1024, 2
+PACKET_SAMPLES = 1024  # samples in one AAC packet
+OVERLAP_PACKETS = 2  # the encoding of a packet depends on this many packets before and after it
 # This many seconds of audio at the end of a span are encoded with the next span, which knows how the audio continues.
 AUDIO_LAG_SECONDS = 0.25
 
@@ -41,7 +41,9 @@ def encode_fragment(
 
     `start` is the index of the span's first frame in the whole video. `sound` begins at second `audio_start` of the whole video.
     """
-    file, rate, end = io.BytesIO(), exact_rate(frame_rate), start
+    file = io.BytesIO()
+    rate = exact_rate(frame_rate)
+    end = start
     chunks, height, width = peek_size(chunks)
     threads = threads_for(height=height, width=width)
     muxing = {**MUXER_OPTIONS, "fragment_index": str(number + 1)}
@@ -50,7 +52,8 @@ def encode_fragment(
         packets: list[Any] = []
         for chunk in chunks:
             for frame in threads.map(as_yuv, chunk[0].numpy()):
-                frame.pts, frame.time_base = end, 1 / rate
+                frame.pts = end
+                frame.time_base = 1 / rate
                 packets += encoder.encode(stream, frame)
                 end += 1
         packets += encoder.encode(stream, None)
@@ -69,12 +72,15 @@ def encode_fragment(
 def _audio_packets(track: AudioStream, audio: Waveform, blocks: range, *, begin: float) -> Iterator[Any]:
     """Yield these packets of the whole video's audio. Their neighbours are encoded too, so that no packet is the encoder's first."""
     samples = audio.samples[0].clamp(-1, 1).numpy()
-    origin, count = (blocks.start - OVERLAP_PACKETS) * PACKET_SAMPLES, (len(blocks) + 2 * OVERLAP_PACKETS) * PACKET_SAMPLES
+    origin = (blocks.start - OVERLAP_PACKETS) * PACKET_SAMPLES
+    count = (len(blocks) + 2 * OVERLAP_PACKETS) * PACKET_SAMPLES
     places = np.arange(count) + origin - round(begin * audio.sample_rate)
     span = np.where((places >= 0) & (places < samples.shape[1]), samples.take(places, axis=1, mode="clip"), 0).astype(np.float32)
     track.layout = CHANNEL_LAYOUTS[len(samples)]
     frame = av.AudioFrame.from_ndarray(np.ascontiguousarray(span), format="fltp", layout=CHANNEL_LAYOUTS[len(samples)])
-    frame.sample_rate, frame.pts, frame.time_base = audio.sample_rate, 0, Fraction(1, audio.sample_rate)
+    frame.sample_rate = audio.sample_rate
+    frame.pts = 0
+    frame.time_base = Fraction(1, audio.sample_rate)
     for packet in (*track.encode(frame), *track.encode(None)):
         packet.pts = packet.dts = at = origin + (packet.pts or 0)
         if at // PACKET_SAMPLES in blocks:

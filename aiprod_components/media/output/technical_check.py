@@ -29,7 +29,8 @@ STILL_SECONDS = 1.0  # min length of a frozen span; a thrown object pauses for l
 FLICKER_LEVEL = 4.0  # the whole frame's brightness jumps by this much and back; eyes notice 1.5 % at 10 Hz
 # A cut is a change between two frames of at least CUT_LEVEL, and at least CUT_RATIO times the changes just before and
 # after it. Fast motion, by contrast, goes on over several frames.
-CUT_LEVEL, CUT_RATIO = 4.0, 4.0
+CUT_LEVEL = 4.0
+CUT_RATIO = 4.0
 SILENCE_LEVEL = 0.001  # root mean square of the samples, from 0 to 1: -60 dB, below the noise of a quiet room
 OTHER_IMAGE_LEVEL = 25.0  # difference between image and first frame: encoding and decoding alone cause less than 10
 
@@ -64,27 +65,35 @@ class TechnicalCheck:
         """Process the next frames of the video."""
         for cells in cells_of(frames[0]):
             if self._still_frame is None or _difference(cells, self._still_frame) > STILL_LEVEL:
-                self._still_frame, since = cells, len(self._frames)
+                self._still_frame = cells
+                since = len(self._frames)
             else:
                 since = self._frames[-1].still_since
             change = 0.0 if self._last is None else _difference(cells, self._last)
             self._frames.append(FrameStats(cells.max().item(), tuple(cells.mean(dim=(0, 1)).tolist()), change, since))
-            self._first, self._last = cells if self._first is None else self._first, cells
+            if self._first is None:
+                self._first = cells
+            self._last = cells
 
     def findings(self, *, sound: Waveform | None = None, picture: Cells | None = None) -> tuple[Finding, ...]:
         """Return the defects found in the frames and in `sound`. `picture`: the cells of the image that should be the first frame."""
-        found = [self._describe(kind, what, spans) for kind, (find, what) in DETECTORS.items() if (spans := find(self._frames, self._rate))]
+        found: list[Finding] = []
+        for kind, (find, what) in DETECTORS.items():
+            if spans := find(self._frames, self._rate):
+                found.append(self._describe(kind, what, spans))
         if sound is not None and sound.samples.square().mean().sqrt() < SILENCE_LEVEL:
-            found.append(Finding("silence", 0.0, "no sound can be heard"))
+            found.append(Finding("silence", 0.0, "no audio can be heard"))
         if picture is not None and self._first is not None and _difference(self._first, picture) > OTHER_IMAGE_LEVEL:
-            found.append(Finding("first_frame", 0.0, "the first frame looks different from the given picture"))
+            found.append(Finding("first_frame", 0.0, "the first frame looks different from the given image"))
         return tuple(found)
 
     def _describe(self, kind: str, what: str, spans: list[Span]) -> Finding:
-        (begin, end), more = spans[0], len(spans) - 1
+        begin, end = spans[0]
+        more = len(spans) - 1
         start, stop = begin / self._rate, end / self._rate
         when = f"at {start:.2f} s" if end - begin == 1 else f"from {start:.2f} to {stop:.2f} s"
-        return Finding(kind, round(start, 3), f"{what} {when}{f', and {more} more' if more else ''}")
+        others = f", and {more} more" if more else ""
+        return Finding(kind, round(start, 3), f"{what} {when}{others}")
 
 
 def find_black(frames: Sequence[FrameStats], rate: float) -> list[Span]:
@@ -123,7 +132,7 @@ DETECTORS: dict[str, tuple[Callable[[Sequence[FrameStats], float], list[Span]], 
     "black": (find_black, "black"),
     "no_motion": (find_still, "no motion"),
     "flicker": (find_flicker, "the brightness jumps and returns"),
-    "cut": (find_cuts, "another picture"),
+    "cut": (find_cuts, "a hard cut"),
 }
 
 

@@ -16,7 +16,8 @@ from aiprod_components.media.readers.colours import as_rgb
 
 THUMBNAIL_WIDTH = 640
 FRAMES_ACROSS = 5  # max columns and rows of a sprite sheet
-FRAME_WIDTH, SHEET_SIDE = 160, 2048  # in pixels: the max width of one frame on the sheet, and the max height of the sheet
+FRAME_WIDTH = 160  # max width of one frame on the sheet, in pixels
+SHEET_SIDE = 2048  # max height of the sheet, in pixels
 QUALITY = 80  # of WebP and JPEG, from 0 to 100
 
 

@@ -73,7 +73,8 @@ def read_archive(descriptor: int, *, field: str, side: int) -> Iterator[Answer |
             else:
                 if converter is None:
                     converter = _Converter(event.frame, stream, side=side)
-                    tick, rate = float(stream.time_base or 0), float(stream.average_rate or 0)
+                    tick = float(stream.time_base or 0)
+                    rate = float(stream.average_rate or 0)
                     yield {"size": converter.size, "matrix": display_matrix(event.frame), "tick": tick, "stated_rate": rate}, b""
                 planes = converter.convert(event.frame).planes
                 yield {"shown": event.at, "strides": [plane.line_size for plane in planes]}, b"".join(map(memoryview, planes))
@@ -122,10 +123,12 @@ class _Clock(Generic[F]):
 def _decode(container: InputContainer, stream: VideoStream, *, field: str) -> Iterator[TimedFrame | TimedAudio | DamageReport]:
     start = float((stream.start_time or 0) * (stream.time_base or 0))
     video = _Video(stream, start=start)
-    audio, audio_clock = find_audio(container, codecs=FILM_AUDIO_CODECS), _Clock[AudioFrame](start)
+    audio = find_audio(container, codecs=FILM_AUDIO_CODECS)
+    audio_clock = _Clock[AudioFrame](start)
     if audio is None and container.streams.audio:
         yield DamageReport("sound", "its codec is not read")
-    intact_packets, end = 0, Fraction(0)
+    intact_packets = 0
+    end = Fraction(0)
     is_whole = True
     try:
         for packet in _packets(container, field=field):

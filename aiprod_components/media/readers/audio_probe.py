@@ -41,8 +41,10 @@ PCM_CODECS = (
     *("pcm_f32le", "pcm_f32be", "pcm_f64le", "pcm_f64be"),
     *("pcm_mulaw", "pcm_alaw"),  # used by telephones
 )
-MIN_SECONDS, MIN_SAMPLE_RATE = 0.01, 4000  # anything below is inaudible
-MAX_SAMPLE_RATE, MAX_CHANNELS = 192_000, 8
+MIN_SECONDS = 0.01  # shorter audio is inaudible
+MIN_SAMPLE_RATE = 4000  # audio at a lower rate is inaudible
+MAX_SAMPLE_RATE = 192_000
+MAX_CHANNELS = 8
 MAX_SAMPLES = MAX_SECONDS * 48_000 * 2  # of all channels together
 # FFmpeg's demuxer for each file signature.
 DEMUXERS_BY_SIGNATURE: tuple[tuple[re.Pattern[bytes], str], ...] = (
@@ -125,9 +127,9 @@ def _open_audio(data: bytes, *, field: str) -> Iterator[tuple[InputContainer, Au
     with _open_file(data, field=field) as container:
         stream = find_audio(container)
         if stream is None and container.streams.audio:
-            raise InvalidMediaError.about(field, f"has no sound in {CODEC_NAMES}", hint="save it as a wav")
+            raise InvalidMediaError.about(field, f"has no audio in {CODEC_NAMES}", hint="save it as a wav")
         if stream is None:
-            raise InvalidMediaError.about(field, "has no sound in it", hint=f"use {ACCEPTED_AUDIO} with some")
+            raise InvalidMediaError.about(field, "has no audio in it", hint=f"use {ACCEPTED_AUDIO} with some")
         yield container, stream
 
 
@@ -135,7 +137,7 @@ def _open_file(data: bytes, *, field: str) -> AbstractContextManager[InputContai
     check_bytes(data, field=field, accepted=ACCEPTED_AUDIO)
     reader = next((name for start, name in DEMUXERS_BY_SIGNATURE if start.match(data)), None)
     if reader is None:
-        raise InvalidMediaError.about(field, "is not a sound", hint=f"use {ACCEPTED_AUDIO}")
+        raise InvalidMediaError.about(field, "is not an audio file", hint=f"use {ACCEPTED_AUDIO}")
     check_index(data, field=field)
     readers = [name for _, name in DEMUXERS_BY_SIGNATURE]
     return open_container(io.BytesIO(data), field=field, reader=reader, readers=readers, codecs=[*AUDIO_CODECS, *PCM_CODECS])
@@ -170,7 +172,7 @@ def _measure_seconds(container: InputContainer, stream: AudioStream, *, field: s
             end = max(end, began + (packet.duration or 0) * packet.time_base)
         first = first or next(iter(stream.decode(packet)), None)
     if first is None or begin is None:
-        raise damaged_file_error(field, "no sound of it can be decoded")
+        raise damaged_file_error(field, "none of its audio can be decoded")
     check_frame(first, field=field)
     return float(end - max(begin, Fraction(0)))
 

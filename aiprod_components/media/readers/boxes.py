@@ -20,9 +20,11 @@ def walk_boxes(file: File, begin: int, end: int) -> Iterator[tuple[bytes, int, i
         # A box begins with 4 bytes of size and 4 of type. Size 1 means that a 64-bit size follows, and 0 that the box
         # extends to the end.
         header = file.read(16)
-        size, content = int.from_bytes(header[:4]), begin + 8
+        size = int.from_bytes(header[:4])
+        content = begin + 8
         if size == 1:
-            size, content = int.from_bytes(header[8:]), begin + 16
+            size = int.from_bytes(header[8:])
+            content = begin + 16
         begin = min(begin + size, end) if size >= 8 else end
         yield header[4:8], content, begin
 

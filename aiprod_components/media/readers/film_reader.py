@@ -54,12 +54,17 @@ def scan_video_file(descriptor: int, *, field: str, side: int) -> Iterator[Answe
     with open_film(descriptor, field=field) as (container, stream):
         # `size` is the thumbnails' size, and `intact_packets` counts the intact video packets. `end` is where all tracks end
         # and `last` where the last frame ends, in seconds.
-        size, intact_packets, end, last, decoder = (0, 0), 0, Fraction(0), Fraction(0), decoder_of(stream)
+        size = (0, 0)
+        intact_packets = 0
+        end = Fraction(0)
+        last = Fraction(0)
+        decoder = decoder_of(stream)
         played = Fraction(0)  # the end of all tracks, without what an edit list cuts off
         for packet in container.demux():
             if packet.pts is not None:
                 until = (packet.pts + (packet.duration or 0)) * packet.time_base
-                end, played = max(end, until), played if packet.is_discard else max(played, until)
+                end = max(end, until)
+                played = played if packet.is_discard else max(played, until)
             if packet.stream.index != stream.index:
                 continue
             intact_packets += packet.size > 0 and not packet.is_corrupt
@@ -111,7 +116,7 @@ def decode_film_audio(descriptor: int, *, field: str) -> Iterator[tuple[AudioFra
     """Decode a film's audio, as `decode_audio` does for an upload."""
     with open_film(descriptor, field=field, with_audio=True) as (container, _):
         if (stream := find_audio(container, codecs=FILM_AUDIO_CODECS)) is None:
-            raise InvalidMediaError.about(field, f"has no sound in {CODEC_NAMES}", hint="save it with AAC")
+            raise InvalidMediaError.about(field, f"has no audio in {CODEC_NAMES}", hint="save it with AAC")
         yield from timed_frames(container, stream, field=field)
 
 

@@ -85,7 +85,8 @@ def _nearest_frames(frames: Iterator[VideoFrame], *, field: str, num_frames: int
     current = next(frames, None)
     if current is None:
         raise damaged_file_error(field, "no frame of it can be decoded")
-    start, done = _time(current), 0
+    start = _time(current)
+    done = 0
     for coming in frames:
         halfway = (_time(current) + _time(coming)) / 2 - start
         until = min(floor(halfway / period) + 1, num_frames)
@@ -104,7 +105,8 @@ def _time(frame: VideoFrame) -> Fraction:
 
 def decode_frames(container: InputContainer, stream: VideoStream, *, field: str) -> Iterator[VideoFrame]:
     """Yield frames in display order. Pixels are counted here again, since a stream may change its size midway."""
-    left, decoder = MAX_DECODED_PIXELS, decoder_of(stream)
+    left = MAX_DECODED_PIXELS
+    decoder = decoder_of(stream)
     for packet in container.demux(stream):
         for frame in decoder.decode(packet):
             left -= frame.width * frame.height
@@ -132,7 +134,9 @@ def turn_upright(image: Image.Image, frame: VideoFrame) -> Image.Image:
     (a, b), (c, d) = display_matrix(frame)
     across, down = a, d
     if is_rotated_sideways(frame):
-        image, across, down = image.transpose(Image.Transpose.TRANSPOSE), c, b
+        image = image.transpose(Image.Transpose.TRANSPOSE)
+        across = c
+        down = b
     if across < 0:
         image = image.transpose(Image.Transpose.FLIP_LEFT_RIGHT)
     return image.transpose(Image.Transpose.FLIP_TOP_BOTTOM) if down < 0 else image

@@ -120,7 +120,7 @@ def _load(data: bytes, *, field: str, max_pixels: int) -> Image.Image:
         raise _too_large(field, f"{image.width}x{image.height}")
     if image.width * image.height / _reduction(image) ** 2 > max_pixels:
         raise InvalidMediaError(
-            f"{field}: a request's pictures must have at most {MAX_PIXELS_TOGETHER} pixels together", field=field, hint="make them smaller"
+            f"{field}: a request's images must have at most {MAX_PIXELS_TOGETHER} pixels together", field=field, hint="make them smaller"
         )
     if _reduction(image) > 1:
         image.draft(None, (max(image.width // 2, 1), max(image.height // 2, 1)))  # JPEG alone can
@@ -140,12 +140,12 @@ def _refusing_damage(field: str) -> Iterator[None]:
     except (AttributeError, ImportError, NameError, TypeError):  # errors of programs, not of files
         raise
     except UnidentifiedImageError as error:
-        raise UndecodableError.about(field, "is not a picture", hint=f"use one of {', '.join(FORMATS)}") from error
+        raise UndecodableError.about(field, "is not an image", hint=f"use one of {', '.join(FORMATS)}") from error
     except Image.DecompressionBombError as error:
         pixels = re.search(r"\d+ pixels", str(error))  # the exception has no width and height
         raise _too_large(field, pixels[0] if pixels else "many more") from error
     except Exception as error:  # Pillow's decoders raise all kinds of exceptions on damaged files
-        raise UndecodableError.about(field, f"is a damaged picture ({error})", hint="save it again as PNG or JPEG") from error
+        raise UndecodableError.about(field, f"is a damaged image ({error})", hint="save it again as PNG or JPEG") from error
 
 
 def fit_image(image: Image.Image, *, height: int, width: int, stretch: float = 1.0) -> Image.Image:
@@ -194,8 +194,10 @@ def _as_rgb(image: Image.Image, *, profile: bytes | None) -> Image.Image:
         # 1 / 257 is inexact in floats: adding a thousandth keeps exact multiples from being rounded down.
         image = image.convert("I").point(lambda level: level * (1 / 257) + 0.001).convert("L")
     elif image.has_transparency_data:
-        is_gray, image = image.mode == "LA", image.convert("RGBA")
-        alpha, image = image.getchannel("A"), image.convert("L" if is_gray else "RGB")
+        is_gray = image.mode == "LA"
+        image = image.convert("RGBA")
+        alpha = image.getchannel("A")
+        image = image.convert("L" if is_gray else "RGB")
     elif image.mode not in ("L", "CMYK"):
         image = image.convert("RGB")
     if profile:

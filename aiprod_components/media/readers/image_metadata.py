@@ -29,11 +29,14 @@ PNG_END = b"\0\0\0\0IEND\xaeB`\x82"
 PNG_METADATA = (b"eXIf", b"cICP", b"iCCP", b"acTL")
 PNG_TEXTS = (b"tEXt", b"zTXt", b"iTXt")
 # Keywords of text chunks; ImageMagick writes EXIF under the second, in hexadecimal.
-XMP_TEXT, EXIF_TEXT = b"XML:com.adobe.xmp", b"Raw profile type exif"
+XMP_TEXT = b"XML:com.adobe.xmp"
+EXIF_TEXT = b"Raw profile type exif"
 
 JPEG_METADATA = (*range(0xE0, 0xF0), 0xFE)  # markers of the APPn segments and of a comment
 JPEG_COLOUR_MODEL = re.compile(rb"JFIF\0.{9}|Adobe.{7}", re.DOTALL)  # the two APPn segments that the decoder needs
-JPEG_EXIF, JPEG_XMP, JPEG_PROFILE = b"Exif\0\0", b"http://ns.adobe.com/xap/1.0/\0", b"ICC_PROFILE\0"
+JPEG_EXIF = b"Exif\0\0"
+JPEG_XMP = b"http://ns.adobe.com/xap/1.0/\0"
+JPEG_PROFILE = b"ICC_PROFILE\0"
 
 WEBP_START = re.compile(rb"RIFF.{4}WEBP", re.DOTALL)
 WEBP_METADATA = (b"EXIF", b"XMP ", b"ICCP")
@@ -131,8 +134,11 @@ def _from_hexadecimal(text: bytes) -> bytes:
 
 
 def _split_jpeg(data: bytes) -> tuple[bytes, Metadata]:
-    bare, at = bytearray(), 0
-    exif, xmp, pieces = b"", b"", dict[bytes, bytes]()
+    bare = bytearray()
+    at = 0
+    exif = b""
+    xmp = b""
+    pieces = dict[bytes, bytes]()
     for marker, begin, end, content in walk_segments(data):
         if marker == SCAN:
             break
@@ -151,10 +157,13 @@ def _split_jpeg(data: bytes) -> tuple[bytes, Metadata]:
 
 
 def _split_webp(data: bytes) -> tuple[bytes, Metadata]:
-    bare, found = bytearray(b"WEBP"), dict[bytes, bytes]()
-    at, end = 12, min(8 + int.from_bytes(data[4:8], "little"), len(data))
+    bare = bytearray(b"WEBP")
+    found = dict[bytes, bytes]()
+    at = 12
+    end = min(8 + int.from_bytes(data[4:8], "little"), len(data))
     while at + 8 <= end:
-        kind, size = data[at : at + 4], int.from_bytes(data[at + 4 : at + 8], "little")
+        kind = data[at : at + 4]
+        size = int.from_bytes(data[at + 4 : at + 8], "little")
         after = at + 8 + size + size % 2
         if kind in WEBP_METADATA:
             found.setdefault(kind, data[at + 8 : at + 8 + size])
@@ -167,7 +176,8 @@ def _split_webp(data: bytes) -> tuple[bytes, Metadata]:
 
 def _split_heif(data: bytes) -> tuple[bytes, Metadata]:
     """Give the items of metadata a type that decoders pass over. To remove them would move the pixels."""
-    file, bare = io.BytesIO(data), bytearray(data)
+    file = io.BytesIO(data)
+    bare = bytearray(data)
     begin, end = find_boxes(file, 0, len(data)).get(b"meta", (0, 0))
     boxes = find_boxes(file, begin + VERSION_BYTES, end)
     begin, end = boxes.get(b"iinf", (0, 0))

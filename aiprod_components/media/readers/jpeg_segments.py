@@ -8,9 +8,13 @@ JPEG_START = b"\xff\xd8"
 # Matches a marker: 0xFF and a code. It skips escaped bytes in the pixel data, and the restart markers, which begin no
 # segment.
 SEGMENT = re.compile(rb"\xff([^\x00\x01\xd0-\xd7\xff])")
-SCAN, END, FIRST_RESTART = 0xDA, 0xD9, 0xD0  # marker codes: start of scan, end of image, and the first restart marker
-SEQUENTIAL, PROGRESSIVE = (0xC0, 0xC1, 0xC9), (0xC2, 0xCA)  # marker codes of a frame header, by the kind of JPEG
-COEFFICIENTS, RESTARTS = 64, 8  # DCT coefficients per block, and the number of different restart markers
+SCAN = 0xDA  # marker code for the start of a scan
+END = 0xD9  # marker code for the end of the image
+FIRST_RESTART = 0xD0  # code of the first restart marker
+SEQUENTIAL = (0xC0, 0xC1, 0xC9)  # marker codes for the frame header of a sequential JPEG
+PROGRESSIVE = (0xC2, 0xCA)  # the same for a progressive JPEG
+COEFFICIENTS = 64  # DCT coefficients per block
+RESTARTS = 8  # the number of different restart markers
 PREALLOCATED_ZEROS = bytes(64)  # zeros, which end a file that was preallocated but not fully written
 # Two different paddings without markers, for a decoder that reads past the end of the data. See `with_endings`.
 FILLERS = tuple(bytes((step * index + start) % 251 for index in range(256)) for step, start in ((37, 5), (101, 203)))
@@ -29,7 +33,8 @@ def walk_segments(data: bytes) -> Iterator[Segment]:
     """Yield the segments up to and including the end marker. Cameras append other data after it."""
     at = len(JPEG_START)
     while found := SEGMENT.search(data, at):
-        marker, after = found[1][0], found.end()
+        marker = found[1][0]
+        after = found.end()
         if marker == END:
             yield Segment(END, found.start(), after, b"")
             return

@@ -73,7 +73,8 @@ def measure_video(data: bytes, *, field: str) -> FootageShape:
     frame: VideoFrame | None = None
     shown: list[tuple[int, int]] = []  # start and duration of each frame
     # `intact_packets` counts the intact video packets, and `end` is the second at which the last track ends.
-    intact_packets, end = 0, Fraction(0)
+    intact_packets = 0
+    end = Fraction(0)
     with open_video(data, field=field) as (container, stream):
         for packet in limit_packets(container.demux(), field=field):
             if packet.pts is not None:
@@ -107,8 +108,10 @@ def check_not_truncated(container: InputContainer, stream: VideoStream, *, intac
 
 def _shape_of(stream: VideoStream, frame: VideoFrame, shown: list[tuple[int, int]], *, field: str) -> FootageShape:
     """Return the shape by the packets' own times (earliest first). Raises InvalidMediaError beyond the limits."""
-    (first, _), (last, duration) = shown[0], shown[-1]
-    unit, stated = stream.time_base or Fraction(1), float(stream.average_rate or 0)
+    first, _ = shown[0]
+    last, duration = shown[-1]
+    unit = stream.time_base or Fraction(1)
+    stated = float(stream.average_rate or 0)
     gap = (last - first) / (len(shown) - 1) if last > first else 1 / (stated or 1) / unit
     seconds = float((last - first + (duration or gap)) * unit)
     _check_length(seconds, count=len(shown), field=field)
@@ -206,7 +209,7 @@ def check_index(data: bytes, *, field: str) -> None:
     if entries > MAX_INDEX_ENTRIES or any(match["hidden"] for match in found):
         claim = f"{entries} entries" if entries > MAX_INDEX_ENTRIES else "a compressed one"
         error = f"must have an index of at most {MAX_INDEX_ENTRIES} entries, got {claim}"
-        raise InvalidMediaError.about(field, error, hint="save it again, with compressed sound such as AAC")
+        raise InvalidMediaError.about(field, error, hint="save it again, with compressed audio such as AAC")
 
 
 def _headers(data: bytes) -> Iterator[bytes]:
@@ -228,7 +231,7 @@ def find_video(container: InputContainer, *, field: str, codecs: Mapping[str, st
     """Return the first video stream that is no cover image, ready to be decoded. Raises InvalidMediaError for other codecs."""
     streams = [stream for stream in container.streams.video if not stream.disposition & Disposition.attached_pic]
     if not streams:
-        raise InvalidMediaError.about(field, "has no video stream", hint=f"use {ACCEPTED_VIDEO} with pictures in it")
+        raise InvalidMediaError.about(field, "has no video stream", hint=f"use {ACCEPTED_VIDEO} with frames in it")
     stream = streams[0]
     codec: Codec | None = getattr(stream, "codec", None)  # missing when FFmpeg does not know the codec
     name = codec.canonical_name if codec else "something unknown"
@@ -245,7 +248,8 @@ def decoder_of(stream: VideoStream) -> VideoCodecContext:
     if name is None:
         return stream.codec_context
     decoder = cast(VideoCodecContext, CodecContext.create(name, "r"))
-    decoder.options, decoder.thread_count = stream.codec_context.options, stream.codec_context.thread_count
+    decoder.options = stream.codec_context.options
+    decoder.thread_count = stream.codec_context.thread_count
     return decoder
 
 

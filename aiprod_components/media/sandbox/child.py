@@ -66,7 +66,8 @@ def _outcome(answers: Iterator[Answer]) -> Answer:
 
 def _describe(error: Exception) -> str:
     """Return an error's type, place and message, without reading a source file."""
-    place, entry = "", error.__traceback__
+    place = ""
+    entry = error.__traceback__
     while entry is not None:  # the module `traceback` would lengthen every child's start
         place = f"{entry.tb_frame.f_code.co_filename.rpartition('/')[2]}, line {entry.tb_lineno}"
         entry = entry.tb_next

@@ -93,7 +93,9 @@ class Answers:
     """
 
     def __init__(self, process: subprocess.Popen[bytes], limits: Limits, *, late: Event) -> None:
-        self._process, self._limits, self._late = process, limits, late
+        self._process = process
+        self._limits = limits
+        self._late = late
         self._pipe = cast(io.BufferedReader, process.stdout)
         self._working_readers = set[str]()
         self.has_refused = False

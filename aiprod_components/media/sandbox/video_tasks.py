@@ -51,7 +51,8 @@ class Readers(ImageReaders):
     def read_film(
         self, upload: Upload, *, descriptor: int, num_frames: int, height: int, width: int, period: str, start: int
     ) -> Iterator[Answer]:
-        end, size = start + num_frames, (width, height)
+        end = start + num_frames
+        size = (width, height)
         done = 0
         for image, times in pick_film_frames(
             descriptor, field=upload.field, num_frames=end, period=Fraction(period), size=size, start=start
@@ -85,7 +86,8 @@ def _as_blocks(frames: Iterator[tuple[AudioFrame, float]]) -> Iterator[Answer]:
 
 def _as_block(frame: AudioFrame, at: float) -> Answer:
     """Return raw samples, planar or interleaved as decoded."""
-    kind, channels = frame.format.packed.name, frame.layout.nb_channels
+    kind = frame.format.packed.name
+    channels = frame.layout.nb_channels
     interleaved = 1 if frame.format.is_planar else channels
     size = frame.samples * interleaved * SAMPLE_BYTES[kind]
     header = {"samples": frame.samples, "kind": kind, "planar": frame.format.is_planar, "rate": frame.sample_rate}

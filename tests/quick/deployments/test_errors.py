@@ -41,15 +41,15 @@ def answer_to(error):
 
 
 def test_the_body_is_a_problem_document_that_openai_s_client_can_read():
-    answer = answer_to(InvalidMediaError("input_reference is not a picture; send PNG", field="input_reference"))
+    answer = answer_to(InvalidMediaError("input_reference is not an image; send PNG", field="input_reference"))
     assert answer.status_code == 400 and answer.headers["content-type"] == "application/problem+json"
     assert answer.json() == {
         "type": "urn:aiprod:error:invalid_media",
         "title": "Bad Request",
         "status": 400,
-        "detail": "input_reference is not a picture; send PNG",
+        "detail": "input_reference is not an image; send PNG",
         "error": {
-            "message": "input_reference is not a picture; send PNG",
+            "message": "input_reference is not an image; send PNG",
             "type": "invalid_request_error",
             "param": "input_reference",
             "code": "invalid_media",

@@ -27,7 +27,7 @@ from tests.support.receipts import receipt
 
 FAMILY = make_family("miniature").without_audio()
 RECORD = {"prompt": "a red ball", "num_frames": 5, "height": 64, "width": 64, "num_inference_steps": 4, "seed": 3}
-FINDINGS = (Finding("cut", 0.25, "another picture at 0.25 s"),)
+FINDINGS = (Finding("cut", 0.25, "a hard cut at 0.25 s"),)
 FILES = {"thumbnail": "image/webp", "spritesheet": "image/jpeg", "video": "video/mp4"}
 
 Act = Callable[[Order, asyncio.Event], Awaitable[None]]

@@ -125,7 +125,7 @@ def test_the_saved_config_is_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         ("A100-SXM4-40GB", "A100 of 40 GB"),
         ("141 GB", "H200"),
         ("32gb", "RTX 5090"),
-        ("16gb", "a card of 16 GB"),
+        ("16gb", "a GPU of 16 GB"),
         ("NVIDIA GeForce RTX 5090", "RTX 5090"),
         ("NVIDIA RTX PRO 6000 Blackwell Server Edition", "RTX PRO 6000"),
         ("rtxpro6000", "RTX PRO 6000"),

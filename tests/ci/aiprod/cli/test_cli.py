@@ -94,7 +94,7 @@ def test_an_image_adds_its_steps(tmp_path: Path) -> None:
             "'sora' ... miniature, aiprod, ltx2 ... `aiprod models`",
         ),
         (["--image", "no.png"], "image no.png ... No such file"),
-        (["--image", "pyproject.toml"], "--image ... not a picture ... PNG"),
+        (["--image", "pyproject.toml"], "--image ... not an image ... PNG"),
         (["--keyframe", "middle.png"], "keyframe ... FRAME=FILE ... got 'middle.png'"),
         (["--keyframe", "9" * 5000 + "=a.png"], f"keyframe ... FRAME=FILE ... got '{'9' * 5000}=a.png'"),
         (["--keyframe", "16=no.png"], "keyframe no.png ... No such file"),

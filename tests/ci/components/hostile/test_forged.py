@@ -73,7 +73,7 @@ def _is_expected(refusal: str | None, reason: str | None) -> bool:
 
 def test_images_are_refused_as_videos_and_videos_as_images() -> None:
     assert all("is not a video" in (said or "") for said in verdicts(AS_FOOTAGE, [make() for make, _ in IMAGES.values()], limits=BATCH))
-    assert all("is not a picture" in (said or "") for said in verdicts(AS_IMAGE, [make() for make, _ in VIDEOS.values()], limits=BATCH))
+    assert all("is not an image" in (said or "") for said in verdicts(AS_IMAGE, [make() for make, _ in VIDEOS.values()], limits=BATCH))
 
 
 @pytest.mark.parametrize("kind", [AS_IMAGE, AS_FOOTAGE])

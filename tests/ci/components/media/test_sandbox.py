@@ -235,7 +235,7 @@ def test_cancelled_work_ends_the_child_at_once():
 
 def test_after_a_refusal_the_remaining_uploads_are_not_read():
     started = time.monotonic()
-    with pytest.raises(InvalidMediaError, match="a is not a picture"):
+    with pytest.raises(InvalidMediaError, match="a is not an image"):
         check_media(images={"a": b"text", "b": large()}, footage={"c": bytes(20_000_000)})
     assert time.monotonic() - started < 30
 

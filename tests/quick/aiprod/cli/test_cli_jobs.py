@@ -44,7 +44,7 @@ def test_jobs_are_listed_page_by_page(server: Server, ids: list[str]) -> None:
 
 def test_a_job_is_shown(server: Server, ids: list[str]) -> None:
     lines = [line.strip().split(maxsplit=1) for line in run("jobs", "show", ids[0], server=server.url).stdout.splitlines()]
-    expected = {"status": "completed", "prompt": "a [red] ball", "size": "128x128", "findings": "another picture at 0.25 s"}
+    expected = {"status": "completed", "prompt": "a [red] ball", "size": "128x128", "findings": "a hard cut at 0.25 s"}
     assert expected.items() <= dict(lines).items()
     assert json.loads(run("jobs", "show", ids[0], "--json", server=server.url).stdout)["id"] == ids[0]
 

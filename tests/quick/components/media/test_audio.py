@@ -66,13 +66,13 @@ def test_missing_audio_is_filled_with_silence() -> None:
     ("data", "reason"),
     [
         (b"", "is empty; use a wav"),
-        (b"just some text", "is not a sound; use a wav"),
-        (picture(), "is not a sound"),
+        (b"just some text", "is not an audio file; use a wav"),
+        (picture(), "is not an audio file"),
         (b"RIFF\x10\0\0\0WAVEfmt ", "damaged"),
-        (b"#EXTM3U\nfile:///etc/passwd\n", "is not a sound"),
-        (footage(), "has no sound in it"),
+        (b"#EXTM3U\nfile:///etc/passwd\n", "is not an audio file"),
+        (footage(), "has no audio in it"),
         (audio_file(tone(601.0, rate=4000), rate=4000), "600 s long, got 601 s"),
-        (audio_file(tone(0.01), codec="adpcm_ms"), "has no sound in AAC"),
+        (audio_file(tone(0.01), codec="adpcm_ms"), "has no audio in AAC"),
     ],
     ids=["empty", "text", "png", "stub", "playlist", "silent film", "long", "odd codec"],
 )

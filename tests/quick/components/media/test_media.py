@@ -112,12 +112,12 @@ def test_every_pixel_format_becomes_the_colour_it_shows(image: Image.Image, show
     ("data", "way_out"),
     [
         (b"", "is empty; use one of PNG"),
-        (b"\0\0\0\x24ftypheic\0\0\0\0mif1heic", "not a picture"),
-        (b"just some text", r"not a picture.*PNG"),
+        (b"\0\0\0\x24ftypheic\0\0\0\0mif1heic", "not an image"),
+        (b"just some text", r"not an image.*PNG"),
         (as_file(Image.effect_noise((64, 64), 50))[:-300], "damaged"),
         (as_file(Image.new("L", (30_000, 10))), "at most 16384 pixels a side"),
         (said_to_be(16_000, 16_000), "make it smaller"),
-        (as_file(Image.new("L", (8, 8)), "BMP"), r"not a picture.*PNG"),
+        (as_file(Image.new("L", (8, 8)), "BMP"), r"not an image.*PNG"),
     ],
 )
 def test_a_file_that_is_no_valid_image_is_refused_with_advice(data: bytes, way_out: str):

@@ -60,11 +60,11 @@ def cut(frames: Tensor) -> Tensor:
 @pytest.mark.parametrize(
     ("spoil", "found"),
     [
-        (black, {"black": "black from 0.62 to 1.25 s", "cut": "another picture at 0.62 s, and 1 more"}),
+        (black, {"black": "black from 0.62 to 1.25 s", "cut": "a hard cut at 0.62 s, and 1 more"}),
         (frozen, {"no_motion": "no motion from 0.75 to 2.06 s"}),
         (flickering, {"flicker": "the brightness jumps and returns at 0.50 s, and 14 more"}),
         (flashing, {"flicker": "the brightness jumps and returns at 1.00 s"}),
-        (cut, {"cut": "another picture at 1.00 s, and 1 more"}),
+        (cut, {"cut": "a hard cut at 1.00 s, and 1 more"}),
     ],
 )
 def test_a_fault_is_named_with_its_time(spoil: Callable[[Tensor], Tensor], found: dict[str, str]) -> None:
@@ -103,7 +103,7 @@ def test_a_still_can_be_black_and_nothing_else() -> None:
 
 def test_silence_is_what_nobody_hears() -> None:
     noise = torch.randn(1, 2, 48_000, generator=torch.Generator().manual_seed(0))
-    assert texts(clip(MOVING), sound=Waveform(noise * 0.0005, 48_000)) == {"silence": "no sound can be heard"}
+    assert texts(clip(MOVING), sound=Waveform(noise * 0.0005, 48_000)) == {"silence": "no audio can be heard"}
     click = torch.sin(torch.arange(48_000) * 2 * math.pi * 440 / 48_000) * (torch.arange(48_000) < 4_800)
     assert texts(clip(MOVING), sound=Waveform(0.05 * click.expand(1, 2, -1), 48_000)) == {}
 
@@ -111,5 +111,5 @@ def test_silence_is_what_nobody_hears() -> None:
 def test_the_first_frame_is_compared_with_the_image_that_was_given() -> None:
     assert texts(clip(MOVING), picture=cells_of(clip(MOVING)[0, :1])[0]) == {}
     assert texts(clip(MOVING), picture=cells_of(clip(STILL)[0, :1])[0]) == {
-        "first_frame": "the first frame looks different from the given picture"
+        "first_frame": "the first frame looks different from the given image"
     }

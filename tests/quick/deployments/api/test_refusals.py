@@ -82,7 +82,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str | None, str]] = {
         "at most 16 ... got 17",
     ),
     "no keyframe at all": ({"keyframes": []}, "keyframes", "at least 1"),
-    "a keyframe that is no picture": ({"keyframes": [{"frame": 4, "image_url": data_url(b"text")}]}, "keyframes.0", "not a picture"),
+    "a keyframe that is no picture": ({"keyframes": [{"frame": 4, "image_url": data_url(b"text")}]}, "keyframes.0", "not an image"),
     "a thousand noise levels": ({"sigmas": [1] * 3000}, None, "more than 2000 values"),
     "a LoRA that is not there": ({"loras": [{"name": "noir"}]}, "loras", "there is camera_dolly_in, "),
     "a flow that is no file": ({"flow": "A" * 350_000}, "flow", "numpy.save in base64"),

@@ -225,5 +225,5 @@ def test_where_audio_is_trained_each_clip_without_it_is_named_and_used(tmp_path:
     assert {clip["video"]: clip["notes"][-1] for clip in report["clips"] if not clip["with_sound"]} == {
         "late.mp4": "is silent; its video is trained alone",
         "trackless.mp4": "is silent: it has no sound track; its video is trained alone",
-        "foreign.mov": f"has no sound in {CODEC_NAMES}; save it with AAC; its video is trained alone",
+        "foreign.mov": f"has no audio in {CODEC_NAMES}; save it with AAC; its video is trained alone",
     }

@@ -53,7 +53,7 @@ def test_an_audio_comes_as_a_file_or_in_the_body_and_makes_a_video_as_long() -> 
     by_json = READER.read(parse_json(json.dumps({"prompt": "a ball", "seed": 1, "sound": {"audio_url": url}}).encode()))
     assert by_form.plan == by_json.plan and by_form.request == by_json.request
     assert (by_form.request.pipeline, by_form.request.num_frames) == ("audio_to_video", 33)
-    with pytest.raises(InvalidRequestError, match=r"not a sound.*wav"):
+    with pytest.raises(InvalidRequestError, match=r"not an audio file.*wav"):
         READER.read(parse_form([("prompt", "a ball"), ("sound", b"la la la")]))
     with pytest.raises(InvalidRequestError, match=r"sound.*silent has none") as caught:
         RequestReader({"silent": SILENT}).read(parse_form([("prompt", "a ball"), ("sound", data)]))
@@ -76,7 +76,7 @@ def wide() -> bytes:
 
 @pytest.mark.parametrize(
     ("data", "message"),
-    [(b"a text", "not a picture"), (picture()[:-30], "damaged"), (wide(), "at most 16384 pixels a side")],
+    [(b"a text", "not an image"), (picture()[:-30], "damaged"), (wide(), "at most 16384 pixels a side")],
     ids=["text", "cut", "wide"],
 )
 def test_an_image_that_is_none_is_refused(data: bytes, message: str) -> None:
