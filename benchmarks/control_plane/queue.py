@@ -22,7 +22,7 @@ from sqlalchemy import insert
 from benchmarks.control_plane.costs import database_server
 from benchmarks.control_plane.server import FAMILY, api_args, new_video
 from benchmarks.measuring import read_options, save
-from deployments.jobs.admission import INITIAL
+from deployments.jobs.admission import INITIAL_VALUES
 from deployments.jobs.records import Claim, NewJob
 from deployments.jobs.tables import jobs
 from deployments.scheduling.job_priority import JobClass
@@ -65,7 +65,7 @@ def fill(storage: Storage, number: int) -> list[str]:
     while page := list(islice(new, 1000)):
         times = [dict.fromkeys(("created_at", "not_before", "rank"), time.time()) for _ in page]
         with storage.database.write(durable=False) as connection:
-            connection.execute(insert(jobs), [vars(job) | INITIAL | at for job, at in zip(page, times, strict=True)])
+            connection.execute(insert(jobs), [vars(job) | INITIAL_VALUES | at for job, at in zip(page, times, strict=True)])
         ids += [job.id for job in page]
     return ids
 

@@ -29,7 +29,8 @@ class Attempt:
     """
 
     def __init__(self, job: Job, priority: JobPriority, work: Callable[["Attempt"], Coroutine[Any, Any, None]]) -> None:
-        self.job, self.claim = job, Claim.of(job)
+        self.job = job
+        self.claim = Claim.of(job)
         self.run: JobRun | None = None  # set once the job is planned
         self.priority = priority
         self.workers_lost = job.workers_lost  # the failed tries that count toward `max_attempts`
@@ -39,9 +40,8 @@ class Attempt:
         self.has_reported = False  # whether a stage has sent a progress report
         self.settled_job: Job | None = None  # the job's row after this attempt wrote its outcome
         self.queried_stage: str | None = None  # during planning: the stage (FAMILY.STAGE) that is being asked for its fingerprint
-        self._interrupter: asyncio.Timeout | None = (
-            None  # the timeout by which `interrupt_calls` interrupts the block in `interruptible_calls`
-        )
+        # `interrupt_calls` makes this timeout expire, which cancels the block in `interruptible_calls`.
+        self._interrupter: asyncio.Timeout | None = None
         self._interrupt_reason = ""  # the reason that `interrupt_calls` was called with
         self.task = asyncio.create_task(work(self))
 
@@ -52,9 +52,13 @@ class Attempt:
     @property
     def awaited_stages(self) -> set[str]:
         """The stages that the attempt waits for, as FAMILY.STAGE."""
-        # During planning, that is the stage that is being asked. Afterwards, the stages that were called and have not begun.
-        stage_ids = [self.queried_stage] if self.queried_stage else [] if self.run is None else self.run.awaited_stages()
-        return {".".join(split_stage_id(stage_id, family=self.job.family)) for stage_id in stage_ids}
+        if self.queried_stage:  # the job is being planned
+            stages = [self.queried_stage]
+        elif self.run is None:
+            return set()
+        else:
+            stages = self.run.awaited_stages()  # those that were called and have not begun
+        return {".".join(split_stage_id(stage, family=self.job.family)) for stage in stages}  # adds a missing FAMILY
 
     @asynccontextmanager
     async def interruptible_calls(self) -> AsyncIterator[None]:

@@ -30,7 +30,7 @@ class CheckedPreviews:
         self, job: Job, priority: JobPriority, artifacts: ArtifactStore, moderator: DeploymentHandle, on_shown: Callable[[], None]
     ) -> None:
         self._job = job
-        self._priority = priority  # the job's tenant, class and priority
+        self._priority = priority
         self._artifacts = artifacts
         self._moderator = moderator
         self._on_shown = on_shown

@@ -28,7 +28,7 @@ log = logger(__name__)
 # How long the next poll waits for the claims of the previous poll to commit. Fair order depends on the costs that
 # those claims charge to their tenants. After this time, polling continues without the tenants whose claims have not
 # committed.
-TIMEOUT_SECONDS = 0.2
+COMMIT_WAIT_SECONDS = 0.2
 REMINDER_SECONDS = 60.0  # interval between log reminders that the queue is paused, since a pause outlasts restarts
 
 
@@ -58,7 +58,7 @@ class ClaimLoop:
         self._stages = stages
         self._begin = begin
         self._on_unfinished_batch = on_unfinished_batch
-        self._taken = {job_class: Counter[str]() for job_class in JobClass}  # slots in use, by job class and family
+        self._used_slots = {job_class: Counter[str]() for job_class in JobClass}  # slots in use, by job class and family
         self._woken = asyncio.Event()
         self._may_find_jobs = True  # False while the queue is known to have no job to claim
         self._polled_at = 0.0  # time of the last poll
@@ -75,7 +75,7 @@ class ClaimLoop:
 
     def free_slot(self, job: Job) -> None:
         """Take back the slot of a job whose attempt is over."""
-        self._taken[job.job_class][job.family] -= 1
+        self._used_slots[job.job_class][job.family] -= 1
         if self._may_find_jobs:
             self._woken.set()
 
@@ -83,7 +83,7 @@ class ClaimLoop:
         """Return the free slots, or none if no job could be claimed."""
         stages = self._stages()
         every = Counter(dict.fromkeys(stages.families, self.config.slots))
-        free = {job_class: every - taken for job_class, taken in self._taken.items()}
+        free = {job_class: every - taken for job_class, taken in self._used_slots.items()}
         return free if free[JobClass.INTERACTIVE] and not stages.is_draining else {}
 
     async def wait(self, seconds: float) -> None:
@@ -103,7 +103,7 @@ class ClaimLoop:
             turns = await self._poll_queue(slots, without=fruitless | busy)
             if not turns:
                 return
-            done, _ = await asyncio.wait([self._start(turn) for turn in turns], timeout=TIMEOUT_SECONDS)
+            done, _ = await asyncio.wait([self._start(turn) for turn in turns], timeout=COMMIT_WAIT_SECONDS)
             if any(task.result() for task in done):
                 fruitless.clear()
             else:
@@ -136,7 +136,7 @@ class ClaimLoop:
 
     def _start(self, turn: TenantTurn) -> asyncio.Task[bool]:
         """Reserve the slots for one tenant's claims, and start to claim its jobs."""
-        self._taken[turn.job_class].update(turn.families)
+        self._used_slots[turn.job_class].update(turn.families)
         task = asyncio.create_task(self._claim(turn))
         self.running_claims[task] = turn
         task.add_done_callback(self.running_claims.pop)
@@ -152,7 +152,7 @@ class ClaimLoop:
             log.error("jobs of tenant %s could not be claimed: %s", turn.tenant, error, exc_info=not is_transient(error))
             jobs = []
         unused = Counter(turn.families) - Counter(job.family for job in jobs)
-        self._taken[turn.job_class].subtract(unused)
+        self._used_slots[turn.job_class].subtract(unused)
         self._may_find_jobs |= bool(unused)
         for job in jobs:
             head_start = job.priority * self._limits.seconds_per_priority

@@ -53,11 +53,10 @@ log = logger(__name__)
 
 POLL_SECONDS = 0.5  # interval between polls of the queue, unless `wake` is called
 FLUSH_SECONDS = 0.5  # interval between writes of the jobs' progress; a job that ends sooner writes none
-# Interval between queries to Serve for which stages are available: normally, and while some stage is missing.
-SURVEY_SECONDS, MISSING_STAGE_SURVEY_SECONDS = 5.0, 1.0
-SHUTDOWN_WAIT_SECONDS = (
-    2.0  # at shutdown, max wait for job outcomes that are being written; they take milliseconds unless the database is down
-)
+SURVEY_SECONDS = 5.0  # interval between queries to Serve for which stages are available
+MISSING_STAGE_SURVEY_SECONDS = 1.0  # the same interval while some stage is missing
+# At shutdown, max wait for job outcomes that are being written. They take milliseconds unless the database is down.
+SHUTDOWN_WAIT_SECONDS = 2.0
 
 
 class Dispatcher(UnhealthyAfterShutdown):
@@ -75,7 +74,7 @@ class Dispatcher(UnhealthyAfterShutdown):
         self.owner = f"{os.uname().nodename}-{os.getpid()}-{os.urandom(4).hex()}"  # names this dispatcher in its claims
         self._attempts: dict[Claim, Attempt] = {}
         self._loops: list[asyncio.Task[None]] = []  # the periodic tasks, except for the heartbeat
-        self._heartbeat_task: asyncio.Task[None] | None = None  # the heartbeat task, which renews the claims
+        self._heartbeat_task: asyncio.Task[None] | None = None  # renews the claims
         self._heartbeat_thread = ThreadPoolExecutor(1, "heart")  # a dedicated thread, so that claims are renewed whatever else hangs
         self._telemetry = DispatcherTelemetry(self.owner, loaded.families.values())
         self._load = StageLoad()
@@ -191,7 +190,8 @@ class Dispatcher(UnhealthyAfterShutdown):
         super().__del__()
         if not getattr(self, "_loops", None):
             return None
-        loops, self._loops = self._loops, []
+        loops = self._loops
+        self._loops = []
         return self._end(loops)
 
     async def _end(self, loops: Sequence[asyncio.Task[None]]) -> None:

@@ -34,7 +34,7 @@ def _failure_codes() -> set[str]:
 
 # For each metric, the values of its labels other than family, pipeline and stage.
 # Each dict stands for all combinations of its values. Values from different dicts never occur together.
-VALUES: Mapping[Metric, Sequence[Mapping[str, Collection[str]]]] = {
+LABEL_VALUES: Mapping[Metric, Sequence[Mapping[str, Collection[str]]]] = {
     metric_table.JOBS_ENDED: [
         {"status": (COMPLETED, CANCELLED), "reason": ("",)},
         {"status": (FAILED,), "reason": sorted(_failure_codes())},
@@ -51,7 +51,7 @@ def list_series(family: str, pipelines: Collection[str], stages: Collection[str]
     """Yield every series that the jobs of a family can add to."""
     of_family = {"family": (family,), "pipeline": pipelines, "stage": stages}
     for metric in (metric for metric in DISPATCHER_METRICS if metric.kind != "gauge"):
-        for row in VALUES.get(metric, [{}]):
+        for row in LABEL_VALUES.get(metric, [{}]):
             choices = {**of_family, **row}
             for values in product(*(choices[label] for label in metric.labels)):
                 yield metric, dict(zip(metric.labels, values, strict=True))

@@ -46,8 +46,10 @@ class JobRun:
         self.job = job = results.job
         self.plan = plan = results.plan
         self._results = results
-        self._priority = priority  # the job's tenant, class and priority
-        self._args, self._storage, self._handles = args, storage, handles
+        self._priority = priority
+        self._args = args
+        self._storage = storage
+        self._handles = handles
         self.prefix = video_prefix(job.id, job.attempt)  # of the output files' keys in the artifact store
         self.receipts: list[StepReceipt] = list(job.receipts)
         self.hits: list[StepReceipt] = []  # receipts of cache hits, including an earlier attempt's results
@@ -56,22 +58,25 @@ class JobRun:
         context = attempt_trace_context(job)  # the attempt's trace context, if it has one
         self._traceparent = None if context is None else str(context)
         works = {step.name: plan.work_of(step) for step in plan.steps}
-        # Two measures of each step's size: `_work` weights the progress percentage, and `_costs` is for scheduling and routing.
-        self._work = {name: work.network_calls * work.tokens for name, work in works.items()}
+        # Two measures of each step's size: `_progress_weights` weights the progress percentage, and `_costs` is for scheduling and routing.
+        self._progress_weights = {name: work.network_calls * work.tokens for name, work in works.items()}
         self._costs = {step.name: call_cost(step.call, works[step.name]) for step in plan.steps}
         self._began_at = time.monotonic()
         self._previews: dict[str, int] = {}  # the number of previews that each step has written
-        # Names of steps: those that have begun, have ended, or were cached; and those that were sent to their stage.
-        self._begun, self._ended, self._cached = set[str](), set[str](), set[str]()
-        self._sent: set[str] = set()
+        # The next four sets hold names of steps.
+        self._begun = set[str]()
+        self._ended = set[str]()
+        self._cached = set[str]()
+        self._sent: set[str] = set()  # sent to their stage
         # A short step sends no report itself. This maps each step to the first consumer of its result, which forwards the report.
-        self._carriers: dict[str, str] = {}
+        self._report_forwarders: dict[str, str] = {}
         self.unrecorded: list[Report] = []  # final reports of steps that arrived with the last result
-        self.is_watched, self.dispatcher = job.watched, ""  # `dispatcher`: replica id that stages report to
-        self.gates: BatchGates | None = None  # set only for a batch job
+        self.is_watched = job.watched  # whether a client wants previews
+        self.dispatcher = ""  # id of the dispatcher's replica, which the stages report to
+        self.gates: BatchGates | None = None  # for a batch job: limits its concurrent calls at each stage
         self.is_suspect = job.workers_lost > 0  # the job may have crashed a replica, so it gets each replica to itself
         self._is_to_blame = False  # whether this try has broken a replica
-        self._left: set[str] = set()  # steps of this try that have ended without harming their replica
+        self._ended_harmlessly: set[str] = set()  # steps of this try that have ended without harming their replica
         self._tries = 0
         self._output: dict[str, Any] | None = None  # set once the video is published; a later try only checks it
         self._checked_previews: CheckedPreviews | None = None
@@ -80,10 +85,11 @@ class JobRun:
 
     def order(self, step: Step) -> Order:
         """Build the message that asks a stage to run a step."""
-        name, job = step.name, self.job
+        name = step.name
+        job = self.job
         to = Publish(self.prefix, job.id, job.family, job.pipeline, self._args.provenance) if name == self.plan.output else None
         seconds, other_cost = self._age_and_other_cost(step)
-        whose = ForJob(
+        job_details = ForJob(
             Claim.of(job),
             self._storage.artifacts.url,
             self._results.weights.of(step.stage_id),
@@ -96,7 +102,7 @@ class JobRun:
             is_repeated=self._tries > 1 or job.attempt > 1 or job.workers_lost > 0,
             is_watched=self.is_watched,
             dispatcher=self.dispatcher,
-            carries=tuple(source for source in dict.fromkeys(step.inputs) if self._carriers.get(source) == name),
+            carries=tuple(source for source in dict.fromkeys(step.inputs) if self._report_forwarders.get(source) == name),
             draft=self._results.for_draft(step),
             retried_at=job.retried_at,
             seconds=seconds,
@@ -106,7 +112,9 @@ class JobRun:
             due_at=job.due_at,
         )
         loras = frozenset(lora["name"] for lora in applied_loras(step.call))
-        return Order(name, step.call, whose, demand=Demand(f"{whose.family}.{step.call.stage}", loras, self._costs[name] or 1.0))
+        return Order(
+            name, step.call, job_details, demand=Demand(f"{job_details.family}.{step.call.stage}", loras, self._costs[name] or 1.0)
+        )
 
     def _age_and_other_cost(self, step: Step) -> tuple[float, float]:
         """Return the attempt's age in seconds and the cost of its other unfinished steps.
@@ -125,7 +133,7 @@ class JobRun:
             self._is_to_blame = True
             return
         if report.has_left:
-            self._left.add(report.step)
+            self._ended_harmlessly.add(report.step)
             return
         if self._checked_previews is not None and report.previews > self._previews.get(report.step, 0):
             self._checked_previews.check_latest()
@@ -133,7 +141,8 @@ class JobRun:
         self.times.note_progress(report.step, report.worked)
         if report.receipt is not None:
             self.times.note_receipt(report.receipt)
-            self.receipts, self.is_dirty = merge_receipts(self.receipts, [report.receipt]), True
+            self.receipts = merge_receipts(self.receipts, [report.receipt])
+            self.is_dirty = True
         if report.step not in self._ended:  # a report may come after the end of its call
             self._advance(report.step, report.stage, done=report.done, total=report.total, has_ended=report.receipt is not None)
 
@@ -148,9 +157,11 @@ class JobRun:
         self._begun.add(step)
         if has_ended:
             self._ended.add(step)
-        work = sum(self._work[name] for name in self._ended | self._cached) + (self._work[step] * done / total if total else 0)
+        work = sum(self._progress_weights[name] for name in self._ended | self._cached) + (
+            self._progress_weights[step] * done / total if total else 0
+        )
         self.progress = {
-            "percent": max(int(99 * work / sum(self._work.values())), self.progress.get("percent", 0)),
+            "percent": max(int(99 * work / sum(self._progress_weights.values())), self.progress.get("percent", 0)),
             "step": step,
             "stage": stage,
             "done": done,
@@ -160,7 +171,8 @@ class JobRun:
         self.is_dirty = True
 
     def _count_checked_preview(self) -> None:
-        self.progress, self.is_dirty = {**self.progress, "preview": self.progress.get("preview", 0) + 1}, True
+        self.progress = {**self.progress, "preview": self.progress.get("preview", 0) + 1}
+        self.is_dirty = True
 
     def active_stages(self) -> tuple[list[str], list[str]]:
         """The stages that compute for the job, and those in whose queue it waits, by `stage_id`. A step says late that it has begun."""
@@ -174,7 +186,7 @@ class JobRun:
         if not (self.is_suspect and isinstance(error, ReplicaLostError)):
             return False
         checks = {step.name for step in self.plan.steps if step.stage_id == MODERATOR}  # which does not say that it begins
-        return (checks | (self._begun - self._left)).isdisjoint(error.steps)
+        return (checks | (self._begun - self._ended_harmlessly)).isdisjoint(error.steps)
 
     def awaited_stages(self) -> list[str]:
         """The stages that were called and have not said that they began, by `stage_id`."""
@@ -208,7 +220,7 @@ class JobRun:
         """Run all steps but those that are cached, and return the job's output. Raises ModerationError, and what `run_plan` raises."""
         self._tries += 1
         self._is_to_blame = False
-        self._left.clear()
+        self._ended_harmlessly.clear()
         finished = cached.pop(self.plan.output, None)
         if finished is not None and self._output is None and self._args.provenance is None:  # a signed video names its own job
             try:
@@ -221,7 +233,9 @@ class JobRun:
         there |= {name: CachedStep(found.location) for name, found in cached.items()}
         if (output := self._output) is not None:
             there[self.plan.output] = Sealed.of(Published(output["prefix"], output["files"], output["frames_digest"]), receipts=())
-        self._cached, self._begun, self._ended = set(there), set(), set()
+        self._cached = set(there)
+        self._begun = set()
+        self._ended = set()
         try:
             await self._call(there)
         except MissingArtifactError as error:
@@ -245,9 +259,9 @@ class JobRun:
             self.times.note_sent(step.name, step.stage_id, [stage_ids[name] for name in step.inputs])
             return self.order(step)
 
-        self._carriers = {source: step.name for step in reversed(steps_to_run(self.plan, cached=cached)) for source in step.inputs}
+        self._report_forwarders = {source: step.name for step in reversed(steps_to_run(self.plan, cached=cached)) for source in step.inputs}
         for name in (self.plan.output, *(step.name for step in self.plan.steps if step.is_aside)):
-            self._carriers.pop(name, None)  # `_take` gets their reports
+            self._report_forwarders.pop(name, None)  # `_take` gets their reports
         if self._args.checks_frames:
             self._checked_previews = CheckedPreviews(
                 self.job, self._priority, self._storage.artifacts, self._handles[MODERATOR], self._count_checked_preview

@@ -94,7 +94,8 @@ class JobWorker:
 
     async def work(self, attempt: Attempt) -> None:
         """Make one attempt at a job, with as many tries as the retry rules allow, and record its outcome in the metrics."""
-        job, began = attempt.job, time.time()
+        job = attempt.job
+        began = time.time()
         self._telemetry.claimed(job)
         with log_context(**claim_fields(attempt.claim, job.traceparent)), ExitStack() as uploads:
             try:
@@ -140,7 +141,8 @@ class JobWorker:
 
     async def _prepare(self, attempt: Attempt, uploads: ExitStack) -> tuple[JobRun, dict[str, CachedResult]] | None:
         """Plan the job and find which results are cached. `uploads` reserves the memory for its media. None: the claim is lost."""
-        job, began = attempt.job, time.time()
+        job = attempt.job
+        began = time.time()
         if attempt.run is None:
             try:
                 handles, weights = await self._find_family(attempt)
@@ -160,7 +162,8 @@ class JobWorker:
 
     async def _try_again(self, attempt: Attempt, error: Exception) -> bool:
         """Wait and return False when this attempt goes on; else return the job to the queue, or fail it after its last try."""
-        job, jobs = attempt.job, self._storage.jobs
+        job = attempt.job
+        jobs = self._storage.jobs
         was_bystander = attempt.run is not None and attempt.run.was_bystander(error)
         retry = retry_after(
             error, job.job_class, attempt=job.attempt, tries=attempt.failed_tries, config=self.config, was_bystander=was_bystander

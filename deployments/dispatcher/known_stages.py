@@ -19,7 +19,7 @@ from deployments.head.last_answer import CachedHeadQuery
 from deployments.head.stages import not_running_error
 from deployments.head.survey import Survey
 
-SILENT_SECONDS = 10.0  # Ray's head counts as lost after this long without a response
+HEAD_LOST_SECONDS = 10.0  # Ray's head counts as lost after this long without a response
 
 
 @dataclass(frozen=True)
@@ -48,7 +48,7 @@ class KnownStages:
 
     def __init__(self, families: Mapping[str, Family], cluster: Cluster) -> None:
         self._cluster = cluster
-        self._answer = CachedHeadQuery(self._query_availability, unknown=StageAvailability())
+        self._query = CachedHeadQuery(self._query_availability, unknown=StageAvailability())
         self._stages = {name: stages_of(family) for name, family in families.items()}
         self._handles: dict[str, dict[str, DeploymentHandle]] = {}
         self._hosts: dict[str, dict[str, str]] = {}  # by family: the `hosts` for which its handles were looked up
@@ -56,14 +56,14 @@ class KnownStages:
 
     async def get(self) -> StageAvailability:
         """Query Ray's head, and return the updated `now`."""
-        await self._answer.get()
+        await self._query.get()
         return self.now
 
     @property
     def now(self) -> StageAvailability:
         """The last known availability. If the head has been lost since, stages without a replica count as absent."""
-        last = self._answer.value
-        if self._answer.silent_seconds < SILENT_SECONDS:
+        last = self._query.value
+        if self._query.silent_seconds < HEAD_LOST_SECONDS:
             return last
         lost = dict.fromkeys(last.empty, "none can start without the head")
         return replace(last, absent={**last.absent, **lost}, missing=last.missing | last.empty)

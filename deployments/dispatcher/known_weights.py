@@ -22,8 +22,9 @@ from deployments.head.cluster import RAY, Cluster
 from deployments.head.last_answer import CachedHeadQuery
 from deployments.messages.weights import StageWeights, Weights
 
-FAMILY_SECONDS, PUBLISHED_SECONDS = 10.0, 1.0  # how long the values of sources 1 and 2 are cached
-REFUSAL_SECONDS = 10.0
+FAMILY_SECONDS = 10.0  # how long the family's fingerprint (source 1) is cached
+PUBLISHED_SECONDS = 1.0  # how long the published fingerprints (source 2) are cached
+REFUSAL_SECONDS = 10.0  # how long the fingerprint from a refusal (source 3) is used
 LONG_AGO = float("-inf")  # a time that makes a cached value count as expired
 
 
@@ -39,7 +40,9 @@ class KnownWeights:
     """Remembers which weights the stages of one family have."""
 
     def __init__(self, family: str, stages: Iterable[str], cluster: Cluster = RAY) -> None:
-        self._family, self._fingerprint, self._asked_at = family, "", LONG_AGO
+        self._family = family
+        self._fingerprint = ""  # source 1
+        self._asked_at = LONG_AGO  # when a replica was last asked for that fingerprint
         self._head = CachedHeadQuery(partial(cluster.fetch_weights, family, tuple(stages)), unknown=dict[str, StageWeights]())
         self._published: dict[str, StageWeights] = {}  # source 2, by stage
         self._refused: dict[str, tuple[float, str]] = {}  # source 3, by stage: the time of the refusal, and the fingerprint

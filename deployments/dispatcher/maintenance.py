@@ -20,11 +20,16 @@ from deployments.storage.stores import Storage
 from deployments.storage.threads import in_store_thread
 from deployments.telemetry.logs import logger
 
-# Intervals between runs of `reap`, `sweep`, webhook delivery, `clear` and `publish`.
-REAP_SECONDS, SWEEP_SECONDS, DELIVERY_SECONDS, CLEARING_SECONDS, PUBLISHING_SECONDS = 2.0, 30.0, 1.0, 3600.0, 1.0
+# The intervals of the periodic tasks.
+REAP_SECONDS = 2.0  # take back jobs whose leases have expired
+SWEEP_SECONDS = 30.0  # delete expired data, and fail jobs that no dispatcher can run
+DELIVERY_SECONDS = 1.0  # deliver webhooks
+CLEARING_SECONDS = 3600.0  # delete orphaned files
+PUBLISHING_SECONDS = 1.0  # publish the pending work for autoscaling
 # Publishing reads the whole queue. So it pauses for PUBLISHING_PAUSE_FACTOR times as long as it took, but for
-# LONGEST_PAUSE seconds at most. That limit is well below `stale_seconds`, after which autoscaling ignores a record.
-PUBLISHING_PAUSE_FACTOR, LONGEST_PAUSE = 30, 6.0
+# MAX_PUBLISHING_PAUSE_SECONDS at most. That limit is well below `stale_seconds`, after which autoscaling ignores a record.
+PUBLISHING_PAUSE_FACTOR = 30
+MAX_PUBLISHING_PAUSE_SECONDS = 6.0
 DELIVERY_RETENTION_SECONDS = 7 * 86_400.0  # how long the records of webhook deliveries are stored
 
 log = logger(__name__)
@@ -46,25 +51,32 @@ class Maintenance:
         self._deliverer = WebhookDeliverer(storage.outbox, Outgoing(args.outgoing), storage.webhook_secret, telemetry.delivered)
         self._publisher = LiveWorkPublisher(storage.live, families, cluster.publish_work)
         self._publishing = ThreadPoolExecutor(1, "live-work")  # a dedicated thread: it blocks while Ray's head is down
-        self._was_cut_off = False  # whether the last `reap` failed to reach the database
-        self.config, self.is_draining = DispatcherConfig(), False
+        self._had_database_outage = False  # whether the last `reap` failed to reach the database
+        self.config = DispatcherConfig()
+        self.is_draining = False
 
     @property
     def rounds(self) -> tuple[PeriodicTask, ...]:
         """Return the methods to call periodically, each with its interval in seconds."""
-        rounds = (self.reap, REAP_SECONDS), (self.sweep, SWEEP_SECONDS), (self._deliverer.deliver_due, DELIVERY_SECONDS)
-        return (*rounds, (self.fail_stranded, SWEEP_SECONDS), (self.clear, CLEARING_SECONDS), (self.publish, PUBLISHING_SECONDS))
+        return (
+            (self.reap, REAP_SECONDS),
+            (self.sweep, SWEEP_SECONDS),
+            (self._deliverer.deliver_due, DELIVERY_SECONDS),
+            (self.fail_stranded, SWEEP_SECONDS),
+            (self.clear, CLEARING_SECONDS),
+            (self.publish, PUBLISHING_SECONDS),
+        )
 
     async def reap(self) -> None:
         """Take back the jobs of dispatchers whose leases have expired."""
         # After a database outage, perhaps no dispatcher could renew its leases. Wait until the database answers a
         # query, and then give the dispatchers one lease period to renew them.
-        if self._was_cut_off:
+        if self._had_database_outage:
             await in_database_thread(self._storage.jobs.counts)
             await asyncio.sleep(self.config.lease_seconds)
-        self._was_cut_off = True
+        self._had_database_outage = True  # stays set if the next line raises
         self._telemetry.reaped(await in_database_thread(self._storage.jobs.reap, self.config.max_attempts))
-        self._was_cut_off = False
+        self._had_database_outage = False
 
     async def fail_stranded(self) -> None:
         """Fail the queued jobs that no dispatcher has been able to take for too long."""
@@ -83,7 +95,8 @@ class Maintenance:
             hosts = self._stages.now.hosts
             await asyncio.get_running_loop().run_in_executor(self._publishing, self._publisher.publish, hosts)
             # It reads the whole queue, so a long one is read less often.
-            await asyncio.sleep(min(PUBLISHING_PAUSE_FACTOR * (time.monotonic() - began), LONGEST_PAUSE) - PUBLISHING_SECONDS)
+            pause = min(PUBLISHING_PAUSE_FACTOR * (time.monotonic() - began), MAX_PUBLISHING_PAUSE_SECONDS)
+            await asyncio.sleep(pause - PUBLISHING_SECONDS)
 
     async def clear(self) -> None:
         """Remove what batches have left, and files that no row names: a process died between the two, or a step's report was lost."""

@@ -66,7 +66,8 @@ async def run_plan(
     """
     # By step name. Most values are Serve responses: references into the object store, which are passed on without being fetched.
     results: dict[str, Any] = dict(cached or {})
-    unsent, refused = steps_to_run(plan, cached=results.keys()), list[Step]()  # `refused`: steps that a full stage has rejected
+    unsent = steps_to_run(plan, cached=results.keys())
+    refused = list[Step]()  # steps that a full stage has rejected
     # The running calls: for each task that waits for a call's end, the step and its Serve response.
     calls: dict[asyncio.Task[BaseException | None], tuple[Step, Any]] = {}
     lost = list[str]()  # the step whose call could not be sent or lost its replica
@@ -96,7 +97,8 @@ async def run_plan(
                     results[step.name] = await response
                     if take is not None:
                         await take(step, results[step.name])
-                unsent, refused = [*refused, *unsent], []
+                unsent = [*refused, *unsent]
+                refused = []
             elif isinstance(failure, BackPressureError) and any(other.stage_id == step.stage_id for other, _ in calls.values()):
                 refused.append(step)  # until a call of this plan frees a slot: a plan may be wider than a stage's queue
             else:
@@ -114,7 +116,8 @@ async def run_plan(
 
 def steps_to_run(plan: Plan, *, cached: Iterable[str]) -> list[Step]:
     """Return the steps that the plan's output and its steps aside need, given the results that are cached."""
-    there, needed = set(cached), {plan.output, *(step.name for step in plan.steps if step.is_aside)}
+    there = set(cached)
+    needed = {plan.output, *(step.name for step in plan.steps if step.is_aside)}
     for step in reversed(plan.steps):
         if step.name in needed and step.name not in there:
             needed.update(step.inputs)

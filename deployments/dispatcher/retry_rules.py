@@ -48,7 +48,8 @@ def retry_after(
         return Retry(REPLAN_SECONDS, counts=False, in_same_attempt=True)
     failure = failure_of(error)
     # An OBSTACLE lasts for hours or until an operator acts (`failures.py`). Only a batch job has the time to wait for that.
-    counts = failure is Failure.LOSS or (failure is Failure.OBSTACLE and job_class is JobClass.INTERACTIVE)
+    cannot_wait = failure is Failure.OBSTACLE and job_class is JobClass.INTERACTIVE
+    counts = failure is Failure.LOSS or cannot_wait  # a LOSS is, for example, a replica that died
     # After a moderator's error, stay in this attempt: only it has the finished video that still needs its check.
     in_same_attempt = failure is Failure.LOSS or isinstance(error, ModeratorError)
     if in_same_attempt:

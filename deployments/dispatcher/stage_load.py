@@ -21,7 +21,7 @@ MIN_COUNTED_WAIT_SECONDS = 1.0
 FamilyAndStage = tuple[str, str]  # a family and its stage
 
 
-class Mark(NamedTuple):
+class ProgressPoint(NamedTuple):
     """Records one report of a step: by the time `at`, the step had spent `worked` seconds on its device."""
 
     at: float
@@ -38,7 +38,7 @@ class TimedStep:
     sent_at: float
     heard_at: float | None = None  # the time of its last report
     ended_at: float | None = None
-    marks: list[Mark] = field(default_factory=list[Mark])  # its progress over time
+    points: list[ProgressPoint] = field(default_factory=list[ProgressPoint])  # its progress over time
     receipt: StepReceipt | None = None  # its final timings, once it has ended
 
     @property
@@ -47,22 +47,22 @@ class TimedStep:
             return "done"
         return "waiting" if self.heard_at is None else "running"
 
-    def mark(self, at: float, worked: float) -> None:
+    def add_point(self, at: float, worked: float) -> None:
         """Add a report. With the first report, also add the step's estimated start, `worked` seconds earlier."""
-        if not self.marks:
-            self.marks.append(Mark(at - worked, 0.0))
-        self.marks.append(Mark(at, worked))
+        if not self.points:
+            self.points.append(ProgressPoint(at - worked, 0.0))
+        self.points.append(ProgressPoint(at, worked))
 
     def busy_seconds(self, since: float, until: float) -> float:
         """Return the time on the device within a period, spread evenly between two reports."""
-        marks = self.marks
+        points = self.points
         if self.receipt is not None:  # reports may have included work on the host
-            marks = [Mark(at, min(worked, self.receipt["run_seconds"])) for at, worked in marks]
-        elif marks and self.ended_at is None:  # still running: extrapolate from the last two reports
-            before, last = marks[-2:]
-            marks = [*marks, Mark(2 * last.at - before.at, 2 * last.worked - before.worked)]
+            points = [ProgressPoint(at, min(worked, self.receipt["run_seconds"])) for at, worked in points]
+        elif points and self.ended_at is None:  # still running: extrapolate from the last two reports
+            before, last = points[-2:]
+            points = [*points, ProgressPoint(2 * last.at - before.at, 2 * last.worked - before.worked)]
         seconds = 0.0
-        for begin, end in pairwise(marks):
+        for begin, end in pairwise(points):
             overlap = min(end.at, until) - max(begin.at, since)
             if overlap > 0:
                 seconds += (end.worked - begin.worked) * overlap / (end.at - begin.at)
@@ -72,8 +72,8 @@ class TimedStep:
         """Return the wait so far, also between sampler steps, or None if it is not known yet."""
         if self.receipt is not None:
             return self.receipt["queued_seconds"]
-        if self.marks:
-            return max(self.marks[-1].at - self.sent_at - self.marks[-1].worked, 0.0)
+        if self.points:
+            return max(self.points[-1].at - self.sent_at - self.points[-1].worked, 0.0)
         waited = (self.heard_at or self.ended_at or now) - self.sent_at
         return waited if waited >= MIN_COUNTED_WAIT_SECONDS else None
 
@@ -102,8 +102,8 @@ class StepTimer:
         if step is None or step.ended_at is not None:
             return
         step.heard_at = self._clock()
-        if worked > (step.marks[-1].worked if step.marks else 0.0):  # reports can overtake
-            step.mark(step.heard_at, worked)
+        if worked > (step.points[-1].worked if step.points else 0.0):  # reports can overtake
+            step.add_point(step.heard_at, worked)
 
     def note_end(self, name: str) -> None:
         if (step := self._latest.get(name)) is not None and step.ended_at is None:
@@ -115,7 +115,7 @@ class StepTimer:
         if step is not None and step.receipt is None:
             step.receipt = receipt
             step.ended_at = step.ended_at or self._clock()
-            step.mark(step.ended_at, receipt["run_seconds"])
+            step.add_point(step.ended_at, receipt["run_seconds"])
 
     def end_all(self) -> None:
         for name in self._latest:
@@ -167,7 +167,8 @@ class StageLoad:
                     by_stage[step.family, step.stage].append(step)
         activity: Activity = {}
         for (family, stage), steps in by_stage.items():
-            waits = [wait for step in steps if (wait := step.waited_seconds(now)) is not None]
+            all_waits = (step.waited_seconds(now) for step in steps)
+            waits = [wait for wait in all_waits if wait is not None]
             activity.setdefault(family, {})[stage] = {
                 "busy_seconds": sum(step.busy_seconds(since, now) for step in steps),
                 "waits": len(waits),

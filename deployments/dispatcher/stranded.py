@@ -23,7 +23,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-AT_ONCE = 200  # max jobs that are failed in one database call
+JOBS_PER_CALL = 200  # max jobs that are failed in one database call
 
 
 @dataclass(frozen=True)
@@ -42,7 +42,7 @@ class StrandedJobs:
     def __init__(self, storage: Storage, *, configured: Collection[str]) -> None:
         self._storage = storage
         self._configured = configured
-        self._since: dict[str, float] = {}  # by `MissingModelOrStage.reason`: when it was first seen
+        self._missing_since: dict[str, float] = {}  # by `MissingModelOrStage.reason`: when it was first seen
         self.unserved: list[str] = []  # missing models that had queued jobs at the last check
 
     def fail_overdue(self, stages: StageAvailability, config: DispatcherConfig) -> list[Job]:
@@ -50,21 +50,23 @@ class StrandedJobs:
         now = time.monotonic()
         with self._storage.database.read() as connection:
             if connection.scalar(select(is_paused)):  # the operator may be changing the models
-                self._since = {}
+                self._missing_since = {}
                 return []
             families = connection.scalars(select(jobs.c.family).where(is_queued).distinct()).all()
             self.unserved = [family for family in families if family not in stages.families]
-            lacks = list(self._find_lacks(families, stages, config))
-            for lack in lacks:
-                if lack.code == UnknownModelError.code and lack.reason not in self._since:
+            all_missing = list(self._find_missing(families, stages, config))
+            for missing in all_missing:
+                if missing.code == UnknownModelError.code and missing.reason not in self._missing_since:
                     way_out = "`aiprod operator jobs --status queued` lists them"
-                    log.warning("%s, so its jobs may fail in %g h; %s", lack.reason, lack.hours, way_out)
-            self._since = {lack.reason: self._since.get(lack.reason, now) for lack in lacks}
-            lasting = [lack for lack in lacks if now - self._since[lack.reason] >= lack.hours * 3600]
-            overdue = [lack for lack in lasting if not _is_served_elsewhere(connection, lack)]
-        return [job for lack in overdue for job in self._fail(lack)]
+                    log.warning("%s, so its jobs may fail in %g h; %s", missing.reason, missing.hours, way_out)
+            self._missing_since = {missing.reason: self._missing_since.get(missing.reason, now) for missing in all_missing}
+            long_missing = [missing for missing in all_missing if now - self._missing_since[missing.reason] >= missing.hours * 3600]
+            overdue = [missing for missing in long_missing if not _is_served_elsewhere(connection, missing)]
+        return [job for missing in overdue for job in self._fail(missing)]
 
-    def _find_lacks(self, families: Collection[str], stages: StageAvailability, config: DispatcherConfig) -> Iterator[MissingModelOrStage]:
+    def _find_missing(
+        self, families: Collection[str], stages: StageAvailability, config: DispatcherConfig
+    ) -> Iterator[MissingModelOrStage]:
         for family in families:
             of_family = jobs.c.family == family
             if family not in self._configured:
@@ -76,16 +78,19 @@ class StrandedJobs:
         for stage_id in stages.missing:
             yield MissingModelOrStage(NotReadyError.code, f"stage {stage_id} has no replica", needs_stage(stage_id), config.max_wait_hours)
 
-    def _fail(self, lack: MissingModelOrStage) -> Iterator[Job]:
-        error = {"code": lack.code, "message": f"{lack.reason}, and this job has waited {lack.hours:g} h for it; ask the server's operator"}
-        overdue = and_(lack.needed_by, queued_at <= Clock() - lack.hours * 3600)
-        if lack.code == NotReadyError.code:  # that may pass within a batch's window
+    def _fail(self, missing: MissingModelOrStage) -> Iterator[Job]:
+        error = {
+            "code": missing.code,
+            "message": f"{missing.reason}, and this job has waited {missing.hours:g} h for it; ask the server's operator",
+        }
+        overdue = and_(missing.needed_by, queued_at <= Clock() - missing.hours * 3600)
+        if missing.code == NotReadyError.code:  # that may pass within a batch's window
             overdue &= is_interactive
-        while failed := self._storage.jobs.fail_queued(overdue, error, AT_ONCE):
-            log.warning("%d queued jobs failed: %s", len(failed), lack.reason)
+        while failed := self._storage.jobs.fail_queued(overdue, error, JOBS_PER_CALL):
+            log.warning("%d queued jobs failed: %s", len(failed), missing.reason)
             yield from failed
 
 
-def _is_served_elsewhere(connection: Connection, lack: MissingModelOrStage) -> bool:
-    is_recent = and_(jobs.c.completed_at > Clock() - lack.hours * 3600, jobs.c.status == COMPLETED)
-    return bool(connection.scalar(select(or_(exists().where(lack.needed_by, is_claimed), exists().where(lack.needed_by, is_recent)))))
+def _is_served_elsewhere(connection: Connection, missing: MissingModelOrStage) -> bool:
+    is_recent = and_(jobs.c.completed_at > Clock() - missing.hours * 3600, jobs.c.status == COMPLETED)
+    return bool(connection.scalar(select(or_(exists().where(missing.needed_by, is_claimed), exists().where(missing.needed_by, is_recent)))))

@@ -50,15 +50,15 @@ class DispatcherTelemetry:
         receipt = report.receipt
         if receipt is None:
             return
-        whose = {"family": report.job.family, "stage": report.stage}  # the metrics' labels
-        self._registry.observe(metric_table.STAGE_SECONDS, receipt["run_seconds"], **whose)
-        self._registry.observe(metric_table.HOST_SECONDS, receipt.get("host_seconds", 0.0), **whose)
+        labels = {"family": report.job.family, "stage": report.stage}
+        self._registry.observe(metric_table.STAGE_SECONDS, receipt["run_seconds"], **labels)
+        self._registry.observe(metric_table.HOST_SECONDS, receipt.get("host_seconds", 0.0), **labels)
         # Only interactive calls: an alert reads this metric, and the calls of batch jobs are meant to wait.
         if report.job.priority.job_class is JobClass.INTERACTIVE:
-            self._registry.observe(metric_table.STAGE_WAIT, receipt["queued_seconds"], **whose)
-        self._registry.add(metric_table.GPU_SECONDS, receipt["run_seconds"] * receipt["gpus"], **whose)
+            self._registry.observe(metric_table.STAGE_WAIT, receipt["queued_seconds"], **labels)
+        self._registry.add(metric_table.GPU_SECONDS, receipt["run_seconds"] * receipt["gpus"], **labels)
         for size in report.batches:
-            self._registry.observe(metric_table.BATCH_SIZE, size, **whose)
+            self._registry.observe(metric_table.BATCH_SIZE, size, **labels)
         self._registry.add(metric_table.STORED_BYTES, report.kept_bytes, family=report.job.family, kind="step")
         if report.published is not None:
             published = sum(size for _, size in report.published.files.values())

@@ -39,13 +39,16 @@ class WebhookDeliverer:
     """Delivers many events at once, so that a slow receiver does not delay the others.
 
     `outbox` is the database's table of pending events, and `outgoing` the HTTP client. `get_secret(tenant)` returns
-    the signing secret. `note` is called with the result of each delivery: "delivered", "put_off" or "given_up".
+    the signing secret. `on_result` is called with the result of each delivery: "delivered", "put_off" (postponed) or "given_up".
     """
 
     def __init__(
-        self, outbox: Outbox, outgoing: Outgoing, get_secret: Callable[[str], str], note: Callable[[str], None] = lambda result: None
+        self, outbox: Outbox, outgoing: Outgoing, get_secret: Callable[[str], str], on_result: Callable[[str], None] = lambda result: None
     ) -> None:
-        self._outbox, self._outgoing, self._get_secret, self._note = outbox, outgoing, get_secret, note
+        self._outbox = outbox
+        self._outgoing = outgoing
+        self._get_secret = get_secret
+        self._on_result = on_result
         self._deliveries: set[asyncio.Task[None]] = set()
 
     async def deliver_due(self) -> int:
@@ -72,17 +75,19 @@ class WebhookDeliverer:
 
     async def _deliver(self, delivery: Delivery) -> None:
         job = TraceContext.parse(delivery.traceparent)
-        context, began = None if job is None else job.child(), time.time()
+        context = None if job is None else job.child()
+        began = time.time()
         reply, error = await self._post(delivery, context)
         status = None if reply is None else reply.status
         tries = 0 if status == GONE else MAX_TRIES
-        result = "delivered" if error is None else "given_up" if delivery.tries >= tries else "put_off"
         if error is None:
+            result = "delivered"
             await in_database_thread(self._outbox.delivered, delivery.id)
         else:
+            result = "given_up" if delivery.tries >= tries else "put_off"
             requested_pause = 0.0 if reply is None else reply.retry_after
             await in_database_thread(self._outbox.undelivered, delivery.id, error, tries, requested_pause)
-        self._note(result)
+        self._on_result(result)
         if context is not None:
             facts: dict[str, Any] = {
                 span_names.TRY: delivery.tries,

@@ -41,7 +41,7 @@ class Cluster:
         return PeerDeployment(name)
 
     def connected(self, handle: DeploymentHandle) -> DeploymentHandle:
-        """Return the handle with its router already created, so that its calls do not need the head."""
+        """Return the handle with its router already created, so that calls through it do not need Ray's head."""
         return connected(handle)
 
     def fetch_weights(self, family: str, stages: Iterable[str]) -> dict[str, StageWeights]:

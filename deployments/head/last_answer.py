@@ -26,35 +26,43 @@ class CachedHeadQuery(Generic[T]):
     """
 
     def __init__(self, ask: Callable[[], T], *, unknown: T) -> None:
-        self._ask, self.value = ask, unknown
+        self._ask = ask
+        self.value = unknown
         self._thread = ThreadPoolExecutor(1, "head")
-        self._asking: asyncio.Future[None] | None = None  # the latest query
-        self._asked_at = self._answered_at = -math.inf
-        self._made_at, self._is_failing = time.monotonic(), False
+        self._query: asyncio.Future[None] | None = None  # the latest query
+        self._query_sent_at = self._answered_at = -math.inf
+        self._created_at = time.monotonic()
+        self._is_failing = False
 
     async def get(self, *, max_age: float = 0.0) -> T:
         """Return an answer that is at most `max_age` seconds old, or the last one if the head gives none in time."""
         if time.monotonic() - self._answered_at >= max_age:
-            asking = self.refresh()
-            await asyncio.wait([asking], timeout=max(self._asked_at + ANSWER_SECONDS - time.monotonic(), 0.0))
+            query = self.refresh()
+            seconds_left = self._query_sent_at + ANSWER_SECONDS - time.monotonic()
+            await asyncio.wait([query], timeout=max(seconds_left, 0.0))
         return self.value
 
     def refresh(self) -> asyncio.Future[None]:
         """Start a query unless one is running, and return its future."""
-        if self._asking is None or self._asking.done():
-            self._asked_at = time.monotonic()
-            self._asking = asyncio.get_running_loop().run_in_executor(self._thread, self._update)
-        return self._asking
+        if self._query is None or self._query.done():
+            self._query_sent_at = time.monotonic()
+            self._query = asyncio.get_running_loop().run_in_executor(self._thread, self._update)
+        return self._query
 
     @property
     def silent_seconds(self) -> float:
         """The age of `value` while the head does not answer, otherwise 0."""
-        is_late = self._asking is not None and not self._asking.done() and time.monotonic() - self._asked_at >= ANSWER_SECONDS
-        return time.monotonic() - max(self._answered_at, self._made_at) if is_late or self._is_failing else 0.0
+        is_running = self._query is not None and not self._query.done()
+        is_late = is_running and time.monotonic() - self._query_sent_at >= ANSWER_SECONDS
+        if not (is_late or self._is_failing):
+            return 0.0
+        return time.monotonic() - max(self._answered_at, self._created_at)
 
     def _update(self) -> None:
         try:
-            self.value, self._answered_at, self._is_failing = self._ask(), time.monotonic(), False
+            self.value = self._ask()
+            self._answered_at = time.monotonic()
+            self._is_failing = False
         except Exception:  # Ray has many errors for a lost head, and nobody waits for this thread
             if not self._is_failing:
                 log.warning("the head does not answer; going on with its last answer", exc_info=True)

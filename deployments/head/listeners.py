@@ -11,12 +11,12 @@ from deployments.addresses import is_wildcard
 
 # The environment variable with the address that the API listens on. It is set only in a single-machine cluster.
 # There replicas are called through Ray itself, so they do not need their gRPC ports.
-HOST = "AIPROD_LISTEN_HOST"
+LISTEN_HOST_VARIABLE = "AIPROD_LISTEN_HOST"
 
 
 def single_listen_host() -> str | None:
     """Return the one address at which the API may listen, or None in a cluster that AIPROD did not start."""
-    return os.environ.get(HOST) or None
+    return os.environ.get(LISTEN_HOST_VARIABLE) or None
 
 
 @cache

@@ -22,7 +22,8 @@ class JobNotifier:
     """
 
     def __init__(self, call: Callable[[list[str]], Awaitable[object]], *, about: str) -> None:
-        self._call, self._about = call, about
+        self._call = call
+        self._about = about
         self._unsent_ids: list[str] = []  # job ids that are not sent yet
         self._sending: asyncio.Task[None] | None = None
 
@@ -34,7 +35,8 @@ class JobNotifier:
 
     async def _deliver(self) -> None:
         while self._unsent_ids:
-            ids, self._unsent_ids = self._unsent_ids, []
+            ids = self._unsent_ids
+            self._unsent_ids = []
             try:
                 async with asyncio.timeout(ANSWER_SECONDS):
                     await self._call(ids)

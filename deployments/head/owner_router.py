@@ -5,7 +5,7 @@ import time
 
 from ray.serve.request_router import PendingRequest, RequestRouter, RunningReplica
 
-OWNER_SECONDS = 2.0  # after this long any dispatcher may take a report, so that a hung owner does not block other jobs' reports
+OWNER_ONLY_SECONDS = 2.0  # after this long any dispatcher may take a report, so that a hung owner does not block other jobs' reports
 
 
 class OwnerRouter(RequestRouter):
@@ -17,7 +17,8 @@ class OwnerRouter(RequestRouter):
         """Return Serve's ranked groups of candidates: only the owner for a report, else two random dispatchers."""
         if pending_request is not None:
             pending_request.routing_context.should_backoff = True  # otherwise Serve retries a silent replica without a pause
-            if pending_request.metadata.call_method == "report" and time.time() - pending_request.created_at < OWNER_SECONDS:
+            is_report = pending_request.metadata.call_method == "report"
+            if is_report and time.time() - pending_request.created_at < OWNER_ONLY_SECONDS:
                 owner = pending_request.args[0].job.dispatcher
                 if found := [replica for replica in candidate_replicas if replica.replica_id.unique_id == owner]:
                     return [found]

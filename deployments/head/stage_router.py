@@ -26,16 +26,16 @@ from ray.serve.request_router import FIFOMixin, PendingRequest, ReplicaID, Reque
 from deployments.head.own_replica import replica_rank
 from deployments.scheduling.routing import Demand, Load, divide_replicas, routing_key
 
-ASKED_AT_ONCE = 8  # how many of the best candidates are asked for their number of calls in parallel
+MAX_PARALLEL_PROBES = 8  # how many of the best candidates are asked for their number of calls in parallel
 FRESH_SECONDS = 0.25  # how long a busy replica's reported load is trusted
 ANSWER_SECONDS = 1.0  # timeout for a replica to report its number of calls
-SILENT_SECONDS = 10.0  # how long a replica that did not respond is ranked last
+UNRESPONSIVE_SECONDS = 10.0  # how long a replica that did not respond is ranked last
 ARRIVAL_SECONDS = 5.0  # a call that its replica has not confirmed after this long counts as cancelled
 YIELD_SECONDS = 0.05  # how long a call waits before it takes an idle replica that is assigned to another caller
 
 
 @dataclass(eq=False)
-class _Known:
+class _ReplicaState:
     """Holds what a caller knows about one replica."""
 
     replica: RunningReplica
@@ -70,7 +70,7 @@ class _Known:
             async with asyncio.timeout(ANSWER_SECONDS):
                 calls = await self.replica.get_queue_len(deadline_s=ANSWER_SECONDS)
         except (RayError, TimeoutError):
-            self.silent_until = time.monotonic() + SILENT_SECONDS
+            self.silent_until = time.monotonic() + UNRESPONSIVE_SECONDS
         else:
             self.load = self.load.with_calls(calls + on_their_way, cost=cost)
         self.asked_at = time.monotonic()
@@ -80,12 +80,12 @@ class StageRouter(FIFOMixin, RequestRouter):
     """Serve's router for stages, in each of their callers. While all replicas are full, calls wait in the order of their arrival."""
 
     def initialize_state(self, **options: Any) -> None:
-        self.known: dict[ReplicaID, _Known] = {}
+        self.known: dict[ReplicaID, _ReplicaState] = {}
         self.choosing = asyncio.Lock()  # each choice must see the one before
 
     def update_replicas(self, replicas: list[RunningReplica]) -> None:
         by_name = sorted(replicas, key=lambda replica: replica.replica_id.unique_id)  # the same order in all callers
-        self.known = {each.replica_id: self.known.get(each.replica_id) or _Known(each) for each in by_name}
+        self.known = {each.replica_id: self.known.get(each.replica_id) or _ReplicaState(each) for each in by_name}
         for replica in replicas:
             known = self.known[replica.replica_id]
             known.replica = replica
@@ -108,18 +108,18 @@ class StageRouter(FIFOMixin, RequestRouter):
         if chosen is not None:
             return [[chosen]]
         # Serve waits longer for their answers, and forgets those that have died.
-        return [[known.replica for known in self.known.values() if known.is_silent][:ASKED_AT_ONCE]]
+        return [[known.replica for known in self.known.values() if known.is_silent][:MAX_PARALLEL_PROBES]]
 
     async def choose_for(self, demand: Demand, *, sent_at: float) -> RunningReplica | None:
         """Return the best replica that has a free slot, and count the call as its own."""
         began_at = time.monotonic()
         # Without the head, only asking shows that another caller's call has ended.
-        forgotten = heapq.nsmallest(ASKED_AT_ONCE, self.answering(), key=lambda known: known.asked_at)
-        asked: set[_Known] = set()  # each once, or a large pool's stream of published loads would never let a choice end
+        forgotten = heapq.nsmallest(MAX_PARALLEL_PROBES, self.answering(), key=lambda known: known.asked_at)
+        asked: set[_ReplicaState] = set()  # each once, or a large pool's stream of published loads would never let a choice end
         while ranked := self.rank(demand):
             best, is_own = ranked[0]
             if best.load.calls:
-                likeliest = {known for known, _ in ranked[:ASKED_AT_ONCE]}.union(forgotten)
+                likeliest = {known for known, _ in ranked[:MAX_PARALLEL_PROBES]}.union(forgotten)
                 doubtful = [known for known in likeliest - asked if known.asked_at < began_at - FRESH_SECONDS]
             else:
                 doubtful = [] if best in asked else [best]
@@ -131,10 +131,10 @@ class StageRouter(FIFOMixin, RequestRouter):
             asked.update(doubtful)
         return None
 
-    def answering(self) -> set[_Known]:
+    def answering(self) -> set[_ReplicaState]:
         return {known for name, known in self.known.items() if name in self.curr_replicas and not known.is_silent}
 
-    def rank(self, demand: Demand) -> list[tuple[_Known, bool]]:
+    def rank(self, demand: Demand) -> list[tuple[_ReplicaState, bool]]:
         """Return the replicas that answer, the best first, each with whether it is of this caller's share."""
         caller, callers = replica_rank()
         own, others = divide_replicas(list(self.known.values()), caller=caller, callers=callers)
@@ -144,7 +144,7 @@ class StageRouter(FIFOMixin, RequestRouter):
         share = set(own)
         return [(known, known in share) for known in ranked]
 
-    def assign(self, known: _Known, demand: Demand) -> RunningReplica:
+    def assign(self, known: _ReplicaState, demand: Demand) -> RunningReplica:
         super().on_new_queue_len_info(known.replica.replica_id, known.load.calls)  # or Serve would ask once more
         known.load = replace(known.load.with_calls(known.load.calls + 1, cost=demand.cost), loras=demand.loras or known.load.loras)
         known.unconfirmed.append(time.monotonic())

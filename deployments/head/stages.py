@@ -20,10 +20,10 @@ def find_stages(family: str, *, stages: Iterable[str], hosts: Mapping[str, str] 
     deployment of its own, in the application that is named after the family.
     """
     # For each stage, the names of its deployment and its application.
-    places = {stage: (SHARED, hosts[stage]) if stage in hosts else (stage, family) for stage in stages}
+    deployments = {stage: (SHARED, hosts[stage]) if stage in hosts else (stage, family) for stage in stages}
     try:
-        handles = {(name, app): connected(serve.get_deployment_handle(name, app_name=app)) for name, app in set(places.values())}
-        return {stage: handles[place] for stage, place in places.items()}
+        handles = {(name, app): connected(serve.get_deployment_handle(name, app_name=app)) for name, app in set(deployments.values())}
+        return {stage: handles[deployment] for stage, deployment in deployments.items()}
     except (RayServeException, KeyError) as error:  # no Serve, or no such application
         raise not_running_error(family) from error
 

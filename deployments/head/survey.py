@@ -15,7 +15,7 @@ from deployments.head.unplaced import unplaced
 from deployments.scheduling.policy import family_of
 
 # States of a replica that takes calls. A new controller finds the old replicas RECOVERING.
-SERVING = ("RUNNING", "UPDATING", "RECOVERING", "PENDING_MIGRATION")
+SERVING_STATES = ("RUNNING", "UPDATING", "RECOVERING", "PENDING_MIGRATION")
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,8 @@ class Survey:
 
     def hosts_of(self, family: str, stages: Iterable[str]) -> dict[str, str]:
         """Return the application of each of these stages that is in a shared process."""
-        return {stage: host for stage in stages if (host := self.hosts.get(f"{family}.{stage}"))}
+        hosts = {stage: self.hosts.get(f"{family}.{stage}") for stage in stages}
+        return {stage: host for stage, host in hosts.items() if host}
 
     def why_unplaced(self, stage_id: str) -> str | None:
         """Return why a stage's replicas have no node, or None."""
@@ -68,12 +69,15 @@ def build_survey(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, A
     deployments = {f"{name}.{each}": details for name, app in applications.items() for each, details in app["deployments"].items()}
     reasons = dict(unplaced(applications, nodes, now=now))
     hosts = _hosts(applications)
-    shared = {stage_id: name for stage_id, host in hosts.items() if (name := f"{host}.{SHARED}") in deployments}
+    shared = {stage_id: f"{host}.{SHARED}" for stage_id, host in hosts.items()}  # the deployment of each stage in a shared process
+    shared = {stage_id: name for stage_id, name in shared.items() if name in deployments}
     deployments |= {stage_id: deployments[name] for stage_id, name in shared.items()}
     nodeless = {stage_id for stage_id in deployments if shared.get(stage_id, stage_id) in reasons}
     failing = {name for name, details in deployments.items() if details["status_trigger"] == "REPLICA_STARTUP_FAILED"}
     at_zero = {name for name, details in deployments.items() if not details["target_num_replicas"]}
-    replicas = Counter(name for name, details in deployments.items() for replica in details["replicas"] if replica["state"] in SERVING)
+    replicas = Counter(
+        name for name, details in deployments.items() for replica in details["replicas"] if replica["state"] in SERVING_STATES
+    )
     serving = at_zero | replicas.keys()
     unhealthy = {name: app["deployments"] for name, app in applications.items() if app["status"] == "UNHEALTHY"}
     weakened = {name for name, own in unhealthy.items() if all(f"{name}.{each}" in serving for each in own)}

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 START_WAIT_SECONDS = 30.0  # time for a replica to start on a node with capacity; Serve does not know its node before that
-NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}  # Ray's resource name for each actor option
+RESOURCE_NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}  # Ray's resource name for each actor option
 
 
 def unplaced(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, now: float) -> Iterator[tuple[str, str]]:
@@ -19,10 +19,8 @@ def unplaced(applications: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]]
     alive = [node for node in nodes if node["Alive"]]
     for application, details in applications.items():
         for name, deployment in details["deployments"].items():
-            # The seconds for which each starting replica has been without a node.
-            waits = [
-                now - each["start_time_s"] for each in deployment["replicas"] if each["state"] == "STARTING" and not each.get("node_id")
-            ]
+            without_node = [each for each in deployment["replicas"] if each["state"] == "STARTING" and not each.get("node_id")]
+            waits = [now - each["start_time_s"] for each in without_node]  # in seconds
             options = deployment["deployment_config"].get("ray_actor_options") or {}
             if waits and (reason := _reason(options, alive, seconds=max(waits))):
                 yield f"{application}.{name}", f"{len(waits)} without a node: {reason}"
@@ -35,13 +33,18 @@ def _reason(options: Mapping[str, Any], nodes: Sequence[Mapping[str, Any]], *, s
     candidates = [node for node in nodes if all(matches(node["Labels"].get(key), selector) for key, selector in labels.items())]
     if not candidates:
         return f"no node of the cluster has the label {pool}; start one with `ray start --labels {pool}`"
-    wanted = {resource: options[option] for option, resource in NAMES.items() if options.get(option)} | (options.get("resources") or {})
-    if not any(all(node["Resources"].get(name, 0) >= amount for name, amount in wanted.items()) for node in candidates):
-        return f"no node{pool and f' with {pool}'} has {', '.join(f'{name}: {amount:g}' for name, amount in wanted.items())}"
+    wanted = {resource: options[option] for option, resource in RESOURCE_NAMES.items() if options.get(option)}
+    wanted |= options.get("resources") or {}  # custom resources
+    with_labels = f" with {pool}" if pool else ""
+
+    def is_large_enough(node: Mapping[str, Any]) -> bool:
+        return all(node["Resources"].get(name, 0) >= amount for name, amount in wanted.items())
+
+    if not any(map(is_large_enough, candidates)):
+        amounts = ", ".join(f"{name}: {amount:g}" for name, amount in wanted.items())
+        return f"no node{with_labels} has {amounts}"
     if seconds > START_WAIT_SECONDS:
-        return (
-            f"nodes{pool and f' with {pool}'} are full, or it is slow to start ({seconds:.0f} s until now); add one, or lower max_replicas"
-        )
+        return f"nodes{with_labels} are full, or it is slow to start ({seconds:.0f} s until now); add one, or lower max_replicas"
     return None
 
 

@@ -35,7 +35,7 @@ QUOTA_RETRY_SECONDS = 120  # sent when the quota is used up: the API's max `Retr
 UNCOUNTED_FRACTION = 0.01
 UNCOUNTED_SECONDS = 10.0
 # The columns of a new job's row that do not come from its request.
-INITIAL: dict[str, Any] = {"status": QUEUED, "attempt": 0, "lost": 0, "begun": False, "progress": {}, "stages": [], "version": 1}
+INITIAL_VALUES: dict[str, Any] = {"status": QUEUED, "attempt": 0, "lost": 0, "begun": False, "progress": {}, "stages": [], "version": 1}
 
 # Lock the tenant's row as `lock_tenant` does, raise its `live_bound`, and return the creation time and the tenant's limits.
 ADD_TO_TENANT = Upsert(
@@ -48,15 +48,15 @@ ADD_TO_TENANT = Upsert(
 _count = select(func.count()).select_from(jobs).where(is_interactive)
 _count_own = _count.where(jobs.c.tenant == bindparam("of_tenant"))
 COUNT_ALL = _count.where(is_queued)
-COUNT_OWN = select(_count_own.where(is_queued).scalar_subquery(), _count_own.where(is_claimed).scalar_subquery())
+COUNT_OF_TENANT = select(_count_own.where(is_queued).scalar_subquery(), _count_own.where(is_claimed).scalar_subquery())
 SET_BOUND = update(tenants).where(tenants.c.tenant == bindparam("of_tenant"))
 # The job with an idempotency key.
 BY_KEY = select(*JOB_COLUMNS).where(jobs.c.tenant == bindparam("tenant"), jobs.c.idempotency_key == bindparam("key"))
 # The table `spending` has each tenant's cost per hour. Add to an hour's cost, delete the old hours, and sum the recent ones.
-SPEND = Upsert(spending, lambda new: {"cost": spending.c.cost + new.cost}, returning=(spending.c.cost,))
+ADD_SPENDING = Upsert(spending, lambda new: {"cost": spending.c.cost + new.cost}, returning=(spending.c.cost,))
 _own = spending.c.tenant == bindparam("tenant")
-FORGET_SPENT = delete(spending).where(_own, spending.c.hour <= bindparam("until"))
-SPENT = select(func.sum(spending.c.cost)).where(_own, spending.c.hour > bindparam("until"))
+DELETE_OLD_SPENDING = delete(spending).where(_own, spending.c.hour <= bindparam("until"))
+SUM_SPENDING = select(func.sum(spending.c.cost)).where(_own, spending.c.hour > bindparam("until"))
 # The current time, and the tenant's own quota if it has one.
 QUOTA = select(Clock(), select(tenants.c.max_cost_per_day).where(tenants.c.tenant == bindparam("tenant")).scalar_subquery())
 ADD_JOB = insert(jobs).returning(*JOB_COLUMNS)
@@ -107,7 +107,7 @@ def admit(connection: Connection, job: NewJob, *, limits: QueueArgs, capacity: Q
     _check_spent(connection, job.tenant, job.cost, hour=_hour(created_at), max_cost=max_cost)
     _spend(connection, job, hour=_hour(created_at))
     rank = created_at - job.priority * limits.seconds_per_priority
-    values = vars(job) | INITIAL | {"created_at": created_at, "not_before": created_at, "rank": rank}
+    values = vars(job) | INITIAL_VALUES | {"created_at": created_at, "not_before": created_at, "rank": rank}
     return Job(*connection.execute(ADD_JOB, values).one()), False
 
 
@@ -153,7 +153,7 @@ def find_by_key(connection: Connection, tenant: str, key: str, body_hash: str | 
 
 def _count_queued(connection: Connection, tenant: str) -> int:
     """Count a tenant's queued jobs, and store their bound. It includes the new job, and those that may be requeued."""
-    queued, claimed = connection.execute(COUNT_OWN, {"of_tenant": tenant}).one()
+    queued, claimed = connection.execute(COUNT_OF_TENANT, {"of_tenant": tenant}).one()
     connection.execute(SET_BOUND, {"of_tenant": tenant, "live_bound": queued + claimed + 1})
     return queued
 
@@ -161,7 +161,7 @@ def _count_queued(connection: Connection, tenant: str) -> int:
 def _check_spent(connection: Connection, tenant: str, cost: float, *, hour: int, max_cost: float) -> None:
     if math.isinf(max_cost):
         return
-    spent = connection.scalar(SPENT, {"tenant": tenant, "until": hour - QUOTA_HOURS}) or 0.0
+    spent = connection.scalar(SUM_SPENDING, {"tenant": tenant, "until": hour - QUOTA_HOURS}) or 0.0
     error = f"your videos of the last {QUOTA_HOURS} hours cost {spent:g} and this one would cost {cost:g}, beyond your {max_cost:g}"
     way_out = "ask for fewer frames, fewer steps or a smaller size"
     if cost > max_cost:
@@ -171,8 +171,8 @@ def _check_spent(connection: Connection, tenant: str, cost: float, *, hour: int,
 
 
 def _spend(connection: Connection, job: NewJob, *, hour: int) -> None:
-    if SPEND(connection, {"tenant": job.tenant, "hour": hour, "cost": job.cost}).scalar_one() == job.cost:  # the hour's first
-        connection.execute(FORGET_SPENT, {"tenant": job.tenant, "until": hour - QUOTA_HOURS})
+    if ADD_SPENDING(connection, {"tenant": job.tenant, "hour": hour, "cost": job.cost}).scalar_one() == job.cost:  # the hour's first
+        connection.execute(DELETE_OLD_SPENDING, {"tenant": job.tenant, "until": hour - QUOTA_HOURS})
 
 
 def _hour(seconds: float) -> int:

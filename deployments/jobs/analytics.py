@@ -20,9 +20,12 @@ from deployments.jobs.records import CANCELLED, COMPLETED, FAILED, Job, StepRece
 from deployments.jobs.tables import ended_findings, ended_jobs, ended_steps
 from deployments.scheduling.job_priority import JobClass
 
-DAY, HOUR = 86_400, 3600  # in seconds
+DAY = 86_400  # in seconds
+HOUR = 3600
 EPOCH = date(1970, 1, 1)  # the tables store a day as the number of days since this date
-ADD_JOBS, ADD_STEPS, ADD_FINDINGS = insert(ended_jobs), insert(ended_steps), insert(ended_findings)
+ADD_JOBS = insert(ended_jobs)
+ADD_STEPS = insert(ended_steps)
+ADD_FINDINGS = insert(ended_findings)
 
 
 @dataclass(frozen=True)
@@ -44,7 +47,7 @@ class Spread:
     p95_seconds: float | None
 
 
-NONE = Spread(0, None, None)
+EMPTY_SPREAD = Spread(0, None, None)
 
 
 @dataclass(frozen=True)
@@ -177,7 +180,8 @@ class EndedJobs:
     """Queries over ended jobs."""
 
     def __init__(self, database: Database, *, gpu_hour_price: float | None = None) -> None:
-        self._database, self._price = database, gpu_hour_price
+        self._database = database
+        self._price = gpu_hour_price
 
     def analyse(self, days: int, tenant: str | None = None, last_day: date | None = None) -> Analytics:
         """Analyse the given number of days up to today or `last_day`, for one tenant or for all."""
@@ -228,7 +232,8 @@ def _days(connection: Connection, jobs: ColumnElement[bool], days: range) -> tup
 
 
 def _families(connection: Connection, jobs: ColumnElement[bool], steps: ColumnElement[bool]) -> tuple[FamilyTimes, ...]:
-    family, stage = (ended_jobs.c.family,), (ended_steps.c.family, ended_steps.c.stage)
+    family = (ended_jobs.c.family,)
+    stage = (ended_steps.c.family, ended_steps.c.stage)
     timed = and_(jobs, ended_jobs.c.wait_seconds.is_not(None))
     waited = _spreads(connection, family, ended_jobs.c.wait_seconds, timed)
     completed = _spreads(connection, family, ended_jobs.c.total_seconds, and_(timed, ended_jobs.c.status == COMPLETED))
@@ -241,15 +246,15 @@ def _families(connection: Connection, jobs: ColumnElement[bool], steps: ColumnEl
     stages: dict[str, list[StageTimes]] = {}
     for key in sorted(ran.keys() | hits.keys()):
         of, name = key
-        times = StageTimes(name, ran.get(key, NONE), hits.get(key, 0), queued.get(key, NONE))
+        times = StageTimes(name, ran.get(key, EMPTY_SPREAD), hits.get(key, 0), queued.get(key, EMPTY_SPREAD))
         stages.setdefault(of, []).append(times)
     return tuple(
         FamilyTimes(
             family=of,
-            waited=waited.get((of,), NONE),
-            completed=completed.get((of,), NONE),
+            waited=waited.get((of,), EMPTY_SPREAD),
+            completed=completed.get((of,), EMPTY_SPREAD),
             stages=tuple(stages.get(of, ())),
-            waited_at_stages=at_stages.get((of,), NONE),
+            waited_at_stages=at_stages.get((of,), EMPTY_SPREAD),
         )
         for of in sorted(stages.keys() | {of for (of,) in (*waited, *completed)})
     )
@@ -266,7 +271,8 @@ def _waits_at_stages(connection: Connection, steps: ColumnElement[bool]) -> dict
 
 
 def _usage(connection: Connection, jobs: ColumnElement[bool], steps: ColumnElement[bool], *, price: float | None) -> tuple[Usage, ...]:
-    by_jobs, by_steps = (ended_jobs.c.tenant, ended_jobs.c.family), (ended_steps.c.tenant, ended_steps.c.family)
+    by_jobs = (ended_jobs.c.tenant, ended_jobs.c.family)
+    by_steps = (ended_steps.c.tenant, ended_steps.c.family)
     seconds = func.sum(ended_steps.c.run_seconds), func.sum(ended_steps.c.run_seconds * ended_steps.c.gpus)
     rows = connection.execute(select(*by_steps, *seconds).where(steps).group_by(*by_steps))
     took = {(tenant, family): (float(replicas), float(gpus)) for tenant, family, replicas, gpus in rows}
@@ -300,7 +306,8 @@ def _spreads(
     connection: Connection, keys: Sequence[ColumnElement[Any]], value: ColumnElement[Any], where: ColumnElement[bool]
 ) -> dict[tuple[Any, ...], Spread]:
     """Return percentiles by key, with the nearest-rank method. It compares integers, so that both databases give the same result."""
-    rank, of = func.row_number().over(partition_by=keys, order_by=value), func.count().over(partition_by=keys)
+    rank = func.row_number().over(partition_by=keys, order_by=value)
+    of = func.count().over(partition_by=keys)
     ranked = select(*keys, value.label("value"), rank.label("rank"), of.label("of")).where(where).subquery().c
     p50, p95 = (func.min(case((ranked.rank * 100 >= ranked.of * percent, ranked.value))) for percent in (50, 95))
     groups = [ranked[str(key.key)] for key in keys]

@@ -1,4 +1,4 @@
-"""Log what operators have done, and with which API key. One entry of this audit log is called an act."""
+"""Log what operators have done, and with which API key. The API and the table `operator_acts` call an entry of this audit log an act."""
 
 import secrets
 from collections.abc import Sequence
@@ -13,7 +13,7 @@ from deployments.jobs.pages import read_page
 from deployments.jobs.tables import api_keys, operator_acts
 
 Action = Literal["list", "show", "cancel", "retry", "pause", "resume", "drain", "undrain", "erase"]
-READS = ("list", "show")  # the actions that change nothing
+READ_ACTIONS = ("list", "show")  # the actions that change nothing
 
 
 @dataclass(frozen=True)
@@ -38,7 +38,7 @@ class AuditEntry(NewAuditEntry):
 
 # Select the fields of AuditEntry, in order. The last field, `key_name`, comes from the table of API keys.
 _key_name = select(api_keys.c.name).where(api_keys.c.id == operator_acts.c.key_id)
-ACTS = select(
+SELECT_ENTRIES = select(
     *(operator_acts.c[field.name] for field in fields(AuditEntry)[:-1]),
     _key_name.scalar_subquery(),
 )
@@ -67,9 +67,9 @@ class AuditLog:
 
     def page(self, after: str | None, limit: int, action: Action | None, reads: bool = True) -> tuple[list[AuditEntry], bool]:
         """Return a page of acts, the newest first, and whether there are more."""
-        wanted = ACTS if action is None else ACTS.where(operator_acts.c.action == action)
+        wanted = SELECT_ENTRIES if action is None else SELECT_ENTRIES.where(operator_acts.c.action == action)
         if not reads:
-            wanted = wanted.where(operator_acts.c.action.not_in(READS))
+            wanted = wanted.where(operator_acts.c.action.not_in(READ_ACTIONS))
         with self._database.read() as connection:
             rows, has_more = read_page(
                 connection,

@@ -233,7 +233,9 @@ class BatchStore:
     """The batches of all tenants, for any number of threads and processes. Another tenant's is not found: methods raise NotFoundError."""
 
     def __init__(self, database: Database, files: FileStore, *, max_live: int) -> None:
-        self._database, self._files, self._max_live = database, files, max_live
+        self._database = database
+        self._files = files
+        self._max_live = max_live
 
     def create(self, new: NewBatch, key_id: str | None = None) -> Batch:
         """Create a batch, or return the one with its idempotency key.

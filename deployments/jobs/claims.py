@@ -63,14 +63,14 @@ from deployments.scheduling.queue import Account, Candidate, ClassQueue, Slots, 
 
 AT_ONCE = 16  # max jobs that a dispatcher claims per poll
 # To estimate queue positions, a long queue is not read whole.
-FRONT = 1000  # this many jobs at the front are all read
-SAMPLED = 100  # behind them, one in this many jobs of each tenant is read
+FRONT_JOBS = 1000  # this many jobs at the front are all read
+SAMPLE_STRIDE = 100  # behind them, one in this many jobs of each tenant is read
 
 ONE = literal_column("1", Integer)  # a literal for LIMIT: with a bound parameter, PostgreSQL would plan each call anew
 WEIGHT = func.coalesce(tenants.c.weight, 1.0)
 FINISH_TAG = func.coalesce(accounts.c.finish_tag, 0.0)
 # What a claim charges: the job's cost at its first attempt only, so that no tenant pays for a crashed worker.
-UNPAID = case((jobs.c.attempt == 0, jobs.c.cost), else_=0.0)  # no tenant pays for lost workers
+COST_TO_CHARGE = case((jobs.c.attempt == 0, jobs.c.cost), else_=0.0)
 # The order in which a tenant's jobs are claimed. It must match `Candidate` and the indexes of queued jobs.
 # `rank` is a job's creation time, less a head start for its priority.
 ORDER: dict[JobClass, tuple[Column[Any], ...]] = {
@@ -99,7 +99,7 @@ END_BUSY_PERIOD = (
 )
 
 
-class Waiting(NamedTuple):
+class QueuedJob(NamedTuple):
     """A queued job and its position in the queue. The job that is claimed next has position 1."""
 
     id: str
@@ -191,18 +191,18 @@ def needs_stage(stage_id: str) -> ColumnElement[bool]:
     return or_(is_own, work.contains(stage_search_text(stage_id), autoescape=True))
 
 
-def queue_order(connection: Connection) -> list[Waiting]:
-    """Return interactive jobs in the order of claims, if no other is created: the FRONT, and of each tenant samples and both ends."""
-    return [Waiting(*row) for row in connection.execute(_queue_order())]
+def queue_order(connection: Connection) -> list[QueuedJob]:
+    """Return interactive jobs in the order of claims, if no other is created: the FRONT_JOBS, and of each tenant samples and both ends."""
+    return [QueuedJob(*row) for row in connection.execute(_queue_order())]
 
 
 @cache
 def _queue_order() -> Select[str, str, float, int]:
     job_class = JobClass.INTERACTIVE
     own: dict[str, Any] = {"partition_by": jobs.c.tenant, "order_by": ORDER[job_class]}
-    before = func.coalesce(func.sum(UNPAID).over(**own, rows=(None, -1)), 0.0)
+    before = func.coalesce(func.sum(COST_TO_CHARGE).over(**own, rows=(None, -1)), 0.0)
     start = later_of(_latest(accounts.c.virtual_time, job_class), FINISH_TAG) + before / WEIGHT
-    is_sample = or_(func.row_number().over(**own) % SAMPLED == 1, func.lead(jobs.c.id).over(**own).is_(None))
+    is_sample = or_(func.row_number().over(**own) % SAMPLE_STRIDE == 1, func.lead(jobs.c.id).over(**own).is_(None))
     tagged = select(jobs.c.id, jobs.c.tenant, jobs.c.rank, jobs.c.created_at, start.label("start"), is_sample.label("is_sample"))
     job = tagged.select_from(_with_accounts(jobs, job_class)).where(is_queued, is_interactive).subquery().c
     # A job that was charged before has the start tag of its tenant's next one, and must stay ahead of it.
@@ -210,7 +210,7 @@ def _queue_order() -> Select[str, str, float, int]:
     job = select(*job, since.label("since")).subquery().c
     position = func.row_number().over(order_by=(job.start, job.since, job.tenant, job.rank, job.id))
     job = select(job.id, job.tenant, job.rank, job.is_sample, position.label("position")).subquery().c
-    is_listed = or_(job.position <= FRONT, job.is_sample)
+    is_listed = or_(job.position <= FRONT_JOBS, job.is_sample)
     return select(job.id, job.tenant, job.rank, job.position).where(is_listed).order_by(job.position)
 
 
@@ -252,7 +252,7 @@ def _front(
         .cte("account")
         .prefix_with("MATERIALIZED")  # else a tenant's running jobs are counted for each candidate
     )
-    candidate = (func.coalesce(jobs.c.deadline, 0.0), jobs.c.rank, jobs.c.created_at, jobs.c.family, UNPAID)
+    candidate = (func.coalesce(jobs.c.deadline, 0.0), jobs.c.rank, jobs.c.created_at, jobs.c.family, COST_TO_CHARGE)
 
     def of(index: int, family: str) -> Select[*tuple[Any, ...]]:
         first = _runnable(account.c.tenant, family, job_class, missing).limit(bindparam(f"slots_{index}")).correlate(account)

@@ -15,7 +15,9 @@ from deployments.jobs.pages import read_page
 from deployments.jobs.tables import batches, files, is_unfinished_batch
 from deployments.jobs.tenants import lock_tenant
 
-INPUT, OUTPUT = "batch", "batch_output"  # values of a file's `purpose`; any other value means media
+# The values of `purpose` for a batch's input and output files. Any other value means media.
+INPUT = "batch"
+OUTPUT = "batch_output"
 MAX_FILES = 10_000  # per tenant
 # In seconds: the longest expiry that a client may ask for, and how long a batch is stored if its results expire.
 MONTH = 30 * 86_400
@@ -24,7 +26,7 @@ MONTH = 30 * 86_400
 FOREVER = 50 * 365 * 86_400
 
 # True for a file that is the input of an unfinished batch.
-_is_read = select(batches.c.id).where(is_unfinished_batch, batches.c.input_file == files.c.id).exists()
+_is_input_of_live_batch = select(batches.c.id).where(is_unfinished_batch, batches.c.input_file == files.c.id).exists()
 
 
 @dataclass(frozen=True)
@@ -51,7 +53,7 @@ class File(NewFile):
         return round(self.expires_at - self.created_at) != FOREVER
 
 
-FILE = [files.c[field.name] for field in fields(File)]  # the columns to select for a File
+FILE_COLUMNS = [files.c[field.name] for field in fields(File)]  # the columns to select for a File
 
 
 def new_file_id() -> str:
@@ -63,7 +65,8 @@ class FileStore:
 
     def __init__(self, database: Database, *, max_bytes: int, has_retention: bool = False) -> None:
         self.default_seconds = MONTH if has_retention else FOREVER  # lifetime of a file whose client sets no expiry
-        self._database, self._max_bytes = database, max_bytes
+        self._database = database
+        self._max_bytes = max_bytes
 
     def create(self, file: NewFile, kept_seconds: int) -> File:
         """Add a file that expires after `kept_seconds`. Raises QuotaError for an upload beyond its tenant's limits.
@@ -74,7 +77,7 @@ class FileStore:
             now = lock_tenant(connection, file.tenant)
             if file.purpose != OUTPUT:
                 self.check_room(file.tenant, file)
-            added = insert(files).values(**vars(file), created_at=now, expires_at=now + kept_seconds).returning(*FILE)
+            added = insert(files).values(**vars(file), created_at=now, expires_at=now + kept_seconds).returning(*FILE_COLUMNS)
             return File(*connection.execute(added).one())
 
     def check_room(self, tenant: str, new: NewFile | None = None) -> None:
@@ -97,7 +100,7 @@ class FileStore:
 
     def page(self, tenant: str, after: str | None, limit: int, order: str, purpose: str | None) -> tuple[list[File], bool]:
         """Return a page of the tenant's files, and whether there are more."""
-        wanted = select(*FILE).where(_kept(tenant), *([] if purpose is None else [files.c.purpose == purpose]))
+        wanted = select(*FILE_COLUMNS).where(_kept(tenant), *([] if purpose is None else [files.c.purpose == purpose]))
         with self._database.read() as connection:
             rows, has_more = read_page(connection, files, wanted, tenant=tenant, after=after, limit=limit, order=order)
         return [File(*row) for row in rows], has_more
@@ -107,13 +110,15 @@ class FileStore:
         with self._database.write() as connection:
             lock_tenant(connection, tenant)
             find_file(connection, tenant, id)
-            if not connection.execute(delete(files).where(files.c.id == id, ~_is_read)).rowcount:
+            if not connection.execute(delete(files).where(files.c.id == id, ~_is_input_of_live_batch)).rowcount:
                 raise ConflictError(f"file {id} is the input of a batch that has not ended; wait for its end, or cancel it")
 
     def purge(self) -> list[str]:
         """Delete the rows of expired files that no batch reads, and return their ids."""
         with self._database.write() as connection:
-            return list(connection.scalars(delete(files).where(files.c.expires_at <= Clock(), ~_is_read).returning(files.c.id)))
+            return list(
+                connection.scalars(delete(files).where(files.c.expires_at <= Clock(), ~_is_input_of_live_batch).returning(files.c.id))
+            )
 
     def missing_among(self, ids: Collection[str]) -> set[str]:
         """Return those of the ids that have no row."""
@@ -122,7 +127,7 @@ class FileStore:
 
 
 def find_file(connection: Connection, tenant: str, id: str, *, field: str | None = None) -> File:
-    if (row := connection.execute(select(*FILE).where(_kept(tenant), files.c.id == id)).one_or_none()) is None:
+    if (row := connection.execute(select(*FILE_COLUMNS).where(_kept(tenant), files.c.id == id)).one_or_none()) is None:
         raise NotFoundError(f"there is no file {shown(id)}; GET /v1/files lists those there are", field=field)
     return File(*row)
 

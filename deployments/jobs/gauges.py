@@ -24,7 +24,10 @@ from deployments.jobs.tables import (
     queued_at,
 )
 
-WAITING, GIVEN_UP = "waiting", "given_up"  # the states of an undelivered webhook
+# The two states of an undelivered webhook.
+WAITING = "waiting"
+GIVEN_UP = "given_up"
+
 RECENT_SECONDS = 900  # how far back ended jobs are counted; the alert on failures uses the same window
 
 

@@ -44,7 +44,7 @@ class KeyRecord:
     revoked_at: float | None
 
 
-KEY = [api_keys.c[field.name] for field in fields(KeyRecord)]  # the columns to select for a KeyRecord
+KEY_COLUMNS = [api_keys.c[field.name] for field in fields(KeyRecord)]  # the columns to select for a KeyRecord
 # The conditions for a usable key: neither revoked nor expired.
 VALID = (
     api_keys.c.revoked_at.is_(None),
@@ -58,7 +58,8 @@ class KeyStore:
     def __init__(self, database: Database, pepper: bytes) -> None:
         if len(pepper) < PEPPER_BYTES:
             raise ConfigError(f"AIPROD_PEPPER must have at least {PEPPER_BYTES} bytes, got {len(pepper)}; use a long random text")
-        self._database, self._pepper = database, pepper
+        self._database = database
+        self._pepper = pepper
 
     def create(self, tenant: str, name: str, scopes: Iterable[str], expires_in: float | None) -> tuple[str, KeyRecord]:
         """Create a key that is valid for `expires_in` seconds (None: forever). Return the secret, which is not stored, and the record."""
@@ -73,7 +74,7 @@ class KeyStore:
             "expires_at": None if expires_in is None else Clock() + expires_in,
         }
         with self._database.write() as connection:
-            return secret, _record(connection.execute(insert(api_keys).values(row).returning(*KEY)).mappings().one())
+            return secret, _record(connection.execute(insert(api_keys).values(row).returning(*KEY_COLUMNS)).mappings().one())
 
     def find(self, secret: str) -> KeyRecord | None:
         """Return the record of a valid key, or None if it is unknown, expired or revoked."""
@@ -81,7 +82,9 @@ class KeyStore:
             return None
         digest = self._hash(secret)
         with self._database.read() as connection:
-            row = connection.execute(select(*KEY, api_keys.c.hash).where(api_keys.c.hash == digest, *VALID)).mappings().one_or_none()
+            row = (
+                connection.execute(select(*KEY_COLUMNS, api_keys.c.hash).where(api_keys.c.hash == digest, *VALID)).mappings().one_or_none()
+            )
         # The index compares hashes, whose bytes a client cannot choose; `compare_digest` takes the same time for any hash.
         return _record(row) if row is not None and hmac.compare_digest(row["hash"], digest) else None
 
@@ -95,7 +98,7 @@ class KeyStore:
 
     def find_by_id(self, key_id: str) -> KeyRecord | None:
         """Return the record of a valid key, as `find` does."""
-        found = select(*KEY).where(api_keys.c.id == key_id, *VALID)
+        found = select(*KEY_COLUMNS).where(api_keys.c.id == key_id, *VALID)
         with self._database.read() as connection:
             row = connection.execute(found).mappings().one_or_none()
         return None if row is None else _record(row)
@@ -121,7 +124,7 @@ class KeyStore:
 
     def list(self, tenant: str | None = None) -> list[KeyRecord]:
         """Return all keys, or those of one tenant, oldest first, with expired and revoked ones."""
-        found = select(*KEY).order_by(api_keys.c.created_at, api_keys.c.id)
+        found = select(*KEY_COLUMNS).order_by(api_keys.c.created_at, api_keys.c.id)
         if tenant is not None:
             found = found.where(api_keys.c.tenant == tenant)
         with self._database.read() as connection:
@@ -129,4 +132,6 @@ class KeyStore:
 
 
 def _record(row: Mapping[Any, Any]) -> KeyRecord:
-    return KeyRecord(**{column.name: row[column.name] for column in KEY if column.name != "scopes"}, scopes=frozenset(row["scopes"]))
+    return KeyRecord(
+        **{column.name: row[column.name] for column in KEY_COLUMNS if column.name != "scopes"}, scopes=frozenset(row["scopes"])
+    )

@@ -17,11 +17,11 @@ from deployments.jobs.records import COMPLETED, Job, StepReceipt
 from deployments.jobs.tables import batch_lines, batches, is_claimed, is_paused, is_queued, is_unfinished_batch, jobs
 from deployments.jobs.transitions import JOB_COLUMNS
 
-# Conditions: the job has never been claimed; its work is recorded, which older releases did not do.
-_is_new, _known = jobs.c.attempt == literal_column("0"), jobs.c.work.is_not(None)
-_started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress, jobs.c.deadline).where(_known)
+_is_new = jobs.c.attempt == literal_column("0")  # the job has never been claimed
+_has_work = jobs.c.work.is_not(None)  # its work is recorded, which older releases did not do
+_started = select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.progress, jobs.c.deadline).where(_has_work)
 # The number of queued jobs that have never been claimed, grouped by family, work and deadline.
-_new = select(jobs.c.family, jobs.c.work, func.count(), jobs.c.deadline).where(is_queued, _is_new, _known, ~is_paused)
+_new = select(jobs.c.family, jobs.c.work, func.count(), jobs.c.deadline).where(is_queued, _is_new, _has_work, ~is_paused)
 NEW = _new.group_by(jobs.c.family, jobs.c.work, jobs.c.deadline)
 # For each deadline of a running batch: the lines that have no job yet, and the seconds that remain.
 # Such lines are either not read from the file yet, or deferred for a later try, which `place` 0 marks.
@@ -36,7 +36,7 @@ CLAIMED = _started.where(is_claimed)
 # The latest jobs that were completed after the time `at`, up to `most` of them.
 COMPLETED_SINCE = (
     select(jobs.c.family, jobs.c.work, jobs.c.stages, jobs.c.completed_at)
-    .where(jobs.c.completed_at > bindparam("at"), jobs.c.status == COMPLETED, _known)
+    .where(jobs.c.completed_at > bindparam("at"), jobs.c.status == COMPLETED, _has_work)
     .order_by(jobs.c.completed_at.desc())
     .limit(bindparam("most"))
 )

@@ -14,9 +14,12 @@ from deployments.jobs.records import Job
 from deployments.jobs.tables import outbox
 from deployments.telemetry.traces import job_context
 
-FIRST_WAIT, LONGEST_WAIT, GROWTH = 5.0, 3600.0, 3.0  # seconds between tries: 5, 15, 45 … 3600
+# The wait between two tries grows exponentially: 5, 15, 45 … 3600 seconds.
+FIRST_WAIT_SECONDS = 5.0
+MAX_WAIT_SECONDS = 3600.0
+BACKOFF_FACTOR = 3.0
 JITTER = 0.2  # each wait varies randomly by up to this fraction
-LONGEST_ERROR = 1000  # max characters of a stored error
+MAX_ERROR_CHARACTERS = 1000  # max characters of a stored error
 
 
 @dataclass(frozen=True)
@@ -33,14 +36,14 @@ class Delivery:
     traceparent: str | None = None  # the job's W3C trace context
 
 
-DELIVERY = [outbox.c[field.name] for field in fields(Delivery)]
+DELIVERY_COLUMNS = [outbox.c[field.name] for field in fields(Delivery)]
 # Claim up to `most` due events: count a try, and postpone them by a lease of `seconds`, so that no other process sends them.
 _due = select(outbox.c.id).where(outbox.c.due_at <= Clock()).order_by(outbox.c.due_at, outbox.c.id).limit(bindparam("most"))
-TAKE = (
+CLAIM_DUE = (
     update(outbox)
     .where(outbox.c.id.in_(_due.with_for_update(skip_locked=True)))
     .values(tries=outbox.c.tries + 1, due_at=Clock() + bindparam("seconds", type_=Double))
-    .returning(*DELIVERY)
+    .returning(*DELIVERY_COLUMNS)
 )
 
 
@@ -59,7 +62,7 @@ class Outbox:
     def claim_deliveries(self, limit: int, lease_seconds: float) -> list[Delivery]:
         """Claim the deliveries that are due, oldest first. If no outcome is reported within the lease, a delivery is due again."""
         with self._database.write() as connection:
-            deliveries = [Delivery(*row) for row in connection.execute(TAKE, {"most": limit, "seconds": lease_seconds})]
+            deliveries = [Delivery(*row) for row in connection.execute(CLAIM_DUE, {"most": limit, "seconds": lease_seconds})]
         return sorted(deliveries, key=lambda delivery: (delivery.created_at, delivery.id))
 
     def delivered(self, id: str) -> None:
@@ -76,11 +79,11 @@ class Outbox:
             if tries is not None:
                 due_at = None if tries >= give_up_after else Clock() + max(wait_after(tries), requested_pause)
                 change = update(outbox).where(outbox.c.id == id, outbox.c.tries == tries)  # unless another try has begun
-                connection.execute(change.values(due_at=due_at, error=error[:LONGEST_ERROR]))
+                connection.execute(change.values(due_at=due_at, error=error[:MAX_ERROR_CHARACTERS]))
 
     def given_up(self, limit: int = 100) -> list[Delivery]:
         """Return the newest events that were given up."""
-        lost = select(*DELIVERY).where(outbox.c.due_at.is_(None)).order_by(outbox.c.created_at.desc(), outbox.c.id).limit(limit)
+        lost = select(*DELIVERY_COLUMNS).where(outbox.c.due_at.is_(None)).order_by(outbox.c.created_at.desc(), outbox.c.id).limit(limit)
         with self._database.read() as connection:
             return [Delivery(**row) for row in connection.execute(lost).mappings()]
 
@@ -93,7 +96,7 @@ class Outbox:
 
 def wait_after(tries: int) -> float:
     """Return the seconds until the next try. They are random, so that receivers that failed together are not called together again."""
-    return min(FIRST_WAIT * GROWTH ** (tries - 1), LONGEST_WAIT) * random.uniform(1 - JITTER, 1 + JITTER)
+    return min(FIRST_WAIT_SECONDS * BACKOFF_FACTOR ** (tries - 1), MAX_WAIT_SECONDS) * random.uniform(1 - JITTER, 1 + JITTER)
 
 
 def _event(job: Job, *, url: str) -> dict[str, Any]:

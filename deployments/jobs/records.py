@@ -6,7 +6,11 @@ from typing import Any, Literal, NotRequired, TypedDict
 from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import TenantTurn
 
-QUEUED, IN_PROGRESS, COMPLETED, FAILED, CANCELLED = "queued", "in_progress", "completed", "failed", "cancelled"
+QUEUED = "queued"
+IN_PROGRESS = "in_progress"
+COMPLETED = "completed"
+FAILED = "failed"
+CANCELLED = "cancelled"
 LIVE = (QUEUED, IN_PROGRESS)
 FINAL = (COMPLETED, FAILED, CANCELLED)
 MAX_RETENTION_SECONDS = 7 * 86_400.0  # max retention of failed and cancelled jobs

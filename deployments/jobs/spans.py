@@ -31,7 +31,8 @@ def record_job(job: Job) -> None:
         span_names.COST: job.cost,
         span_names.WAIT_SECONDS: (job.started_at or job.completed_at) - job.created_at,
     }
-    parent, error = TraceContext.parse(job.traceparent), None if job.error is None else job.error["code"]
+    parent = TraceContext.parse(job.traceparent)
+    error = None if job.error is None else job.error["code"]
     events = () if job.started_at is None else ((span_names.STARTED, job.started_at),)
     name = span_names.JOB.format(model=job.family)
     record(Span(name, context, parent, job.created_at, job.completed_at, attributes, events, error))
@@ -56,7 +57,8 @@ def record_planning(job: Job, started: float) -> None:
 
 def record_attempt(job: Job, started: float, outcome: str, *, cached: Sequence[str] = (), by: str | None = None) -> None:
     """Record an attempt that has ended. `cached` are the steps whose results were in the result cache."""
-    context, parent = attempt_trace_context(job), job_context(job.traceparent, job.id)
+    context = attempt_trace_context(job)
+    parent = job_context(job.traceparent, job.id)
     if context is None or not is_recorded(context):
         return
     attributes = {

@@ -53,20 +53,22 @@ from deployments.scheduling.job_priority import JobClass
 from deployments.scheduling.queue import Slots, TenantTurn, choose_turns
 
 # The status that clients see: a claimed job counts as queued until a stage has begun.
-shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # as `Job.shown_status`
+shown_status = case((and_(is_claimed, not_(jobs.c.begun)), QUEUED), else_=jobs.c.status)  # must agree with `Job.shown_status`
 MAX_PARAMETERS = 10_000  # per statement; SQLite allows 32,766
 # The values for a failed job, which expires after `kept_seconds`.
-_after_keeping = Clock() + bindparam("kept_seconds", type_=Double)
-FAILURE = {"status": FAILED, "expires_at": _after_keeping}
+_after_retention = Clock() + bindparam("kept_seconds", type_=Double)
+FAILED_VALUES = {"status": FAILED, "expires_at": _after_retention}
 
-# Building blocks: the time `seconds` from now; the job is among `ids`; a claim's columns; the job is held by one of `claims`.
-_in_seconds, _among = Clock() + bindparam("seconds", type_=Double), jobs.c.id.in_(bindparam("ids", expanding=True))
-_claim = jobs.c.id, jobs.c.attempt, jobs.c.owner
-# `ids` lets the database use its index.
-_all_held = and_(_among, tuple_(*_claim).in_(bindparam("claims", expanding=True)), jobs.c.status == IN_PROGRESS)
-GET, GET_ALL = select(*JOB_COLUMNS).where(jobs.c.id == bindparam("job")), select(*JOB_COLUMNS).where(_among)
-VERSIONS = select(jobs.c.id, jobs.c.version).where(_among)
-STATUSES = select(jobs.c.id, jobs.c.status).where(_among)
+# Building blocks of the statements below.
+_in_seconds = Clock() + bindparam("seconds", type_=Double)  # the time `seconds` from now
+_is_among_ids = jobs.c.id.in_(bindparam("ids", expanding=True))
+_claim = jobs.c.id, jobs.c.attempt, jobs.c.owner  # the columns that make up a claim
+# The job is held by one of `claims`. The redundant condition on `ids` lets the database use its index.
+_all_held = and_(_is_among_ids, tuple_(*_claim).in_(bindparam("claims", expanding=True)), jobs.c.status == IN_PROGRESS)
+GET = select(*JOB_COLUMNS).where(jobs.c.id == bindparam("job"))
+GET_ALL = select(*JOB_COLUMNS).where(_is_among_ids)
+VERSIONS = select(jobs.c.id, jobs.c.version).where(_is_among_ids)
+STATUSES = select(jobs.c.id, jobs.c.status).where(_is_among_ids)
 IS_PAUSED = select(is_paused)
 IS_HELD = select(jobs.c.id).where(CLAIM_HOLDS)
 RENEW = update(jobs).where(_all_held).values(lease_until=_in_seconds).returning(*_claim)  # extend the leases of held jobs
@@ -75,10 +77,12 @@ LOCK_HELD = select(*_claim, jobs.c.watched).where(_all_held).with_for_update(ski
 WRITE_PROGRESS = update(jobs).where(CLAIM_HOLDS).values(version=jobs.c.version + 1, begun=True)
 WATCH = update(jobs).where(jobs.c.id == bindparam("job")).values(watched=True)  # note that a client wants previews
 # CHANGE sets any columns of a held job. RELEASE requeues it, to be claimed again after `seconds`.
-CHANGE, RELEASE = build_update(CLAIM_HOLDS, {}), build_update(CLAIM_HOLDS, {**REQUEUED_VALUES, "not_before": _in_seconds})
+CHANGE = build_update(CLAIM_HOLDS, {})
+RELEASE = build_update(CLAIM_HOLDS, {**REQUEUED_VALUES, "not_before": _in_seconds})
 # When a completed video expires: `seconds` after now, or after its batch's deadline, so that it outlasts the batch.
-_retained = func.coalesce(jobs.c.deadline, Clock()) + bindparam("seconds", type_=Double)
-FINISH, FAIL = build_ending_update(CLAIM_HOLDS, {"status": COMPLETED, "expires_at": _retained}), build_ending_update(CLAIM_HOLDS, FAILURE)
+_video_expires_at = func.coalesce(jobs.c.deadline, Clock()) + bindparam("seconds", type_=Double)
+FINISH = build_ending_update(CLAIM_HOLDS, {"status": COMPLETED, "expires_at": _video_expires_at})
+FAIL = build_ending_update(CLAIM_HOLDS, FAILED_VALUES)
 # Claimed jobs whose dispatcher has not renewed its lease in time.
 LEASE_EXPIRED = select(jobs.c.id).where(is_claimed, jobs.c.lease_until < Clock()).with_for_update(skip_locked=True)
 
@@ -179,7 +183,7 @@ class JobStore:
         with self._database.read() as connection:
             return claiming.count_waiting_for(connection, places)
 
-    def queue_order(self) -> list[claiming.Waiting]:
+    def queue_order(self) -> list[claiming.QueuedJob]:
         """Return queued jobs, of a long queue samples. It is an estimate: new jobs, busy stages and limits on running jobs change it."""
         with self._database.read() as connection:
             return claiming.queue_order(connection)
@@ -267,7 +271,9 @@ class JobStore:
         first = select(jobs.c.id).where(is_queued, which).limit(limit).with_for_update(skip_locked=True)
         with self._database.write() as connection:
             ids = connection.scalars(first).all()
-            failed = end_jobs(connection, build_ending_update(jobs.c.id.in_(ids), FAILURE), error=error, kept_seconds=self._kept_seconds)
+            failed = end_jobs(
+                connection, build_ending_update(jobs.c.id.in_(ids), FAILED_VALUES), error=error, kept_seconds=self._kept_seconds
+            )
             refund(connection, failed)
         self._announce(failed)
         return failed
@@ -327,7 +333,7 @@ class JobStore:
 
     def _cancel(self, which: ColumnElement[bool]) -> list[Job]:
         live = and_(which, jobs.c.status.in_(LIVE))
-        statement = build_ending_update(live, {"status": CANCELLED, "expires_at": _after_keeping})
+        statement = build_ending_update(live, {"status": CANCELLED, "expires_at": _after_retention})
         with self._database.write() as connection:
             cancelled = end_jobs(connection, statement, kept_seconds=self._kept_seconds)
             refund(connection, cancelled)
@@ -438,7 +444,7 @@ def _retry(
     lost = jobs.c.lost + 1
     failed = end_jobs(
         connection,
-        build_ending_update(and_(claimed, lost >= max_attempts), {**FAILURE, "error": error, "lost": lost}),
+        build_ending_update(and_(claimed, lost >= max_attempts), {**FAILED_VALUES, "error": error, "lost": lost}),
         kept_seconds=kept_seconds,
         **parameters,
     )

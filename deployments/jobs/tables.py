@@ -32,9 +32,13 @@ from deployments.jobs.records import FAILED, FINAL, LIVE
 from deployments.scheduling.job_priority import JobClass
 
 # Naming patterns for primary keys, indexes and check constraints.
-NAMES = {"pk": "pk_%(table_name)s", "ix": "ix_%(table_name)s_%(column_0_N_name)s", "ck": "ck_%(table_name)s_%(constraint_name)s"}
+NAMING_CONVENTION = {
+    "pk": "pk_%(table_name)s",
+    "ix": "ix_%(table_name)s_%(column_0_N_name)s",
+    "ck": "ck_%(table_name)s_%(constraint_name)s",
+}
 UNSTORABLE = re.compile("[\0\ud800-\udfff]")  # NUL and lone surrogates, which databases refuse in text
-metadata = MetaData(naming_convention=NAMES)
+metadata = MetaData(naming_convention=NAMING_CONVENTION)
 
 
 class StrictFloat(TypeDecorator[float]):
@@ -65,7 +69,7 @@ _PATH = Text().with_variant(Text(collation="C"), "postgresql")
 
 # PostgreSQL options for a table whose rows heartbeats update all the time. Free space in each page lets an update leave the
 # indexes alone, and vacuum runs early.
-_BUSY = {"fillfactor": "70", "autovacuum_vacuum_scale_factor": "0.02"}
+_FREQUENT_UPDATE_OPTIONS = {"fillfactor": "70", "autovacuum_vacuum_scale_factor": "0.02"}
 
 jobs = Table(
     "jobs",
@@ -109,7 +113,7 @@ jobs = Table(
     Column("retried_at", StrictFloat),  # when an operator last returned it to the queue
     CheckConstraint(f"status IN {(*LIVE, *FINAL)}", name="status"),
     CheckConstraint("cost > 0", name="cost"),
-    postgresql_with=_BUSY,
+    postgresql_with=_FREQUENT_UPDATE_OPTIONS,
 )
 # Literals, not parameters: otherwise the planner does not see that the partial indexes below contain all these rows.
 is_queued, is_claimed = (jobs.c.status == literal_column(f"'{status}'") for status in LIVE)

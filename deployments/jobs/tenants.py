@@ -10,8 +10,8 @@ from deployments.jobs.db.clock import Clock, later_of
 from deployments.jobs.db.database import Database, Upsert
 from deployments.jobs.tables import api_keys, tenants
 
-LARGEST = 2**31 - 1  # the largest value of an integer column
-TICK = 1e-6  # min seconds between the creation times of two rows of one tenant, so that no two are equal
+MAX_INTEGER = 2**31 - 1  # the largest value of an integer column
+MIN_GAP_SECONDS = 1e-6  # min seconds between the creation times of two rows of one tenant, so that no two are equal
 
 
 @dataclass(frozen=True)
@@ -25,11 +25,11 @@ class Tenant:
     max_cost_per_day: float | None = None
 
 
-TENANT = [tenants.c[name] for name in Tenant.__dataclass_fields__]
+TENANT_COLUMNS = [tenants.c[name] for name in Tenant.__dataclass_fields__]
 # Insert or replace a tenant's settings.
-PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT})
-# The tenant's next creation time: now, but at least one TICK after its previous one.
-NEXT_TIME = {"last_created_at": later_of(tenants.c.last_created_at + TICK, Clock())}
+PUT = Upsert(tenants, lambda new: {column.name: new[column.name] for column in TENANT_COLUMNS})
+# The tenant's next creation time: now, but at least one MIN_GAP_SECONDS after its previous one.
+NEXT_TIME = {"last_created_at": later_of(tenants.c.last_created_at + MIN_GAP_SECONDS, Clock())}
 # Lock the tenant's row by writing that time into it. The row is created if it is missing.
 LOCK = Upsert(tenants, lambda new: NEXT_TIME, returning=(tenants.c.last_created_at,), last_created_at=Clock())
 # Tenants that an operator has stopped from running jobs.
@@ -55,7 +55,7 @@ class TenantStore:
         if tenant.weight is not None and not 0 < tenant.weight < math.inf:
             raise ConfigError(f"weight must be a positive number, got {tenant.weight:g}", field="weight")
         for name in ("max_queued", "max_running", "max_cost_per_day"):
-            maximum = math.inf if name == "max_cost_per_day" else LARGEST
+            maximum = math.inf if name == "max_cost_per_day" else MAX_INTEGER
             if (value := getattr(tenant, name)) is not None and not 0 <= value <= maximum:
                 raise ConfigError(f"{name} must be 0 to {maximum:g}, got {value:g}", field=name)
         with self._database.write() as connection:
@@ -65,5 +65,5 @@ class TenantStore:
         """Return all tenants by name, also those without settings that have had a job or a key."""
         with self._database.read() as connection:
             keyed = {name: Tenant(name) for name in connection.scalars(select(api_keys.c.tenant).distinct())}
-            known = {row["tenant"]: Tenant(**row) for row in connection.execute(select(*TENANT)).mappings()}
+            known = {row["tenant"]: Tenant(**row) for row in connection.execute(select(*TENANT_COLUMNS)).mappings()}
         return [tenant for _, tenant in sorted({**keyed, **known}.items())]

@@ -1,6 +1,6 @@
 """Find and delete the rows that name a tenant or its end users, for an erasure request.
 
-"Traces" here means the data that they have left in the database; this module has nothing to do with tracing.
+The module is named after the traces that they have left in the database, and has nothing to do with request tracing.
 `deployments/erasure.py` decides the order of the deletions.
 """
 
@@ -14,7 +14,7 @@ from sqlalchemy import Text, cast, delete, select, update
 
 from deployments.jobs.db.clock import Clock
 from deployments.jobs.db.database import Database
-from deployments.jobs.files import FILE, File
+from deployments.jobs.files import FILE_COLUMNS, File
 from deployments.jobs.records import EXTENDED_FROM, FINISHED_FROM
 from deployments.jobs.tables import (
     accounts,
@@ -35,7 +35,7 @@ ERASED = "(erased)"  # replaces an end user's name in the audit log
 DIGEST = re.compile(r'"([0-9a-f]{64})"')  # an upload's SHA-256 in a stored request
 ROWS_AT_ONCE = 500
 # The tables from which a tenant's rows are deleted last, after its jobs, batches and files.
-OF_TENANT = (outbox, api_keys, spending, accounts, deleted_rows, tenants)
+TABLES_DELETED_LAST = (outbox, api_keys, spending, accounts, deleted_rows, tenants)
 
 
 @dataclass(frozen=True)
@@ -86,7 +86,7 @@ class TenantRecords:
     def read_files(self) -> list[File]:
         """Return all files, also those that have expired."""
         with self._database.read() as connection:
-            return [File(*row) for row in connection.execute(select(*FILE).where(files.c.tenant == self._tenant))]
+            return [File(*row) for row in connection.execute(select(*FILE_COLUMNS).where(files.c.tenant == self._tenant))]
 
     def read_batches(self) -> list[BatchFiles]:
         own = select(*(batches.c[name] for name in BatchFiles._fields)).where(batches.c.tenant == self._tenant)
@@ -140,7 +140,7 @@ class TenantRecords:
     def delete_tenant(self) -> None:
         """Delete the tenant's keys, limits and accounts, once its jobs, batches and files are gone."""
         with self._database.write() as connection:
-            for table in OF_TENANT:
+            for table in TABLES_DELETED_LAST:
                 connection.execute(delete(table).where(table.c.tenant == self._tenant))
 
 

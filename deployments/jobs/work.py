@@ -36,6 +36,7 @@ class Graph:
 
 
 def graph_of(plan: Plan) -> Graph:
+    """Return the compute that each step of a plan needs, and which steps feed which."""
     indices = {step.name: index for index, step in enumerate(plan.steps)}
     works = [plan.work_of(step) for step in plan.steps]
 

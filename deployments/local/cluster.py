@@ -36,13 +36,14 @@ log = logging.getLogger(__name__)
 
 # Two files in the config's folder. To ask why the start is stuck, the parent process creates QUESTION_FILE. This process
 # then writes the answer into REASON_FILE.
-QUESTION_FILE, REASON_FILE = "question", "reason"
+QUESTION_FILE = "question"
+REASON_FILE = "reason"
 LOGS = "logs"  # also in the config's folder: a symlink to Ray's logs, once Ray runs
 # Advice for error messages: the config needs more resources than the machine has; the start is stuck for no known cause.
 DOES_NOT_FIT_HINT = "name a config that fits this machine, or have one made with: aiprod serve --model NAME --weights FOLDER"
 BUSY_HINT = "if the machine is busy or short of memory, stop other programs and start again"
 # Where Prometheus looks for the addresses of Ray's metrics. Ray's own file is in a private folder, so it is copied here.
-TARGETS = Path("/tmp/ray/prom_metrics_service_discovery.json")
+PROMETHEUS_TARGETS_FILE = Path("/tmp/ray/prom_metrics_service_discovery.json")
 TARGETS_COPY_SECONDS = 5.0  # interval of that copying, the same at which Ray writes its file
 START_ATTEMPTS = 3  # attempts to start Ray: a raylet gives up when its agents take more than 15 s to start, as on a busy machine
 
@@ -56,9 +57,10 @@ def start_ray(folder: Path | None = None, *, dashboard: bool = False, **options:
     if dashboard:
         # The dashboard probes the cloud providers' metadata addresses, even with usage statistics off. Point its HTTP proxy
         # at a closed local port, so that those requests never leave this machine.
-        proxy = {"http_proxy": f"http://{LOOPBACK}:{_closed_socket().getsockname()[1]}", "no_proxy": f"{LOOPBACK},localhost"}
-        own = {name: os.environ.get(name, os.environ.get(name.upper(), "")) for name in proxy}
-        options["runtime_env"] = {"env_vars": own}  # workers keep the user's proxy
+        closed_port = _closed_socket().getsockname()[1]
+        proxy = {"http_proxy": f"http://{LOOPBACK}:{closed_port}", "no_proxy": f"{LOOPBACK},localhost"}
+        users_proxy = {name: os.environ.get(name, os.environ.get(name.upper(), "")) for name in proxy}
+        options["runtime_env"] = {"env_vars": users_proxy}  # workers keep the user's proxy
         environment |= proxy
     options |= {"include_dashboard": True} if dashboard else without_dashboard()
     with _inherited(environment):
@@ -148,16 +150,16 @@ def _end_with_parent(parent: int) -> None:
 def _share_targets(file: Path) -> None:
     """Keep a copy of Ray's addresses for Prometheus at its usual place: that runs as another user, who cannot enter Ray's folder."""
     with suppress(OSError):
-        TARGETS.parent.mkdir()
-        TARGETS.parent.chmod(0o777)  # as Ray makes it, for the clusters of all users
+        PROMETHEUS_TARGETS_FILE.parent.mkdir()
+        PROMETHEUS_TARGETS_FILE.parent.chmod(0o777)  # as Ray makes it, for the clusters of all users
     shared = None
     while True:
         with suppress(OSError):  # Ray has not written it yet
             if (targets := file.read_bytes()) != shared:
-                with tempfile.NamedTemporaryFile(dir=TARGETS.parent, delete=False) as copy:
+                with tempfile.NamedTemporaryFile(dir=PROMETHEUS_TARGETS_FILE.parent, delete=False) as copy:
                     copy.write(targets)
                     os.fchmod(copy.fileno(), 0o644)
-                Path(copy.name).replace(TARGETS)
+                Path(copy.name).replace(PROMETHEUS_TARGETS_FILE)
                 shared = targets
         time.sleep(TARGETS_COPY_SECONDS)
 
@@ -230,7 +232,7 @@ def main() -> None:
         logs = start_ray(dashboard="--dashboard" in options, num_gpus=gpus)
         (beside / LOGS).symlink_to(logs)
         if "--dashboard" in options:
-            threading.Thread(target=_share_targets, args=[logs.parents[1] / TARGETS.name], daemon=True).start()
+            threading.Thread(target=_share_targets, args=[logs.parents[1] / PROMETHEUS_TARGETS_FILE.name], daemon=True).start()
         if errors := list(lacking_resources(ServeConfig(settings), ray.cluster_resources())):
             _write_reason(beside, f"{'; '.join(errors)}; {DOES_NOT_FIT_HINT}")
             sys.exit("; ".join(errors))

@@ -12,8 +12,8 @@ from contextlib import contextmanager, suppress
 
 from aiprod_components.files.digests import hashed_bytes
 
-PROGRESS_FILE = "AIPROD_START_PROGRESS"  # the environment variable with the file's path
-SECONDS = 5.0  # interval between two measurements
+PROGRESS_FILE_VARIABLE = "AIPROD_START_PROGRESS"  # the environment variable with the file's path
+INTERVAL_SECONDS = 5.0  # interval between two measurements
 MIN_BYTES = 2_000_000  # bytes per interval that count as progress; a waiting process moves fewer
 BLOCK_BYTES = 512  # bytes per block, the unit in which the system counts reads and writes
 
@@ -24,7 +24,7 @@ def reporting_progress() -> Iterator[None]:
     ended = threading.Event()
 
     def watch(before: int) -> None:
-        while not ended.wait(SECONDS):
+        while not ended.wait(INTERVAL_SECONDS):
             moved = _moved_bytes()
             if moved - before >= MIN_BYTES:
                 _report()
@@ -48,4 +48,4 @@ def _moved_bytes() -> int:
 
 def _report() -> None:
     with suppress(KeyError, OSError):  # the variable or the file is missing, so no `aiprod serve` is waiting
-        os.utime(os.environ[PROGRESS_FILE])
+        os.utime(os.environ[PROGRESS_FILE_VARIABLE])

@@ -118,7 +118,10 @@ def merge_receipts(sources: Iterable[Sealed]) -> tuple[StepReceipt, ...]:
 
 def is_small(value: Any) -> bool:
     """Return whether a value that is to be sealed has at most LARGE_BYTES of tensors."""
-    return isinstance(value, str) or sum(part.nbytes for f in fields(value) if _is_tensor(part := getattr(value, f.name))) <= LARGE_BYTES
+    if isinstance(value, str):
+        return True
+    parts = (getattr(value, f.name) for f in fields(value))
+    return sum(part.nbytes for part in parts if _is_tensor(part)) <= LARGE_BYTES
 
 
 def _is_tensor(part: Any) -> bool:

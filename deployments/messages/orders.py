@@ -1,6 +1,7 @@
 """Define the order that a dispatcher sends to a stage, and the progress reports that come back.
 
 An order (`Order`) is the message that asks a stage to run one step. The classes above `Order` are its parts.
+These classes are pickled, and a rolling upgrade mixes releases, so their names and those of their fields must not change.
 """
 
 import time
@@ -30,16 +31,17 @@ class Publish:
 
 @dataclass(frozen=True)
 class ForDraft:
-    """Tells a step what to store for a draft, or where to resume the draft that its job finishes."""
+    """The part of an order that concerns drafts: what the step stores for a draft, or where it resumes an earlier draft."""
 
-    lasts: bool = False  # the result is needed to finish the draft later, so it must be stored
+    # If True, the step's result must last (stay stored) as long as the draft does, because finishing the draft needs it.
+    lasts: bool = False
     paused: str | None = None  # the key in the artifact store under which to save the sampler state at the draft's end
     begun: str | None = None  # the key of a draft's saved sampler state, from which this step resumes
 
 
 @dataclass(frozen=True)
 class ForJob:
-    """Describes the job that a step belongs to."""
+    """The part of an order that describes the job that the step belongs to."""
 
     claim: Claim  # the job's id and the number of its attempt
     artifacts: str  # URL of the artifact store

@@ -31,7 +31,7 @@ DTYPES: dict[str, torch.dtype] = {
     "U8": torch.uint8,
     "BOOL": torch.bool,
 }
-NAMES = {dtype: name for name, dtype in DTYPES.items()}  # the reverse of DTYPES
+DTYPE_NAMES = {dtype: name for name, dtype in DTYPES.items()}  # the reverse of DTYPES
 
 
 def to_bytes(sealed: Sealed) -> memoryview:
@@ -42,7 +42,7 @@ def to_bytes(sealed: Sealed) -> memoryview:
     kind = KINDS[sealed.kind.__name__].__name__
     tensors = {name: part for name, part in sealed.parts.items() if isinstance(part, TensorBytes)}
     # What safetensors cannot express: the value's class, each tensor's order of dimensions and true shape, and the other fields.
-    about = json.dumps(
+    description = json.dumps(
         {
             "kind": kind,
             "orders": {name: part.order for name, part in tensors.items()},
@@ -50,50 +50,51 @@ def to_bytes(sealed: Sealed) -> memoryview:
             "values": {name: part for name, part in sealed.parts.items() if name not in tensors},
         }
     )
+    # Where each tensor's bytes begin, followed by where the last one ends.
     ends = list(accumulate((part.nbytes for part in tensors.values()), initial=0))
-    entries: dict[str, Any] = {"__metadata__": {"aiprod": about, "crc32": _checksum(about, tensors.values())}}
-    for (name, part), *between in zip(tensors.items(), ends, ends[1:], strict=False):
+    entries: dict[str, Any] = {"__metadata__": {"aiprod": description, "crc32": _checksum(description, tensors.values())}}
+    for (name, part), begin, end in zip(tensors.items(), ends, ends[1:], strict=False):
         dense = [part.shape[dim] for dim in part.order]
-        entries[name] = {"dtype": NAMES[part.dtype], "shape": dense, "data_offsets": between}
+        entries[name] = {"dtype": DTYPE_NAMES[part.dtype], "shape": dense, "data_offsets": [begin, end]}
     # The file is the header's length in 8 bytes, the header padded to a multiple of 8 bytes, and then the tensors' bytes.
     header = json.dumps(entries).encode()
     header += b" " * (-len(header) % 8)
-    first = 8 + len(header)
-    whole = np.empty(first + ends[-1], dtype=np.uint8)
-    whole[:first] = np.frombuffer(len(header).to_bytes(8, "little") + header, dtype=np.uint8)
+    data_start = 8 + len(header)
+    file_bytes = np.empty(data_start + ends[-1], dtype=np.uint8)
+    file_bytes[:data_start] = np.frombuffer(len(header).to_bytes(8, "little") + header, dtype=np.uint8)
     for part, begin in zip(tensors.values(), ends, strict=False):
-        part.write_to(whole[first + begin :][: part.nbytes])
-    return whole.data
+        part.write_to(file_bytes[data_start + begin :][: part.nbytes])
+    return file_bytes.data
 
 
 def from_bytes(data: bytes | memoryview) -> Sealed:
     """Read a stored result; its tensors stay where they are in `data`. Raises MissingArtifactError when it is damaged."""
     try:
-        first = 8 + int.from_bytes(data[:8], "little")
-        header = json.loads(bytes(data[8:first]))
+        data_start = 8 + int.from_bytes(data[:8], "little")
+        header = json.loads(bytes(data[8:data_start]))
         metadata = header.pop("__metadata__")
-        about = json.loads(metadata["aiprod"])
-        parts: dict[str, Any] = {name: _part(name, entry, about, memoryview(data)[first:]) for name, entry in header.items()}
+        description = json.loads(metadata["aiprod"])
+        parts: dict[str, Any] = {name: _part(name, entry, description, memoryview(data)[data_start:]) for name, entry in header.items()}
         if metadata.get("crc32") not in (None, _checksum(metadata["aiprod"], parts.values())):  # None: an older version wrote it
             raise ValueError("the file is damaged")
-        parts |= about["values"]
-        kind = KINDS[about["kind"]]
+        parts |= description["values"]
+        kind = KINDS[description["kind"]]
         ordered = {f.name: parts[f.name] for f in fields(kind)} if kind is not str else parts
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise MissingArtifactError(f"the kept result of a step cannot be read ({type(error).__name__})") from error
     return Sealed(kind, ordered, ())
 
 
-def _checksum(about: str, tensors: Iterable[TensorBytes]) -> str:
-    checksum = zlib.crc32(about.encode())
+def _checksum(description: str, tensors: Iterable[TensorBytes]) -> str:
+    checksum = zlib.crc32(description.encode())
     for tensor in tensors:
         checksum = zlib.crc32(tensor.data, checksum)
     return f"{checksum:08x}"
 
 
-def _part(name: str, entry: dict[str, Any], about: dict[str, Any], tensors: memoryview) -> TensorBytes:
+def _part(name: str, entry: dict[str, Any], description: dict[str, Any], tensors: memoryview) -> TensorBytes:
     begin, end = entry["data_offsets"]
-    part = TensorBytes(DTYPES[entry["dtype"]], tuple(about["shapes"][name]), tuple(about["orders"][name]), tensors[begin:end])
+    part = TensorBytes(DTYPES[entry["dtype"]], tuple(description["shapes"][name]), tuple(description["orders"][name]), tensors[begin:end])
     if len(part.data) != part.nbytes:
         raise ValueError("the file is cut off")
     return part

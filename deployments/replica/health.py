@@ -54,8 +54,11 @@ class Health:
 
     def find_error(self) -> str | None:
         """Return why the replica is broken, or None. Call it from any thread."""
-        if self._reason is None and (error := next(filter(None, (find() for find in self.probes)), None)):
-            self.mark_broken(f"is broken: {error}")
+        if self._reason is None:
+            for probe in self.probes:
+                if error := probe():
+                    self.mark_broken(f"is broken: {error}")
+                    break
         return self._reason
 
     def mark_broken(self, what: str) -> None:

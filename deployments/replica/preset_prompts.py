@@ -21,11 +21,13 @@ class PresetPrompts:
 
         Each prompt is encoded alone. If the family uses guidance, it is also encoded with the family's negative prompt.
         """
-        stage, family = self._stage, self._stage.family
+        stage = self._stage
+        family = self._stage.family
         is_guided = family.sampling.guidance.scale != 1 and "negative_prompt" not in family.absent_fields
         negatives = (None, family.sampling.negative_prompt) if is_guided else (None,)
         calls = [EncodePrompt(prompt, negative) for prompt in prompts for negative in negatives]
-        self._embeds = {(stage.fingerprint, call): embeds for call in calls if (embeds := self.find(call)) is not None}
+        cached = {call: self.find(call) for call in calls}
+        self._embeds = {(stage.fingerprint, call): embeds for call, embeds in cached.items() if embeds is not None}
         return [call for call in dict.fromkeys(calls) if self.find(call) is None]
 
     def encode(self, call: EncodePrompt) -> None:

@@ -11,7 +11,8 @@ from aiprod_components.stages.base import Preview
 REPORT_SECONDS = 0.5  # min interval between two reports of one call
 # A call that no client watches reports less often: each time its work has grown by REPORT_FRACTION, and at least
 # after every MAX_SECONDS of work.
-REPORT_FRACTION, MAX_SECONDS = 0.1, 5.0
+REPORT_FRACTION = 0.1
+MAX_SECONDS = 5.0
 MAX_MARKS = 8  # a call's trace divides its steps into at most this many spans ("marks")
 
 
@@ -34,11 +35,14 @@ class CallProgress:
         count: Callable[[], None] = lambda: None,
         is_watched: bool = True,
     ) -> None:
-        self._report, self._show, self._count = report, show, count
+        self._report = report
+        self._show = show
+        self._count = count
         self._stopped = threading.Event()
         self.is_watched = is_watched
         self.worked: Callable[[], float] = lambda: 0.0
-        self._reported_at, self._reported_work = time.monotonic(), 0.0
+        self._reported_at = time.monotonic()
+        self._reported_work = 0.0
         self.marks: list[tuple[int, int, int, float]] = []
         self._first = 1  # the first step of the next mark
         self.batches: list[int] = []
@@ -76,7 +80,8 @@ class CallProgress:
             self._first = done + 1
         self.check(f"after step {done} of {total}")
         if self._report is not None and self._is_due:
-            self._reported_at, self._reported_work = time.monotonic(), self.worked()
+            self._reported_at = time.monotonic()
+            self._reported_work = self.worked()
             self._report(done=done, total=total)
 
     @property

@@ -23,7 +23,8 @@ from deployments.messages.orders import Publish
 from deployments.version import RELEASE
 
 GENERATOR = {"name": "AIPROD", "version": RELEASE}  # how the manifest names the software that made the file
-TRAINED = "http://cv.iptc.org/newscodes/digitalsourcetype/trainedAlgorithmicMedia"  # IPTC's term for "made by a generative model"
+# IPTC's term for "made by a generative model".
+AI_GENERATED_SOURCE_TYPE = "http://cv.iptc.org/newscodes/digitalsourcetype/trainedAlgorithmicMedia"
 # Settings of the C2PA library: embed no thumbnail, and do not verify each file again after signing.
 SETTINGS = {"builder": {"thumbnail": {"enabled": False}}, "verify": {"verify_after_sign": False}}
 
@@ -36,9 +37,12 @@ class Signer:
 
     def __init__(self, certificate: Path, key: Path) -> None:
         self._certificate = certificate
-        chain, secret = _read(certificate, "certificate"), _read(key, "key")
+        chain = _read(certificate, "certificate")
+        secret = _read(key, "key")
         # Check that the chain is in order, and that the key belongs to its first certificate.
-        algorithm = _check_pair(_check_chain(chain, certificate), _private(secret, key), at=f"provenance: {certificate} and {key}")
+        first_certificate = _check_chain(chain, certificate)
+        private_key = _parse_private_key(secret, key)
+        algorithm = _check_pair(first_certificate, private_key, at=f"provenance: {certificate} and {key}")
         try:
             signer = c2pa.Signer.from_info(c2pa.C2paSignerInfo(algorithm, chain, secret, None))
             self._context = c2pa.Context.from_dict(SETTINGS, signer=signer)
@@ -70,7 +74,7 @@ class Signer:
 def _manifest(to: Publish) -> dict[str, Any]:
     created = {
         "action": "c2pa.created",
-        "digitalSourceType": TRAINED,
+        "digitalSourceType": AI_GENERATED_SOURCE_TYPE,
         "softwareAgent": GENERATOR,
         "parameters": {"aiprod.model": to.family, "aiprod.pipeline": to.pipeline},
     }
@@ -111,7 +115,7 @@ def _small_image() -> bytes:
     return image.getvalue()
 
 
-def _private(secret: bytes, file: Path) -> PrivateKeyTypes:
+def _parse_private_key(secret: bytes, file: Path) -> PrivateKeyTypes:
     try:
         return load_pem_private_key(secret, password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:

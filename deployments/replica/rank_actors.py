@@ -68,7 +68,7 @@ class RankActor:
         return answer
 
     def be(self) -> None:
-        """Block forever, so that a waiting caller gets an error as soon as this process dies."""
+        """Stay alive: block forever. This call ends only when the process dies, which is how rank 0 notices the death at once."""
         threading.Event().wait()
 
 
@@ -76,14 +76,15 @@ class RankActorHandle:
     """Starts the actor of one rank, and is rank 0's handle to it. Ray ends the actor when the replica ends."""
 
     def __init__(self, group: PlacementGroup, factory: Factory, setup: RankSetup) -> None:
-        share = group.bundle_specs[setup.rank]
+        bundle = group.bundle_specs[setup.rank]
         remote: Any = ray.remote
         actor = remote(concurrency_groups={"being": 1})(RankActor).options(
-            num_cpus=share.get("CPU", 0),
-            num_gpus=share.get("GPU", 0),
+            num_cpus=bundle.get("CPU", 0),
+            num_gpus=bundle.get("GPU", 0),
             scheduling_strategy=PlacementGroupSchedulingStrategy(group, placement_group_bundle_index=setup.rank),
         )
         self._actor: Any = actor.remote(pickle.dumps(factory), setup)
+        # `be` never returns, so it has its own thread (concurrency group). This reference resolves when the actor dies.
         self._until_death = self._actor.be.options(concurrency_group="being").remote()
         self._pending = [self._actor.__ray_ready__.remote()]
 

@@ -54,7 +54,7 @@ log = logger(__name__)
 
 
 @dataclass
-class _Count:
+class _StepCounter:
     """Counts the steps that a replica has taken."""
 
     total: int = 0
@@ -74,16 +74,19 @@ class Replica:
     def __init__(self, name: str, stages: Sequence[tuple[Family, str]], cluster: Cluster = RAY) -> None:
         start_telemetry()  # sets up this process's telemetry
         self._cluster = cluster
-        self._name, self._replica = name, replica_id()
-        device, ranks = granted_device(), ranks_here()  # `ranks` is None unless the replica spans several GPUs
+        self._name = name
+        self._replica = replica_id()
+        device = granted_device()
+        ranks = ranks_here()  # None unless the replica spans several GPUs
         count = 1 if ranks is None else ranks.count
         # Only rank 0 offloads weights to RAM, so it may use the part of the RAM that goes with all ranks' GPUs.
         ram_fraction = min(count * granted_ram_fraction(device), 1.0)
         self._gpu = GPU(device, has_neighbours=has_neighbours(), ram_fraction=ram_fraction)
         self._thread = StageThread(name, self._gpu, ranks=count)
         self._gpus = 0 if device.type == "cpu" else count
-        # The default max batch size. Only a replica on exactly one GPU batches by default.
-        self._usual_batch = self._thread.sizes.max_size = MAX_BATCH_SIZE if self._gpus == 1 else 1
+        # Only a replica on exactly one GPU batches by default.
+        self._default_max_batch = MAX_BATCH_SIZE if self._gpus == 1 else 1
+        self._thread.sizes.max_size = self._default_max_batch
         if not self._gpus:
             keep_freed_memory()  # on a CPU, have malloc reuse freed memory instead of returning it to the OS
         vae_budget = partial(granted_vae_memory, process=stages, device=device, ranks=count)
@@ -97,7 +100,7 @@ class Replica:
         # Lower the CPU priority of early stages. Do so only after loading, which could otherwise time out on a busy machine.
         if not self._gpus and configured is not None and configured.threads == "auto":
             self._thread.submit(yield_to_later_stages, [stage.name for stage in self._stages])
-        self._steps = _Count()
+        self._steps = _StepCounter()
         self._resources = Resources(self._replica, self._gpus, self._thread, cluster.peer(DISPATCHER), self._presets, self._steps.add)
         self._health = self._thread.health
         # A stage that has failed breaks the replica.
@@ -205,7 +208,7 @@ class Replica:
         if error := min_ranks_error(config.min_ranks, stage=self._name, ranks=subgroups.count):
             raise ConfigError(f"stage {self._name}: user_config.{error}")
         subgroups.min_ranks = config.min_ranks or subgroups.count
-        self._thread.sizes.max_size = config.batch or self._usual_batch
+        self._thread.sizes.max_size = config.batch or self._default_max_batch
         self._thread.watchdog.config = config
         self._thread.host.limit(config.host_bytes)
         self._thread.set_threads(config.threads)
@@ -256,7 +259,8 @@ class StageReplica(Replica):
         return self._stage
 
     async def apply_config(self, config: StageConfig) -> None:
-        began, weights = time.perf_counter(), config.weights
+        began = time.perf_counter()
+        weights = config.weights
         if weights != self._stage.weights:
             family = await asyncio.to_thread(call_with_retries, self._prepare, weights, retry_on=STILL_COPYING_ERRORS)
             async with self._health.updating():

@@ -1,7 +1,7 @@
 """Report a step's progress to the job's dispatcher, without waiting. The dispatcher's response can cancel the step.
 
 A report costs as much as a call to a stage, so a short step sends none. Its final report travels with its result to
-the next stage instead. Such unsent reports are sent once they cover QUIET_SECONDS of work, or when a later step
+the next stage instead. Such unsent reports are sent once they cover MIN_REPORTED_SECONDS of work, or when a later step
 reports.
 The dispatcher does not need a report to see that a call has ended.
 """
@@ -29,7 +29,7 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 ANSWER_SECONDS = 10.0  # timeout for the dispatcher to accept a report
-QUIET_SECONDS = 0.5  # a step that takes less than this sends no report of its own
+MIN_REPORTED_SECONDS = 0.5  # a step that takes less than this sends no report of its own
 
 
 class JobReporter:
@@ -49,11 +49,16 @@ class JobReporter:
         count: Callable[[], None],
         dispatcher: PeerDeployment,
     ) -> None:
-        self._job, self._step, self._stage, self._write, self._dispatcher = job, step, stage, write, dispatcher
+        self._job = job
+        self._step = step
+        self._stage = stage
+        self._write = write
+        self._dispatcher = dispatcher
         self._loop = asyncio.get_running_loop()
         self.progress = CallProgress(self._send_progress, show=self._show, count=count, is_watched=job.is_watched)
         self.began_at = time.monotonic()
-        self._previews, self._is_quiet = 0, True  # `_is_quiet`: the step has neither reported nor ended yet
+        self._previews = 0  # the number of previews so far
+        self._is_quiet = True  # the step has neither reported nor ended yet
         self._preview: Future[None] | None = None  # the pending write of the latest preview
         self._unsent: list[Report] = []
         self._sending: set[asyncio.Task[None]] = set()
@@ -64,7 +69,7 @@ class JobReporter:
         self._unsent += reports
 
     def begin(self) -> None:
-        """Report that the step has begun, if it still runs after QUIET_SECONDS; at once if a client watches.
+        """Report that the step has begun, if it still runs after MIN_REPORTED_SECONDS; at once if a client watches.
 
         Any thread may call it.
         """
@@ -81,7 +86,7 @@ class JobReporter:
 
     def _set_timer(self) -> None:
         if self._is_quiet and self._timer is None:
-            self._timer = self._loop.call_later(0 if self.progress.is_watched else QUIET_SECONDS, self._send_begin)
+            self._timer = self._loop.call_later(0 if self.progress.is_watched else MIN_REPORTED_SECONDS, self._send_begin)
 
     def _send_begin(self) -> None:
         """Say for how long the step has run by now, or the dispatcher would count that time as waiting."""
@@ -97,14 +102,14 @@ class JobReporter:
         end = self._report(**what)
         if written is not None:
             file = asyncio.wrap_future(written)
-            if may_wait and _seconds([*self._unsent, end]) < QUIET_SECONDS:
-                await asyncio.wait([file], timeout=QUIET_SECONDS)
+            if may_wait and _seconds([*self._unsent, end]) < MIN_REPORTED_SECONDS:
+                await asyncio.wait([file], timeout=MIN_REPORTED_SECONDS)
             if not file.done():
                 earlier = self._take_unsent()
                 file.add_done_callback(lambda file: self._send(*earlier, replace(end, kept_bytes=file.result())))
                 return ()
             end = replace(end, kept_bytes=file.result())
-        if self._job.publish is None and _seconds([*self._unsent, end]) >= QUIET_SECONDS:
+        if self._job.publish is None and _seconds([*self._unsent, end]) >= MIN_REPORTED_SECONDS:
             self._send(end)
             return ()
         return (*self._take_unsent(), end)
@@ -163,7 +168,8 @@ class JobReporter:
         return Report(self._job, self._step, self._stage, previews=self._previews, **what)
 
     def _take_unsent(self) -> list[Report]:
-        unsent, self._unsent = self._unsent, []
+        unsent = self._unsent
+        self._unsent = []
         return unsent
 
     def _send(self, *reports: Report) -> None:
@@ -174,7 +180,7 @@ class JobReporter:
 
     async def _deliver(self, reports: list[Report]) -> None:
         if self._preview is not None and not self._preview.done():  # clients and the moderator read it when they hear of it
-            await asyncio.wait([asyncio.wrap_future(self._preview)], timeout=QUIET_SECONDS)
+            await asyncio.wait([asyncio.wrap_future(self._preview)], timeout=MIN_REPORTED_SECONDS)
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
                 wanted = await (await self._dispatcher.handle()).report.remote(*reports)

@@ -23,9 +23,10 @@ log = logger(__name__)
 
 # Delay before a large result is written. Writing takes two cores and memory bandwidth while the same bytes travel to the next stage:
 # without the delay, a 13 MB file made that transfer take 50% longer.
-HAND_OVER_SECONDS = 0.025
+WRITE_DELAY_SECONDS = 0.025
 # Storing a result is estimated to cost FILE_SECONDS (to create, index and later remove a file), plus its size / BYTES_PER_SECOND.
-FILE_SECONDS, BYTES_PER_SECOND = 0.002, 1e9
+FILE_SECONDS = 0.002
+BYTES_PER_SECOND = 1e9
 WRITERS = 4  # threads that write results; a write to a cloud bucket takes tens of milliseconds
 MAX_UNWRITTEN_BYTES = 500_000_000  # if more than this waits for a slow store, new results are not stored
 MEMORY_BYTES = 128_000_000  # size of the cache in RAM (`ResultMemory`)
@@ -46,7 +47,8 @@ class ResultCache:
     """Writes results in background threads, since only a later attempt or request may need them."""
 
     def __init__(self) -> None:
-        self._memory, self._stores = ResultMemory(), dict[str, ArtifactStore]()
+        self._memory = ResultMemory()
+        self._stores = dict[str, ArtifactStore]()
         self._results = plain_threads("step-cache", WRITERS)
         # Writes previews and sampler checkpoints. It is a single thread, because each file must replace the
         # previous one in order.
@@ -109,7 +111,7 @@ class ResultCache:
 
     def _write(self, sealed: Sealed, job: ForJob) -> int:
         if sealed.nbytes > LARGE_BYTES:
-            time.sleep(HAND_OVER_SECONDS)
+            time.sleep(WRITE_DELAY_SECONDS)
         data = to_bytes(sealed)
         if job.draft.lasts:
             self.store(job.artifacts).put(job.location, data)

@@ -11,19 +11,19 @@ from deployments.messages.step_file import to_bytes
 from deployments.replica.result_cache import ResultCache
 from deployments.storage.artifacts import state_key
 
-SECONDS = 10.0  # seconds of work between checkpoints, and so the most that a crash loses
+INTERVAL_SECONDS = 10.0  # seconds of work between checkpoints, and so the most that a crash loses
 
 
 class SamplerCheckpoint:
     """Reads and writes one call's checkpoint. It is stored beside the call's result, and belongs to the same jobs."""
 
     def __init__(self, job: ForJob, cache: ResultCache) -> None:
-        self._artifacts, self._key, self._cache = job.artifacts, state_key(job.scope, job.identity), cache
+        self._artifacts = job.artifacts
+        self._key = state_key(job.scope, job.identity)
+        self._cache = cache
         self._may_exist = job.is_repeated  # whether the store may have a checkpoint
-        self._draft, self._work_seconds_at_write = (
-            job.draft,
-            0.0,
-        )  # `_work_seconds_at_write`: the call's seconds of work at its last checkpoint
+        self._draft = job.draft  # `paused`: the key at which to store a draft's state; `begun`: the key to resume a draft from
+        self._work_seconds_at_write = 0.0  # the call's seconds of work at its last checkpoint
         self.found: TensorTree | None = None  # the state to resume from, after `find`
 
     def find(self) -> None:
@@ -48,7 +48,7 @@ class SamplerCheckpoint:
 
     def is_due(self, seconds: float) -> bool:
         """Return whether a checkpoint is due after this many seconds of work."""
-        return seconds - self._work_seconds_at_write >= SECONDS
+        return seconds - self._work_seconds_at_write >= INTERVAL_SECONDS
 
     def write(self, state: TensorTree | None, *, seconds: float) -> None:
         """Write a checkpoint in the background, after `seconds` of work on the call."""

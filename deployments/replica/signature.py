@@ -24,7 +24,7 @@ def check_provenance(args: ProvenanceArgs) -> None:
 def sign_video(data: bytes, media_type: str, *, to: Publish, by: ProvenanceArgs) -> bytes:
     """Return the file with a signed C2PA manifest.
 
-    `to` has the facts for the manifest, and `by` names the certificate and key.
+    `to` has the title, model and pipeline for the manifest, and `by` names the certificate and key.
     """
     return _signer(by.certificate, by.key).sign(data, media_type, to)
 

@@ -28,8 +28,11 @@ class SwappableStage:
     def __init__(
         self, family: Family, name: str, *, device: torch.device, ranks: Ranks | None, vae_budget: MemoryBudget | None = None
     ) -> None:
-        self.family, self.name, self.stage_id = family, name, f"{family.name}.{name}"
-        self._device, self._ranks = device, ranks
+        self.family = family
+        self.name = name
+        self.stage_id = f"{family.name}.{name}"  # the stage's name among those of all families
+        self._device = device
+        self._ranks = ranks
         self._vae_budget = vae_budget
         self._served = family  # the family with this stage's current weights in place of its own
         self.weights: str | None = None
@@ -67,28 +70,29 @@ class SwappableStage:
 
         If it raises, either the old stage serves again, or `failure` is set.
         """
-        if self.stage is None or self._fits_twice():
-            self._take(self._make(family))
+        if self.stage is None or self._has_memory_for_both():
+            self._install_stage(self._build_stage(family))
         else:
-            self._exchange(family)
-        self._served, self.weights = family, weights
+            self._unload_then_load(family)
+        self._served = family
+        self.weights = weights
 
-    def _take(self, stage: Any) -> None:
+    def _install_stage(self, stage: Any) -> None:
         self.stage = stage
         self._shared = stage if isinstance(stage, SharedStage) else None  # asked once: `failure` is read at every step
 
-    def _fits_twice(self) -> bool:
+    def _has_memory_for_both(self) -> bool:
         """Whether the new stage fits beside the old one. Processes that share a network can share only one."""
         if isinstance(self.stage, SharedStage) and self._ranks is not None:
             return False
         memory: Any = torch.get_device_module(self._device)
         return not hasattr(memory, "mem_get_info") or memory.mem_get_info()[0] > memory.memory_allocated()
 
-    def _exchange(self, family: Family) -> None:
+    def _unload_then_load(self, family: Family) -> None:
         """Drop the old stage before the new one is made."""
         self._drop()
         try:
-            self._take(self._make(family))
+            self._install_stage(self._build_stage(family))
         except Exception as error:
             traceback.clear_frames(error.__traceback__)  # which hold the half that was loaded
             self._load_old_again()
@@ -97,7 +101,7 @@ class SwappableStage:
     def _load_old_again(self) -> None:
         try:
             self._drop()
-            self._take(self._make(self._served))
+            self._install_stage(self._build_stage(self._served))
         except Exception:
             self._failure = "its new weights could not be loaded, nor the old ones again"
             raise
@@ -110,7 +114,7 @@ class SwappableStage:
         if hasattr(memory := torch.get_device_module(self._device), "empty_cache"):
             memory.empty_cache()
 
-    def _make(self, family: Family) -> Any:
+    def _build_stage(self, family: Family) -> Any:
         check_gpu(family, self.name, self._device)
         placed = family if self._vae_budget is None else replace(family, vae_budget=self._vae_budget)
         try:

@@ -15,7 +15,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-AT_ONCE = 200  # rows that are deleted per transaction
+ROWS_AT_ONCE = 200  # rows that are deleted per transaction
 JOBS_AT_ONCE = 20  # jobs erased together; few, since a long video has hundreds of results
 SWEPT_AT_ONCE = 60  # expired jobs that one sweep claims at a time; other dispatchers skip those
 FOLDERS_AT_ONCE = 10_000  # video folders that one cleanup examines
@@ -61,7 +61,7 @@ class Eraser:
 
     def erase_ownerless(self, scope: str) -> None:
         """Delete the results in a scope that no job owns. They come from an earlier release, which recorded no owners."""
-        while ownerless := self._storage.database.run_deletion(self._index.drop_ownerless_in, scope, AT_ONCE):
+        while ownerless := self._storage.database.run_deletion(self._index.drop_ownerless_in, scope, ROWS_AT_ONCE):
             self._storage.artifacts.delete(*ownerless)
 
     def sweep(self, *, max_bytes: int) -> None:
@@ -70,9 +70,9 @@ class Eraser:
         while True:
             if expired := self._take_expired(stuck):
                 stuck |= self._try_to_erase(expired)
-            surplus = self._storage.database.run_deletion(self._index.drop_surplus, max_bytes, AT_ONCE)
+            surplus = self._storage.database.run_deletion(self._index.drop_surplus, max_bytes, ROWS_AT_ONCE)
             self._storage.artifacts.delete(*surplus)
-            if not (expired or surplus) or len(stuck) >= AT_ONCE:  # then the store refuses all deletions
+            if not (expired or surplus) or len(stuck) >= ROWS_AT_ONCE:  # then the store refuses all deletions
                 return
 
     def _take_expired(self, stuck: set[str]) -> list[str]:
@@ -106,7 +106,7 @@ class Eraser:
         artifacts.delete(*storage.database.run_deletion(self._purge_files))
         while gone := self._index.gone_owners(JOBS_AT_ONCE):
             self.erase(gone)
-        while ownerless := storage.database.run_deletion(self._index.drop_ownerless, AT_ONCE):
+        while ownerless := storage.database.run_deletion(self._index.drop_ownerless, ROWS_AT_ONCE):
             artifacts.delete(*ownerless)
         self._clear_leftovers()
 
@@ -133,11 +133,11 @@ class Eraser:
         leftovers = storage.leftovers
         steps = set(storage.artifacts.keys_under(STEPS))
         until = max(self._cleared_at, leftovers.read_clock() - LEFTOVER_SECONDS)
-        while due := leftovers.read_due(until, AT_ONCE):
+        while due := leftovers.read_due(until, ROWS_AT_ONCE):
             self._delete_unnamed(due, steps)
             storage.database.run_deletion(leftovers.forget, due, until)
-        abandoned = [step_key(*Key.of_file(file)) for file in select_in_groups(steps, self._index.find_orphans_of_ended_jobs)]
-        storage.database.run_deletion(leftovers.note, set(abandoned) - select_in_groups(abandoned, leftovers.find))
+        ended_orphans = [step_key(*Key.of_file(file)) for file in select_in_groups(steps, self._index.find_orphans_of_ended_jobs)]
+        storage.database.run_deletion(leftovers.note, set(ended_orphans) - select_in_groups(ended_orphans, leftovers.find))
         self._cleared_at = leftovers.read_clock()
 
     def _delete_unnamed(self, locations: Sequence[str], steps: set[str]) -> None:
@@ -149,12 +149,12 @@ class Eraser:
         file_ids = [location.rpartition("/")[2] for location in locations if location.startswith(BATCH_FILES)]
         storage.artifacts.delete(*map(batch_file_key, storage.files.missing_among(file_ids)))
         results = {file for location in locations if location.startswith(STEPS) for file in Key.of_file(location).files}
-        loose = self._index.find_orphans(results & steps)
-        storage.artifacts.delete(*loose)
-        steps -= loose
+        orphans = self._index.find_orphans(results & steps)
+        storage.artifacts.delete(*orphans)
+        steps -= orphans
 
 
 def select_in_groups(names: Iterable[str], choose: Callable[[Sequence[str]], set[str]]) -> set[str]:
-    """Return the names that a query chooses. Asks the database about AT_ONCE names at a time."""
+    """Return the names that a query chooses. Asks the database about ROWS_AT_ONCE names at a time."""
     every = list(names)
-    return {name for start in range(0, len(every), AT_ONCE) for name in choose(every[start : start + AT_ONCE])}
+    return {name for start in range(0, len(every), ROWS_AT_ONCE) for name in choose(every[start : start + ROWS_AT_ONCE])}

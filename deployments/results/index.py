@@ -25,7 +25,7 @@ from deployments.jobs.tables import result_owners as owners
 from deployments.storage.artifacts import job_folder, state_key, step_key
 
 STEPS = "steps/"  # results under this key prefix may have several owners; other results are in their job's folder
-HIGHEST = "\U0010ffff"  # the last Unicode character: keys that start with a prefix sort below prefix + HIGHEST
+LAST_CHARACTER = "\U0010ffff"  # the last Unicode character: keys that start with a prefix sort below prefix + LAST_CHARACTER
 IN_USE_SECONDS = 600.0  # a result without an owner stays this long: an older release, which records no owners, may be reading it
 
 
@@ -69,9 +69,9 @@ def tenant_scope(tenant: str) -> str:
     return f"tenant-{hashlib.sha256(tenant.encode()).hexdigest()[:32]}"
 
 
-def _below(prefix: Any) -> ColumnElement[bool]:
+def _has_prefix(prefix: Any) -> ColumnElement[bool]:
     """Return the SQL condition that a result's location starts with `prefix`, as a range that can use the index."""
-    return and_(kept_steps.c.location >= prefix, kept_steps.c.location < prefix + HIGHEST)
+    return and_(kept_steps.c.location >= prefix, kept_steps.c.location < prefix + LAST_CHARACTER)
 
 
 # Building blocks of the statements below. The table `kept_steps` has a row for each stored result.
@@ -87,7 +87,7 @@ _has_owner = exists().where(owns_result)
 _is_idle = kept_steps.c.used_at <= Clock() - bindparam("idle_seconds")
 # A result can be evicted if it counts towards the cache and no owner holds it. Without any owner, it must be idle too.
 _is_evictable = and_(kept_steps.c.bytes > 0, ~exists().where(owns_result, _holds), or_(_is_idle, _has_owner))
-_is_ownerless = and_(_below(STEPS), _is_idle, ~_has_owner)
+_is_ownerless = and_(_has_prefix(STEPS), _is_idle, ~_has_owner)
 _other = owners.alias("other")
 _is_shared = exists().where(_other.c.scope == owners.c.scope, _other.c.identity == owners.c.identity, _other.c.role != Role.RELEASED)
 _owned = select(*_key, kept_steps.c.location, kept_steps.c.bytes, kept_steps.c.meta).join_from(owners, kept_steps, owns_result)
@@ -104,7 +104,7 @@ RELEASE = update(owners).where(_of_jobs).values(role=Role.RELEASED)
 LOCK = _in_order.where(_of_jobs).with_for_update(of=kept_steps)
 ONLY_THEIRS = select(*_owned_key).where(_of_jobs, ~_is_shared)
 DROP = delete(kept_steps).where(_at)
-DROP_BELOW = delete(kept_steps).where(_below(bindparam("folder", type_=kept_steps.c.location.type)))
+DROP_BELOW = delete(kept_steps).where(_has_prefix(bindparam("folder", type_=kept_steps.c.location.type)))
 _of_key = and_(owners.c.scope == bindparam("of_scope"), owners.c.identity == bindparam("of_identity"))
 IS_OWNED = select(exists().where(_of_key, owners.c.role != Role.RELEASED))
 IS_HELD = select(exists().where(_of_key, _holds))
@@ -204,7 +204,7 @@ class ResultIndex:
 
     def drop_ownerless_in(self, scope: str, limit: int) -> list[str]:
         """Drop at most `limit` of a scope's results that no job owns, even if an older release has just used them."""
-        which = and_(kept_steps.c.scope == scope, _below(STEPS), ~_has_owner)
+        which = and_(kept_steps.c.scope == scope, _has_prefix(STEPS), ~_has_owner)
         return self._drop_oldest(which, limit, enough_bytes=float("inf"))
 
     def _drop_oldest(self, which: ColumnElement[bool], limit: int, *, enough_bytes: float) -> list[str]:
@@ -233,10 +233,10 @@ class ResultIndex:
             return {file for file in set(locations) - indexed if not connection.scalar(IS_HELD, _name(Key.of_file(file)))}
 
     def find_orphans_of_ended_jobs(self, locations: Collection[str]) -> set[str]:
-        """Return those loose files that an ended job owns: their reports were lost, or they are states of its samplers."""
-        loose = self.find_orphans(locations)
+        """Return those orphaned files that an ended job owns: their reports were lost, or they are states of its samplers."""
+        orphans = self.find_orphans(locations)
         with self._database.read() as connection:
-            return {file for file in loose if connection.scalar(HAS_OWNER, _name(Key.of_file(file)))}
+            return {file for file in orphans if connection.scalar(HAS_OWNER, _name(Key.of_file(file)))}
 
     def _disown_ended(self, connection: Connection, dropped: Collection[str]) -> None:
         """Take dropped results from their ended owners: one that is made again is not what their videos were made from."""

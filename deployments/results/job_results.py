@@ -17,15 +17,15 @@ from deployments.storage.stores import Storage
 
 SHARED = "shared"  # the scope of results that every tenant may use
 # Warnings for the client, when stored results that a job should continue from are gone or out of date.
-OTHER_DRAFT = (
+DRAFT_CHANGED_WARNING = (
     "this video does not go on from draft {}, and may look different: the model, a LoRA or the server has changed since, or the draft's "
     "files are gone. It was made from the draft's request"
 )
-OTHER_BEGINNING = (
+BEGINNING_CHANGED_WARNING = (
     "this video does not go on from the frames of video {}, and its beginning may look different: the model, a LoRA or the server has "
     "changed since, or that video's latents have left the step cache. It was made from that video's request"
 )
-OTHER_STREAM = (
+STREAM_BROKEN_WARNING = (
     "the stream of this video was broken off, because its beginning had to be made anew: the model, a LoRA or the server has changed "
     "meanwhile, or stored results were lost. Download the finished video instead"
 )
@@ -49,26 +49,26 @@ class JobResults:
         self._index = ResultIndex(storage.database)
         self._source_chunks = source_chunks
         # A draft keeps the results of these steps, which are needed to finish it later.
-        self._lasting = {step.name for step in steps_shared_with_video(plan)} if job.is_draft else set[str]()
+        self._needed_to_finish = {step.name for step in steps_shared_with_video(plan)} if job.is_draft else set[str]()
         # A streamed video is stored in numbered parts. Their storage keys depend on the job and not on the attempt, so that a
         # client can resume at the same byte after a crash.
         numbers = {step.name: step.call.number for step in plan.steps if isinstance(step.call, EncodePart)}
         self._parts = {name: part_key(job.id, number, is_checked=args.checks_frames) for name, number in numbers.items()}
         self.part_count = len(self._parts)
-        self.keys = self._name_results(plan, args)
+        self.keys = self._compute_cache_keys(plan, args)
         # A draft stops partway through this sampling step, and the job that finishes the draft resumes there.
-        self._sampled = sampled_step(plan) if job.is_draft or job.finished_from else None
-        self._paused: Key | None = None  # the sampler checkpoint at which a draft ends
+        self._paused_step = sampled_step(plan) if job.is_draft or job.finished_from else None
+        self._paused_state_key: Key | None = None  # the sampler checkpoint at which a draft ends
         self._has_paused_state = False
-        if self._sampled is not None:
-            whole = self._name_results(without_pause(plan), args)[self._sampled.name]
-            self._paused = Key(whole.scope, f"{whole.identity}.paused")
+        if self._paused_step is not None:
+            whole = self._compute_cache_keys(without_pause(plan), args)[self._paused_step.name]
+            self._paused_state_key = Key(whole.scope, f"{whole.identity}.paused")
 
-    def _name_results(self, plan: Plan, args: ApiArgs) -> dict[str, Key]:
+    def _compute_cache_keys(self, plan: Plan, args: ApiArgs) -> dict[str, Key]:
         """Return the cache key of each step. Results that depend on an upload are never shared with other tenants."""
-        own = tenant_scope(self.job.tenant)
-        of_texts = SHARED if args.cache.share_prompts else own
-        scopes = {name: own if has_upload else of_texts for name, has_upload in uses_uploads(plan).items()}
+        private_scope = tenant_scope(self.job.tenant)
+        text_scope = SHARED if args.cache.share_prompts else private_scope  # for results that depend on no upload
+        scopes = {name: private_scope if has_upload else text_scope for name, has_upload in uses_uploads(plan).items()}
         scopes |= dict.fromkeys(self._parts, self.job.id)
         # We cannot tell when a remote server gets new weights. So its results are reused only for the same video.
         remote = {step.stage_id: self._first_job() for step in plan.steps if isinstance(step.call, RequestVideo)}
@@ -78,16 +78,18 @@ class JobResults:
 
     def _first_job(self) -> str:
         """Return the id of the original job, at the start of the chain of drafts and extensions that leads to this job."""
-        first, job = self.job.id, self.job
+        first = self.job.id
+        job = self.job
         while job is not None and (source := job.finished_from or job.extended_from):
-            first, job = source, self._storage.jobs.get(source)
+            first = source
+            job = self._storage.jobs.get(source)
         return first
 
     def for_draft(self, step: Step) -> ForDraft:
         """Return what a step must keep for a draft, or may take from one."""
-        state = step_key(*self._paused) if self._paused is not None and step is self._sampled else None
+        state = step_key(*self._paused_state_key) if self._paused_state_key is not None and step is self._paused_step else None
         if self.job.is_draft:
-            return ForDraft(lasts=step.name in self._lasting, paused=state)
+            return ForDraft(lasts=step.name in self._needed_to_finish, paused=state)
         return ForDraft(begun=state if self._has_paused_state else None)
 
     def find(self, *, is_repeated: bool) -> dict[str, CachedResult] | None:
@@ -96,9 +98,9 @@ class JobResults:
         Adds a warning to the job where frames that its client has must be made again.
         Raises UnavailableError when the database or the store is away.
         """
-        roles = dict.fromkeys(self.keys.values(), Role.USED) | {self.keys[name]: Role.LASTING for name in self._lasting}
-        if self.job.is_draft and self._paused is not None:
-            roles[self._paused] = Role.LASTING
+        roles = dict.fromkeys(self.keys.values(), Role.USED) | {self.keys[name]: Role.LASTING for name in self._needed_to_finish}
+        if self.job.is_draft and self._paused_state_key is not None:
+            roles[self._paused_state_key] = Role.LASTING
         with self._storage.database.write(durable=False):
             if (job := self._storage.jobs.pin(self._claim, self.weights.to_text())) is None:
                 return None
@@ -107,16 +109,16 @@ class JobResults:
         found = {name: owned[key] for name, key in self.keys.items() if key in owned}
         if is_repeated or job.is_draft or job.finished_from or job.extended_from:
             found = self._compare_with_store(found)
-        if self._paused is not None:
-            self._has_paused_state = self._storage.artifacts.stat(step_key(*self._paused)) is not None
+        if self._paused_state_key is not None:
+            self._has_paused_state = self._storage.artifacts.stat(step_key(*self._paused_state_key)) is not None
         if job.is_draft:
             return self._of_draft(found)
         if job.finished_from and not self._goes_on_from_draft(found):
-            self._leave_source(found, OTHER_DRAFT.format(job.finished_from))
+            self._leave_source(found, DRAFT_CHANGED_WARNING.format(job.finished_from))
         if job.extended_from and not self._goes_on_from_source(found):
-            self._leave_source(found, OTHER_BEGINNING.format(job.extended_from))
+            self._leave_source(found, BEGINNING_CHANGED_WARNING.format(job.extended_from))
         if job.is_streamed and is_repeated and not self._continues_stream(found, owned):
-            self._warn(OTHER_STREAM, **{STREAM_BROKEN: True})
+            self._warn(STREAM_BROKEN_WARNING, **{STREAM_BROKEN: True})
         return found
 
     def _compare_with_store(self, indexed: Mapping[str, CachedResult]) -> dict[str, CachedResult]:
@@ -133,16 +135,16 @@ class JobResults:
 
     def _of_draft(self, found: Mapping[str, CachedResult]) -> dict[str, CachedResult]:
         """Return what a draft may take: with a later result it would skip the steps that finishing needs."""
-        assert self._sampled is not None
-        usable = set(self._lasting)
-        if isinstance(self._sampled.call, Pause) and not self._has_paused_state:
-            usable.remove(self._sampled.name)
+        assert self._paused_step is not None
+        usable = set(self._needed_to_finish)
+        if isinstance(self._paused_step.call, Pause) and not self._has_paused_state:
+            usable.remove(self._paused_step.name)
         return {name: cached for name, cached in found.items() if name in usable}
 
     def _goes_on_from_draft(self, found: Mapping[str, CachedResult]) -> bool:
-        assert self._sampled is not None
-        has_its_weights = self._paused in self._index.inherited(self.job.id)
-        return has_its_weights and (self._sampled.name in found or self._has_paused_state)
+        assert self._paused_step is not None
+        has_its_weights = self._paused_state_key in self._index.inherited(self.job.id)
+        return has_its_weights and (self._paused_step.name in found or self._has_paused_state)
 
     def _goes_on_from_source(self, found: Mapping[str, CachedResult]) -> bool:
         has_its_weights = self._index.inherited(self.job.id) >= {self.keys[name] for name in self._source_chunks}
@@ -158,8 +160,8 @@ class JobResults:
     def _leave_source(self, found: Mapping[str, CachedResult], warning: str) -> None:
         """Warn that the source's results are made again, and keep later jobs from taking these for the source's own."""
         absent = {key for name, key in self.keys.items() if name not in found}
-        if self._paused is not None and not self._has_paused_state:
-            absent.add(self._paused)
+        if self._paused_state_key is not None and not self._has_paused_state:
+            absent.add(self._paused_state_key)
         self._warn(warning)
         self._index.note_lost(absent & self._index.inherited(self.job.id))
 

@@ -38,10 +38,8 @@ def find_unknown(storage: Storage) -> UnknownFiles:
 
     def choose_results(keys: Sequence[str]) -> set[str]:
         noted = find_noted([step_key(*Key.of_file(key)) for key in keys])
-        # Take the files that are neither indexed nor owned by any job, and leave out the noted ones.
-        return {
-            key for key in index.find_orphans(keys) - index.find_orphans_of_ended_jobs(keys) if step_key(*Key.of_file(key)) not in noted
-        }
+        unknown = index.find_orphans(keys) - index.find_orphans_of_ended_jobs(keys)  # neither indexed nor owned by any job
+        return {key for key in unknown if step_key(*Key.of_file(key)) not in noted}
 
     return UnknownFiles(
         videos=select_in_groups(filter(JOB_ID.fullmatch, artifacts.folders("videos")), choose_videos),

@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextvars import Context
 
-from deployments.jobs.claims import Waiting
+from deployments.jobs.claims import QueuedJob
 from deployments.jobs.db.threads import database_limit, in_database_thread
 from deployments.jobs.records import QUEUED, Holds, Job
 from deployments.jobs.store import JobStore
@@ -84,17 +84,17 @@ class QueuePositions:
         self._reuse_seconds = REUSE_FACTOR * (self._refreshed_at - began)
         return snapshot
 
-    def _read_queue(self) -> tuple[list[Waiting], Holds]:
+    def _read_queue(self) -> tuple[list[QueuedJob], Holds]:
         return self._jobs.queue_order(), self._jobs.read_holds()
 
 
 class _QueueSnapshot:
     """Holds a snapshot of the queue: its front, and samples of the rest."""
 
-    def __init__(self, order: Sequence[Waiting]) -> None:
+    def __init__(self, order: Sequence[QueuedJob]) -> None:
         self.positions = {job.id: job.position for job in order}
         self.length = order[-1].position if order else 0
-        self._samples = defaultdict[str, list[Waiting]](list)
+        self._samples = defaultdict[str, list[QueuedJob]](list)
         for job in order:
             self._samples[job.tenant].append(job)
 

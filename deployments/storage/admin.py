@@ -12,7 +12,7 @@ from deployments.config.settings import ApiArgs
 from deployments.storage.stores import Storage, find_or_create_storage, find_storage
 
 # The environment variable with the database's URL. Containers set it, because there the default config is not the server's.
-DATABASE = "AIPROD_ADMIN_DATABASE"
+DATABASE_VARIABLE = "AIPROD_ADMIN_DATABASE"
 
 
 def open_admin_storage(config: Path) -> Storage:
@@ -29,11 +29,11 @@ def _storage_args(config: Path) -> ApiArgs:
     """Return the API's args, with the environment's database if the config names no storage. Raises ConfigError."""
     args = _api_args(config)
     if args.database is None and args.data is None:
-        args = args.model_copy(update={"database": os.environ.get(DATABASE) or None})
+        args = args.model_copy(update={"database": os.environ.get(DATABASE_VARIABLE) or None})
     is_in_kuberay = "KUBERAY_GEN_RAY_START_CMD" in os.environ
     if is_in_kuberay and not (args.database and os.environ.get("AIPROD_PEPPER")):
         # Going on would create a new database or a new pepper (the secret that hashes API keys). The server would reject keys made so.
-        lacking = "AIPROD_PEPPER" if args.database else DATABASE
+        lacking = "AIPROD_PEPPER" if args.database else DATABASE_VARIABLE
         way_out = "run this in a pod with the label aiprod-api=yes"
         raise ConfigError(f"this pod has no {lacking}; {way_out}", field=lacking)
     return args

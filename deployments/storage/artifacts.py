@@ -37,7 +37,7 @@ from obstore.store import LocalStore, ObjectStore
 from aiprod_components.errors import ConfigError, MissingArtifactError
 from aiprod_components.files.private_files import denied_bits, is_private, make_private, make_private_folder
 from deployments.disks import DiskSpace, measure_space
-from deployments.storage.buckets import LONG, Timeouts, open_bucket
+from deployments.storage.buckets import LONG_TIMEOUTS, Timeouts, open_bucket
 from deployments.storage.file_names import content_disposition, with_extension
 from deployments.storage.store_errors import refusal_error, translate_errors
 from deployments.telemetry.logs import logger
@@ -101,7 +101,8 @@ def preview_key(job: str, attempt: int, *, is_checked: bool = False) -> str:
 
 
 def part_key(job: str, number: int, *, is_checked: bool) -> str:
-    return f"videos/{job}/{'checked-stream' if is_checked else 'stream'}/{number}"
+    folder = "checked-stream" if is_checked else "stream"
+    return f"videos/{job}/{folder}/{number}"
 
 
 def upload_folder(job: str) -> str:
@@ -146,7 +147,7 @@ class ArtifactStore:
     `links`: whether clients may be sent to the bucket, or the address at which they reach it.
     """
 
-    def __init__(self, url: str, *, timeouts: Timeouts = LONG, links: bool | str = True, reserve_bytes: int | None = None) -> None:
+    def __init__(self, url: str, *, timeouts: Timeouts = LONG_TIMEOUTS, links: bool | str = True, reserve_bytes: int | None = None) -> None:
         self.url = url
         self._reserve_bytes = reserve_bytes
         self._folder = Path(url.removeprefix("file://")) if url.startswith("file://") else None

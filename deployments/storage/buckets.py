@@ -11,7 +11,7 @@ import obstore
 from obstore.store import ObjectStore, from_url
 
 # For each kind of bucket: the prefix of its environment variables, as in AWS_ALLOW_HTTP, and obstore's option for its address.
-KINDS = {"s3": ("AWS_", "endpoint"), "gcs": ("GOOGLE_", "base_url"), "azure": ("AZURE_", "endpoint")}
+PROVIDERS = {"s3": ("AWS_", "endpoint"), "gcs": ("GOOGLE_", "base_url"), "azure": ("AZURE_", "endpoint")}
 S3_ADDRESS = "AWS_ENDPOINT_URL_S3"  # obstore lets this variable override the `endpoint` option
 
 # obstore's HTTP client options, which the environment may set: `allow_http` as AWS_ALLOW_HTTP, for example.
@@ -46,19 +46,20 @@ class Timeouts:
     retry_seconds: int
 
 
-BRIEF = Timeouts(silent_seconds=10, retry_seconds=1)  # for clients and dispatchers: a hung bucket fails within 12 s
-LONG = Timeouts(silent_seconds=30, retry_seconds=60)  # for storing results, which would otherwise have to be computed again
+SHORT_TIMEOUTS = Timeouts(silent_seconds=10, retry_seconds=1)  # for clients and dispatchers: a hung bucket fails within 12 s
+LONG_TIMEOUTS = Timeouts(silent_seconds=30, retry_seconds=60)  # for storing results, which would otherwise have to be computed again
 # These make work resume soon after a network outage. Idle connections are dropped, because TCP backs off ever longer on an old
 # connection, while an attempt to open a new one is given up after 5 s. The pauses are short: obstore's default grows to 15 s.
-IDLE_SECONDS, MAX_RETRIES = 5, 200
+IDLE_SECONDS = 5
+MAX_RETRIES = 200
 BACKOFF = {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=0.5), "base": 2}
 
 
 def open_bucket(url: str, *, timeouts: Timeouts, endpoint: str | None = None) -> ObjectStore:
     """Open s3://…, gs://… or az://…, at its usual address or another `endpoint`."""
-    if (kind := obstore.parse_scheme(url)) not in KINDS:  # such as obstore's in-memory store
+    if (kind := obstore.parse_scheme(url)) not in PROVIDERS:  # such as obstore's in-memory store
         return from_url(url)
-    prefix, address_option = KINDS[kind]
+    prefix, address_option = PROVIDERS[kind]
     options: dict[str, Any] = {
         "read_timeout": f"{timeouts.silent_seconds}s",
         "pool_idle_timeout": f"{IDLE_SECONDS}s",
@@ -86,4 +87,5 @@ def _unset(variable: str) -> Iterator[None]:
 
 def _client_options(prefix: str) -> dict[str, str]:
     """Return the client options of the environment, which obstore leaves out as soon as it is given one."""
-    return {name: value for name in CLIENT_OPTIONS if (value := os.environ.get(prefix + name.upper())) is not None}
+    values = {name: os.environ.get(prefix + name.upper()) for name in CLIENT_OPTIONS}
+    return {name: value for name, value in values.items() if value is not None}

@@ -15,9 +15,9 @@ from aiprod_components.files.private_files import make_private_folder
 from deployments.config.settings import ApiArgs
 from deployments.jobs.db.database_url import parse_url, show_url
 from deployments.jobs.db.postgresql_engine import make_postgresql_engine
-from deployments.storage.data_folder import OWNER, claim_file, claim_folder, second_server_error, translate_folder_errors
+from deployments.storage.data_folder import LOCK_FILE, claim_file, claim_folder, second_server_error, translate_folder_errors
 
-WAY_OUT = "give this one a `database` of its own in the api's args"  # the hint for a second server
+SECOND_SERVER_HINT = "give this one a `database` of its own in the api's args"
 
 
 @contextmanager
@@ -39,7 +39,7 @@ def _claim_sqlite(file: Path, *, url: str) -> Iterator[None]:
     """Lock an SQLite database through a lock file beside it."""
     with translate_folder_errors(file.parent):
         make_private_folder(file.parent)
-    with claim_file(file.with_name(f"{file.name}-{OWNER}"), url=url, what=f"the job database {file}", way_out=WAY_OUT):
+    with claim_file(file.with_name(f"{file.name}-{LOCK_FILE}"), url=url, what=f"the job database {file}", way_out=SECOND_SERVER_HINT):
         yield
 
 
@@ -48,7 +48,7 @@ def _claim_postgresql(database: URL) -> Iterator[None]:
     with ExitStack() as held:
         with suppress(DBAPIError):  # a connection error is handled later, when the database is opened
             if not _lock_postgresql(database, held):
-                raise second_server_error(f"the job database {show_url(database)}", other="", way_out=WAY_OUT)
+                raise second_server_error(f"the job database {show_url(database)}", other="", way_out=SECOND_SERVER_HINT)
         yield
 
 

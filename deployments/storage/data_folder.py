@@ -9,7 +9,7 @@ from pathlib import Path
 from aiprod_components.errors import ConfigError
 from aiprod_components.files.private_files import make_private_folder
 
-OWNER = "server"  # name of the lock file, which contains the server's URL
+LOCK_FILE = "server"  # name of the lock file, which contains the server's URL
 
 
 @contextmanager
@@ -28,7 +28,7 @@ def claim_folder(folder: Path, *, url: str) -> Iterator[None]:
     with translate_folder_errors(folder):
         make_private_folder(folder)
     way_out = "give this one a folder and a port of its own: --data FOLDER --port PORT"
-    with claim_file(folder / OWNER, url=url, what=f"the data folder {folder}", way_out=way_out):
+    with claim_file(folder / LOCK_FILE, url=url, what=f"the data folder {folder}", way_out=way_out):
         yield
 
 

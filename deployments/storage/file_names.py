@@ -6,15 +6,17 @@ from urllib.parse import quote
 from aiprod_components.values import AUDIO_TYPES
 from aiprod_components.words import words_in
 
-LONGEST_WORDS, ID_DIGITS = 40, 6  # characters that a name takes from the prompt, and from the end of the id
+MAX_PROMPT_CHARACTERS = 40  # characters that a name takes from the prompt
+ID_DIGITS = 6  # characters that it takes from the end of the video's id
 # The file extension of each audio type. Any other media type uses its subtype, such as `mp4`.
 EXTENSIONS = {media_type: extension for extension, media_type in AUDIO_TYPES.items()}
 
 
 def download_file_name(prompt: str, *, video_id: str, variant: str, media_type: str) -> str:
     """Return a name such as `a-red-ball-3f2a91.mp4`, or `a-red-ball-3f2a91-thumbnail.webp`."""
-    words = "-".join(words_in(prompt.lower()))[:LONGEST_WORDS].strip("-") or "video"
-    return with_extension(f"{words}-{video_id[-ID_DIGITS:]}{'' if variant == 'video' else f'-{variant}'}", media_type)
+    words = "-".join(words_in(prompt.lower()))[:MAX_PROMPT_CHARACTERS].strip("-") or "video"
+    suffix = "" if variant == "video" else f"-{variant}"
+    return with_extension(f"{words}-{video_id[-ID_DIGITS:]}{suffix}", media_type)
 
 
 def with_extension(name: str, media_type: str) -> str:

@@ -44,30 +44,30 @@ class Pairing:
         At the very first start, an error of the store is raised too.
         """
         try:
-            marked = self._read_marker()  # read first, because a process that starts at the same time writes the marker last
+            store_identity = self._read_marker()  # read first, because a process that starts at the same time writes the marker last
         except STORE_ERRORS:
             self._database.identity = self._database.read_identity()
             if self._database.identity is None:
                 raise
             return  # jobs can be listed and queued without the store
         own = self._database.read_identity()
-        if error := self._find_error(own, marked):
+        if error := self._find_error(own, store_identity):
             raise ConfigError(
                 f"{error}; restore the one that is missing, or correct `database` and `artifacts`: each database needs a folder or "
                 f"prefix of its own. To go on with these two, which deletes no file, run with the server's --config: {adopt_command}",
                 field="artifacts",
             )
         with suppress(*STORE_ERRORS):  # a server must start on a full disk; its next start does the rest
-            self._database.identity = own or self._add_identity(marked)
-            if marked is None:
+            self._database.identity = own or self._add_identity(store_identity)
+            if store_identity is None:
                 self._artifacts.put(MARKER, self._database.identity.encode())
 
     def check(self) -> None:
         """Raise ConfigError unless both have the same identity. Writes nothing."""
-        marked = self._read_marker()
+        store_identity = self._read_marker()
         own = self._database.read_identity()
-        error = self._find_error(own, marked)
-        if error is None and marked is None and own is not None:
+        error = self._find_error(own, store_identity)
+        if error is None and store_identity is None and own is not None:
             error = f"the artifact store {self._artifacts.url} is not the one that the server has started with"
         if error is not None:
             raise ConfigError(f"{error}; name the server's config with --config", field="config")
@@ -76,14 +76,14 @@ class Pairing:
         """Pair the store with this database, even if the store belonged to another one."""
         self._artifacts.put(MARKER, self._add_identity(None).encode())
 
-    def _find_error(self, own: str | None, marked: str | None) -> str | None:
+    def _find_error(self, own: str | None, store_identity: str | None) -> str | None:
         store = f"the artifact store {self._artifacts.url}"
-        if marked is None:
+        if store_identity is None:
             expected = self._read_newest_keys()
             is_lacking = bool(expected) and not any(map(self._artifacts.stat, expected))
             return f"{store} has none of the database's files, such as {expected[0]}" if is_lacking else None
         # A backup from before the first start with identities has none.
-        if marked == own or (own is None and any(map(self._artifacts.stat, self._read_newest_keys()))):
+        if store_identity == own or (own is None and any(map(self._artifacts.stat, self._read_newest_keys()))):
             return None
         return f"{store} belongs to another job database than {self._database.name}"
 

@@ -26,13 +26,13 @@ from deployments.jobs.outbox import Outbox
 from deployments.jobs.store import JobStore
 from deployments.jobs.tenants import TenantStore
 from deployments.storage.artifacts import ArtifactStore, has_only_artifacts, sync
-from deployments.storage.buckets import BRIEF
-from deployments.storage.data_folder import OWNER, translate_folder_errors
+from deployments.storage.buckets import SHORT_TIMEOUTS
+from deployments.storage.data_folder import LOCK_FILE, translate_folder_errors
 from deployments.storage.pairing import Pairing
 
 PEPPER_BYTES = 32  # the length of the pepper, the server's secret, with which API keys are hashed
-OWN_NAMES = ("artifacts", "loras", "pepper", OWNER)  # what we put into a data folder, beside the database
-USUAL_MODE = 0o755  # a folder's default permissions; any others were set on purpose
+OWN_NAMES = ("artifacts", "loras", "pepper", LOCK_FILE)  # what we put into a data folder, beside the database
+DEFAULT_FOLDER_MODE = 0o755  # a folder's default permissions; any others were set on purpose
 
 
 @dataclass(frozen=True)
@@ -123,7 +123,7 @@ def _assemble(args: ApiArgs, database: Database, pepper: bytes) -> Storage:
         keys=KeyStore(database, pepper),
         tenants=TenantStore(database),
         leftovers=Leftovers(database),
-        artifacts=ArtifactStore(args.artifacts_url, timeouts=BRIEF, links=args.links, reserve_bytes=args.reserve_bytes),
+        artifacts=ArtifactStore(args.artifacts_url, timeouts=SHORT_TIMEOUTS, links=args.links, reserve_bytes=args.reserve_bytes),
         pepper=pepper,
         reserve_bytes=args.reserve_bytes,
     )
@@ -140,14 +140,14 @@ def _prepare_folder(folder: Path) -> bytes:
                 make_private(folder)
         for loras in {file.parent for file in folder.glob("loras/*/*@*.safetensors")}:
             make_private(loras)
-        for name in ("pepper", OWNER):
+        for name in ("pepper", LOCK_FILE):
             make_private(folder / name)
         return _pepper(folder)
 
 
 def _is_shared(folder: Path) -> bool:
     """Return whether a data folder serves others too: it is a volume, has rights that somebody chose, or has other files."""
-    if folder.is_mount() or stat.S_IMODE(folder.stat().st_mode) != USUAL_MODE:
+    if folder.is_mount() or stat.S_IMODE(folder.stat().st_mode) != DEFAULT_FOLDER_MODE:
         return True
     return any(entry.name not in OWN_NAMES and not entry.name.startswith("jobs.sqlite") for entry in folder.iterdir())
 

@@ -30,7 +30,7 @@ from aiprod_client.async_client import DEPLOY_FAILED, RUNNING
 from aiprod_client.client import Client
 from deployments.addresses import LOOPBACK as LOOPBACK
 from deployments.addresses import is_loopback, is_wildcard, join_address
-from deployments.head.listeners import HOST
+from deployments.head.listeners import LISTEN_HOST_VARIABLE
 from deployments.server_events import EVENTS_PIPE
 
 if TYPE_CHECKING:
@@ -139,7 +139,7 @@ def running_server(
     Raises ServerError when the graph does not get ready, ConfigError when the config is wrong or another server has its data.
     SIGTERM ends the block as Ctrl-C does.
     """
-    from deployments.local.start_progress import PROGRESS_FILE
+    from deployments.local.start_progress import PROGRESS_FILE_VARIABLE
     from deployments.storage.claims import claim_storage
 
     address = _resolve(host)
@@ -170,8 +170,10 @@ def running_server(
         progress.touch()
         events = Path(folder) / "events"
         os.mkfifo(events)
-        environment = _spinning(settings) | _cache_reserve(settings) | temp | {PROGRESS_FILE: str(progress), EVENTS_PIPE: str(events)}
-        environment |= WITHOUT_PUBLIC_PORTS | {HOST: address}
+        environment = (
+            _spinning(settings) | _cache_reserve(settings) | temp | {PROGRESS_FILE_VARIABLE: str(progress), EVENTS_PIPE: str(events)}
+        )
+        environment |= WITHOUT_PUBLIC_PORTS | {LISTEN_HOST_VARIABLE: address}
         if not dashboard:
             environment |= {name: os.environ.get(name, value) for name, value in WITHOUT_DASHBOARD.items()}
         if data is not None:

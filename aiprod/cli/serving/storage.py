@@ -83,7 +83,7 @@ def expire(
     """
     if not (dry_run or yes or sys.stdin.isatty()):
         raise InvalidRequestError("a deletion cannot be undone; add --yes, or --dry-run to count first", field="yes")
-    from deployments.results.erasure import AT_ONCE
+    from deployments.results.erasure import ROWS_AT_ONCE
 
     opened = find_storage(config)
     if opened is None:
@@ -94,6 +94,6 @@ def expire(
         return
     if not (yes or typer.confirm(f"Delete these of {opened.database.name}, with their videos? This cannot be undone.", err=True)):
         raise typer.Exit(FAILED)
-    for start in range(0, len(ids), AT_ONCE):
-        opened.database.run_deletion(opened.jobs.expire, ids[start : start + AT_ONCE])
+    for start in range(0, len(ids), ROWS_AT_ONCE):
+        opened.database.run_deletion(opened.jobs.expire, ids[start : start + ROWS_AT_ONCE])
     err.say("they have expired; a running server begins to delete them within a minute")

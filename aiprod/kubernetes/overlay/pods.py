@@ -133,7 +133,7 @@ class Pods:
         optional = [_secret(name, optional=True) for name in (*OPTIONAL_SECRET_KEYS, *named)]
         if not pool.api:
             return optional
-        database = _variable(admin.DATABASE, (api.database or "") if api else "")
+        database = _variable(admin.DATABASE_VARIABLE, (api.database or "") if api else "")
         return [*map(_secret, API_SECRET_KEYS), database, *optional]
 
     def _mount_weights(self, spec: Object) -> None:

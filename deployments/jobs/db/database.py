@@ -55,7 +55,7 @@ class Database:
         self.name = show_url(engine.url)
         self.identity: str | None = None  # the database's id when the server started
         self.is_outdated = False  # if set, the tables still need a migration, and writes are refused
-        # By `durable`: see `write`.
+        # Two views of the engine for writing: one whose commits wait for the disk (durable), and one whose commits need not.
         self._writers = {durable: engine.execution_options(writes=True, durable=durable) for durable in (True, False)}
         self._open = threading.local()  # the write transaction that each thread has open
         self.notifies: bool = engine.get_execution_options().get("notifies", False)  # whether LISTEN works

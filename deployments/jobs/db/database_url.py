@@ -17,7 +17,7 @@ from aiprod_components.extras import install_command
 
 URL_HINT = "use sqlite:///FILE or postgresql://USER:PASSWORD@HOST/NAME"  # the advice in error messages
 INVALID = f"the job database's URL is invalid; {URL_HINT}"
-POOLED = "pgbouncer"  # Prisma's option, which says that the URL leads to a pooler
+POOLER_OPTION = "pgbouncer"  # Prisma's option, which says that the URL leads to a pooler
 
 SCHEME = re.compile(r"(?:jdbc:)?(?P<backend>\w+)(?:\+\w+)?://")
 KEYWORDS = re.compile(r"\w+\s*=")  # libpq's other form: host=db user=aiprod
@@ -41,7 +41,7 @@ PARTS = re.compile(
 HOST_AND_PORT = re.compile(r"([\w.-]+):(\d+)")
 
 # Options of Prisma, JDBC, asyncpg and node-postgres, with their libpq equivalents.
-NAMES = {
+LIBPQ_OPTION_NAMES = {
     "ApplicationName": "application_name",
     "connectTimeout": "connect_timeout",
     "channelBinding": "channel_binding",
@@ -107,7 +107,7 @@ def _read_options(rest: str) -> dict[str, str]:
 
 def _read_query(query: str) -> dict[str, str]:
     pairs = parse_qsl(query)
-    options = {NAMES.get(name, name): value for name, value in pairs if name not in IGNORED}
+    options = {LIBPQ_OPTION_NAMES.get(name, name): value for name, value in pairs if name not in IGNORED}
     ssl = options.pop("ssl", None)
     if mode := options.get("sslmode", ssl):
         options["sslmode"] = SSL_MODES.get(mode, mode)
@@ -120,7 +120,7 @@ def _read_query(query: str) -> dict[str, str]:
         options["host"] = ",".join(host for host, _ in hosts)
         if any(port for _, port in hosts):
             options["port"] = ",".join(port for _, port in hosts)
-    for name in sorted(options.keys() - {POOLED}):
+    for name in sorted(options.keys() - {POOLER_OPTION}):
         unknown = f"the job database's URL has the option {name}, which libpq does not know; leave it out"
         _ask_libpq(f"{name}=''", refusal=unknown if name.isidentifier() else INVALID)
     return options

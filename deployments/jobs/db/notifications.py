@@ -12,7 +12,8 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-QUEUED, CHANGED = "aiprod_queued", "aiprod_changed"  # channels: a job was queued; a job changed visibly (payload: its id)
+QUEUED = "aiprod_queued"  # the channel for "a job was queued"
+CHANGED = "aiprod_changed"  # the channel for "a job has changed visibly"; the payload is the job's id
 RECONNECT_SECONDS = 1.0
 # While listening, a process still polls at this interval, since a broken connection can go unnoticed for this long.
 FALLBACK_POLL_SECONDS = 5.0
@@ -21,12 +22,14 @@ FALLBACK_POLL_SECONDS = 5.0
 class Listener:
     """Listens to one channel, on a separate connection.
 
-    The callback `hear` is called with each notification's payload. After each (re)connect it is called with None, since
+    The callback `on_payload` is called with each notification's payload. After each (re)connect it is called with None, since
     notifications may have been missed.
     """
 
-    def __init__(self, database: Database, channel: str, hear: Callable[[str | None], None]) -> None:
-        self._database, self._channel, self._hear = database, channel, hear
+    def __init__(self, database: Database, channel: str, on_payload: Callable[[str | None], None]) -> None:
+        self._database = database
+        self._channel = channel
+        self._on_payload = on_payload
         self._task: asyncio.Task[None] | None = None
         self.is_listening = False
 
@@ -50,9 +53,9 @@ class Listener:
                 async with await psycopg.AsyncConnection.connect(**options, autocommit=True) as connection:
                     await connection.execute(sql.SQL("LISTEN {}").format(sql.Identifier(self._channel)))
                     self.is_listening = True
-                    self._hear(None)
+                    self._on_payload(None)
                     async for notification in connection.notifies():
-                        self._hear(notification.payload)
+                        self._on_payload(notification.payload)
             except psycopg.Error as error:
                 if self.is_listening:
                     log.warning("the job database's notifications broke off; polling until they are back: %s", type(error).__name__)

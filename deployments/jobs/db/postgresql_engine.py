@@ -9,7 +9,7 @@ from sqlalchemy import URL, Connection, Engine, create_engine, event, func, sele
 from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import OperationalError
 
-from deployments.jobs.db.database_url import POOLED
+from deployments.jobs.db.database_url import POOLER_OPTION
 from deployments.jobs.db.pool import POOL, POOL_BEHIND_POOLER, close_idle_connections
 
 # PostgreSQL settings for each session.
@@ -43,10 +43,12 @@ SERVER_TIMEOUTS = {
     "tcp_keepalives_count": "3",
     "tcp_user_timeout": "25000",  # milliseconds; no keepalive is sent while a notification is unacknowledged
 }
-MARK = "aiprod.direct"  # a custom setting: if a connection still has it, no pooler is in between
+DIRECT_MARKER_SETTING = "aiprod.direct"  # a custom setting: if a connection still has it, no pooler is in between
 # One `-c NAME=VALUE` or `--NAME=VALUE` in the URL's `options`.
 OPTION = re.compile(r"(?<!\S)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)+)")  # a backslash escapes a space
-NO_SETTINGS = re.compile("startup parameter|command-line options")  # how PgBouncer and Amazon's RDS Proxy refuse a connection with settings
+SETTINGS_REFUSED = re.compile(
+    "startup parameter|command-line options"
+)  # how PgBouncer and Amazon's RDS Proxy refuse a connection with settings
 READ_ONLY = "25006"  # SQLSTATE for a write to a read-only server
 
 
@@ -55,20 +57,20 @@ def make_postgresql_engine(url: URL, to_json: Callable[[Any], str]) -> Engine:
 
     A pooler's connections do not keep session settings, so there each transaction begins by setting them.
     """
-    asked = {"application_name": "aiprod", **CLIENT_TIMEOUTS, **url.query}
-    own = str(asked.pop("options", ""))
-    is_pooled = asked.pop(POOLED, None) == "true"
-    url = url.set(query=asked)
-    engine = None if is_pooled else _direct_engine(url, own, to_json)
+    query = {"application_name": "aiprod", **CLIENT_TIMEOUTS, **url.query}
+    url_options = str(query.pop("options", ""))  # the user's own session settings
+    is_pooled = query.pop(POOLER_OPTION, None) == "true"
+    url = url.set(query=query)
+    engine = None if is_pooled else _direct_engine(url, url_options, to_json)
     if engine is None:
-        engine = _pooled_engine(url, own, to_json)
+        engine = _pooled_engine(url, url_options, to_json)
     event.listen(engine, "handle_error", _leave_read_only_server)
     return engine
 
 
 def _direct_engine(url: URL, own_options: str, to_json: Callable[[Any], str]) -> Engine | None:
     """Return an engine whose connections keep their settings, or None if the URL leads to a pooler."""
-    settings = [f"-c {name}={value}" for name, value in {**SETTINGS, **SERVER_TIMEOUTS, MARK: "on"}.items()]
+    settings = [f"-c {name}={value}" for name, value in {**SETTINGS, **SERVER_TIMEOUTS, DIRECT_MARKER_SETTING: "on"}.items()]
     engine = _create(url, " ".join([*settings, own_options]), to_json, **POOL)
     if not _is_direct(engine):
         engine.dispose()
@@ -98,9 +100,9 @@ def _create(url: URL, options: str, to_json: Callable[[Any], str], **more: Any) 
 def _is_direct(engine: Engine) -> bool:
     try:
         with engine.connect() as connection:
-            return connection.scalar(select(func.current_setting(MARK, True))) == "on"
+            return connection.scalar(select(func.current_setting(DIRECT_MARKER_SETTING, True))) == "on"
     except OperationalError as error:
-        if NO_SETTINGS.search(str(error.orig)):
+        if SETTINGS_REFUSED.search(str(error.orig)):
             return False
         raise
 

@@ -139,7 +139,8 @@ def _begin(turnstile: Turnstile, connection: Connection) -> None:
         connection.exec_driver_sql("BEGIN")
         return
     # An accepted job survives a power cut. NORMAL writes to the disk later, which takes milliseconds.
-    connection.exec_driver_sql(f"PRAGMA synchronous = {'FULL' if options.get('durable', True) else 'NORMAL'}")
+    synchronous = "FULL" if options.get("durable", True) else "NORMAL"
+    connection.exec_driver_sql(f"PRAGMA synchronous = {synchronous}")
     # A transaction that reads first and writes later fails if another one writes in between, so writers lock at the beginning.
     with turnstile.passing():
         connection.exec_driver_sql("BEGIN IMMEDIATE")

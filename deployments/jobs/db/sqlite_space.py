@@ -26,9 +26,9 @@ from deployments.jobs.db.sqlite_writers import Turnstile
 T = TypeVar("T")
 
 MIB = 1 << 20
-LARGEST_SPARE = 64 * MIB  # max bytes of the spare file
+MAX_SPARE_BYTES = 64 * MIB  # max bytes of the spare file
 SPARE_FRACTION = 0.1  # max fraction of the disk for the spare file
-COPIES = 3  # a deletion has several transactions, so it may write each page to the log this many times
+LOG_WRITES_PER_PAGE = 3  # a deletion has several transactions, so it may write each page to the log this many times
 LOAN_FRACTION = 0.8  # max fraction of the spare file to borrow; the rest is for moving the log into the database
 PIECE_BYTES = 1 << 16  # the step by which the spare file grows or shrinks
 WAIT_SECONDS = 5.0  # max wait for another user of the spare file, and for readers of the log
@@ -55,7 +55,7 @@ class SqliteSpace:
         if space is None or space.free >= space.reserve:
             return space
         unused = "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size"
-        return replace(space, free=space.free + (self._ask(unused) or 0))
+        return replace(space, free=space.free + (self._query_value(unused) or 0))
 
     def is_full(self) -> bool:
         """Return whether the disk is full, by trying a write: SQLite reports an exceeded quota like any other disk error."""
@@ -88,7 +88,7 @@ class SqliteSpace:
         On a full disk it stays: its space is needed for deletions.
         """
         space = measure_space(self._file.parent)
-        if _size(self._log) and (space is None or space.free >= min(space.reserve, LARGEST_SPARE)):
+        if _size(self._log) and (space is None or space.free >= min(space.reserve, MAX_SPARE_BYTES)):
             self._truncate_log()
 
     def rewrite(self) -> None:
@@ -115,8 +115,8 @@ class SqliteSpace:
             )
 
     def _truncate_log(self) -> bool:
-        self._ask("PRAGMA wal_checkpoint(PASSIVE)")  # most of the work, which lets writers go on
-        return self._ask("PRAGMA wal_checkpoint(TRUNCATE)", seconds=BRIEF_SECONDS) == 0
+        self._query_value("PRAGMA wal_checkpoint(PASSIVE)")  # most of the work, which lets writers go on
+        return self._query_value("PRAGMA wal_checkpoint(TRUNCATE)", seconds=BRIEF_SECONDS) == 0
 
     def run_with_spare(self, write: Callable[[], T]) -> T:
         """Call a function, and again with more spare space for as long as it raises StorageFullError."""
@@ -145,8 +145,8 @@ class SqliteSpace:
 
     def _wanted_bytes(self) -> int:
         """Return the spare file's size. A larger database has more jobs to end, and larger deletions."""
-        needed = COPIES * _size(self._file) + _size(self._log)
-        wanted = min(math.ceil(needed / MIB) * MIB, LARGEST_SPARE)
+        needed = LOG_WRITES_PER_PAGE * _size(self._file) + _size(self._log)
+        wanted = min(math.ceil(needed / MIB) * MIB, MAX_SPARE_BYTES)
         space = measure_space(self._file.parent)
         return wanted if space is None else min(wanted, int(space.total * SPARE_FRACTION))
 
@@ -160,11 +160,11 @@ class SqliteSpace:
     def _rewind_log(self, spare: int, *, keeping: int) -> None:
         """Move the log into the database, which may have to grow. Writes then reuse the log's space."""
         has_more = True
-        while self._ask("PRAGMA wal_checkpoint(RESTART)") is None and has_more:
+        while self._query_value("PRAGMA wal_checkpoint(RESTART)") is None and has_more:
             has_more = _shrink(spare, by=PIECE_BYTES, keeping=keeping)
         self._fill(spare)
 
-    def _ask(self, statement: str, *, seconds: float = WAIT_SECONDS) -> int | None:
+    def _query_value(self, statement: str, *, seconds: float = WAIT_SECONDS) -> int | None:
         """Run a statement outside any transaction. Return its first value, or None if it fails."""
         try:
             with closing(connect(self._file, seconds=seconds)) as connection:

@@ -28,7 +28,7 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 LOCK = 0x61697072  # id of PostgreSQL's advisory lock: arbitrary, but no other program in the same database should use it
-TABLE_SECONDS = 2  # max wait of a revision for a table lock; short, since later queries queue behind it
+TABLE_LOCK_SECONDS = 2  # max wait of a revision for a table lock; short, since later queries queue behind it
 PAUSE_SECONDS = 1.0  # pause between tries, in which those queries run
 TRIES = 100  # max tries to get the table locks
 IN_USE = ("55P03", "40P01")  # SQLSTATE codes: lock timeout; deadlock
@@ -44,7 +44,7 @@ def migrate(engine: Engine, *, shown: str, before: Callable[[str], None] | None 
     while True:
         try:
             with engine.begin() as connection:
-                if _take_step(connection, shown=shown, before=before):
+                if _run_next_migration(connection, shown=shown, before=before):
                     return
         except OperationalError as error:
             if getattr(error.orig, "sqlstate", None) not in IN_USE or tries == TRIES:
@@ -79,7 +79,7 @@ def list_revisions() -> tuple[str, ...]:
     return tuple(script.revision for script in ScriptDirectory.from_config(_configure(None)).walk_revisions())
 
 
-def _take_step(connection: Connection, *, shown: str, before: Callable[[str], None] | None) -> bool:
+def _run_next_migration(connection: Connection, *, shown: str, before: Callable[[str], None] | None) -> bool:
     """Apply the revisions of one transaction, and return whether none is left."""
     _lock(connection)
     found = read_revision(connection, shown=shown)
@@ -98,7 +98,7 @@ def _lock(connection: Connection) -> None:
         connection.execute(text("SET LOCAL lock_timeout = 0"))
         connection.execute(text("SET LOCAL statement_timeout = 0"))
         connection.execute(select(func.pg_advisory_xact_lock(LOCK)))
-        connection.execute(text(f"SET LOCAL lock_timeout = '{TABLE_SECONDS}s'"))
+        connection.execute(text(f"SET LOCAL lock_timeout = '{TABLE_LOCK_SECONDS}s'"))
 
 
 def _configure(connection: Connection | None) -> Config:

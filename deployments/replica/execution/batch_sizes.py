@@ -7,10 +7,10 @@ import time
 from collections import Counter, deque
 from collections.abc import Hashable
 
-GAIN = 1.1  # a larger batch must raise throughput by at least this factor
+MIN_GAIN = 1.1  # a larger batch must raise throughput by at least this factor
 MAX_KINDS = 1000  # the recorded timings are cleared when there are this many kinds, to bound their memory
-SAMPLES = 4  # timed steps per size; the fastest counts, since the others may have shared the CPU or GPU
-AGAIN = 16  # retry a size that brought no gain once in this many steps
+TIMED_STEPS_PER_SIZE = 4  # timed steps per size; the fastest counts, since the others may have shared the CPU or GPU
+RETRY_INTERVAL_STEPS = 16  # retry a size that brought no gain once in this many steps
 LIMIT_SECONDS = 300.0  # how long a memory limit on the size lasts: another stage on the GPU may have needed the memory briefly
 
 
@@ -33,7 +33,7 @@ class StepTimes:
         if kind in self._steps:
             self._steps[kind].append(seconds)
         else:
-            self._steps[kind] = deque(maxlen=SAMPLES)
+            self._steps[kind] = deque(maxlen=TIMED_STEPS_PER_SIZE)
 
 
 class BatchSizes:
@@ -52,21 +52,26 @@ class BatchSizes:
     def choose(self, kind: Hashable, waiting: int) -> int:
         """Return the batch size for `waiting` requests: the largest power of two that raises throughput.
 
-        The next larger size is tried while it has no timing yet, and again once in AGAIN steps.
+        The next larger size is tried while it has no timing yet, and again once in RETRY_INTERVAL_STEPS steps.
         """
-        best, size = 1, 2
+        best = 1
+        size = 2  # the next larger size to consider
         limit, until = self._limits.get(kind, (self.max_size, 0.0))
-        while size <= min(waiting, self.max_size, limit if time.monotonic() < until else self.max_size):
+        if time.monotonic() >= until:  # the memory limit has expired
+            limit = self.max_size
+        while size <= min(waiting, self.max_size, limit):
             # The seconds of a step at the best size so far, and at the next larger size; 0: not timed yet.
-            alone, together = self._steps.shortest((kind, best)), self._steps.shortest((kind, size))
-            if not alone:
+            best_seconds = self._steps.shortest((kind, best))
+            larger_seconds = self._steps.shortest((kind, size))
+            if not best_seconds:
                 return best
-            if not together:
+            if not larger_seconds:
                 return size
-            if size / together < GAIN * best / alone:
+            if size / larger_seconds < MIN_GAIN * best / best_seconds:
                 self._refusals[kind] += 1
-                return best if self._refusals[kind] % AGAIN else size
-            best, size = size, 2 * size
+                return best if self._refusals[kind] % RETRY_INTERVAL_STEPS else size
+            best = size
+            size = 2 * size
         return best
 
     def note(self, kind: Hashable, size: int, seconds: float) -> None:

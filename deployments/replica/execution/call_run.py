@@ -39,7 +39,7 @@ from deployments.storage.artifacts import ArtifactStore, note_key
 from deployments.telemetry.span_names import FETCH, FINISH, PREPARE, PUBLISH, RUN
 from deployments.telemetry.step_spans import StepSpans
 
-MAX_WAITING = 64  # max concurrent calls of a stage that only waits for remote servers
+MAX_REMOTE_CALLS = 64  # max concurrent calls of a stage that only waits for remote servers
 
 T = TypeVar("T")
 Inputs = Mapping[str, Sealed | CachedStep]  # by the name of the step that made each
@@ -57,7 +57,7 @@ class Resources:
     count: Callable[[], None]  # called after each sampler step or other part of a call, to count them
     cache: ResultCache = field(default_factory=ResultCache)
     # Threads for the calls of a stage that only waits for remote servers.
-    waiting: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, MAX_WAITING, "waiting"))
+    waiting: ThreadPoolExecutor = field(default_factory=partial(ThreadPoolExecutor, MAX_REMOTE_CALLS, "waiting"))
 
 
 class CallRun:
@@ -79,10 +79,10 @@ class CallRun:
         self._cache = resources.cache
         self._is_computed = False  # whether the phase on the device has ended
         # Only a job's call has checkpoints and reports.
-        self._state: SamplerCheckpoint | None = None
+        self._checkpoint: SamplerCheckpoint | None = None
         self._reporter: JobReporter | None = None
         if order.job is not None:
-            self._state = SamplerCheckpoint(order.job, self._cache)
+            self._checkpoint = SamplerCheckpoint(order.job, self._cache)
             self._reporter = JobReporter(
                 order.job,
                 step=order.step,
@@ -169,8 +169,8 @@ class CallRun:
         job = self._order.job
 
         def fetch() -> tuple[dict[str, Sealed], Call[Any]]:
-            if self._state is not None:
-                self._state.find()
+            if self._checkpoint is not None:
+                self._checkpoint.find()
             opened = {name: self._cache.fetch(source, job) for name, source in inputs.items()}
             return opened, fill(self._order.call, {name: sealed.open() for name, sealed in opened.items()})
 
@@ -192,7 +192,7 @@ class CallRun:
             job_seconds=0.0 if job is None else job.seconds,
             other_cost=0.0 if job is None else job.other_cost,
             deadline_seconds=math.inf if job is None or job.due_at is None else job.due_at - time.time(),
-            checkpoint=self._state,
+            checkpoint=self._checkpoint,
             host=self._host if isinstance(self._stage.stage, FinishingStage) else None,
         )
         task.must_yield = self._must_yield
@@ -254,16 +254,16 @@ class CallRun:
     async def _keep(self, sealed: Sealed, task: Task) -> Future[int] | None:
         """Put the result into the result cache in place of the call's state, and return that write. None: it is not worth storing."""
         job = self._order.job
-        assert job is not None and self._state is not None, "only a job's steps are kept"
+        assert job is not None and self._checkpoint is not None, "only a job's steps are kept"
         if job.draft.paused is not None:  # before the result, which says that the call is done
-            await self._beside(partial(self._state.store_draft_state, task.paused))
+            await self._beside(partial(self._checkpoint.store_draft_state, task.paused))
         # A draft that was not needed takes no time. If it were not stored, it would look like one that is lost.
         is_needed = job.draft.lasts or isinstance(task.call, DenoiseAgain)
         seconds = task.seconds + self._spans.seconds(PREPARE, FINISH)
         written = self._cache.keep(sealed, job) if is_worth_storing(sealed, seconds=seconds, is_needed=is_needed) else None
         if written is not None and job.draft.lasts:
             await self._beside(written.result)
-        self._state.remove(after=written)
+        self._checkpoint.remove(after=written)
         return written
 
     def _receipt(self, value: Any, *, ready_at: float, run_seconds: float) -> StepReceipt:
@@ -311,7 +311,9 @@ class StepNotes:
     """
 
     def __init__(self, open_store: Callable[[], ArtifactStore], key: str, *, is_over: Callable[[], bool]) -> None:
-        self._open_store, self._key, self.is_over = open_store, key, is_over
+        self._open_store = open_store
+        self._key = key
+        self.is_over = is_over
 
     def read(self) -> str:
         try:

@@ -35,15 +35,15 @@ class CpuThreads:
     def __init__(self) -> None:
         self.threads = 0
         self.wanted: Threads | None = None
-        self._followed: Threads | None = None  # the value of `wanted` that was applied last
+        self._applied: Threads | None = None  # the value of `wanted` that was applied last
         self._cores = 0  # the cores to divide among stages; 0 with a fixed thread count
         self._file: int | None = None  # descriptor of the lock file, while this stage works
         self._has_byte = False  # whether this process has locked a byte of that file
 
-    def follow(self) -> None:
+    def apply_wanted(self) -> None:
         """Apply `wanted` if it has changed."""
-        if (wanted := self.wanted) is not None and wanted != self._followed:
-            self._followed = wanted
+        if (wanted := self.wanted) is not None and wanted != self._applied:
+            self._applied = wanted
             self.choose(wanted)
 
     def choose(self, threads: Threads) -> None:
@@ -63,16 +63,19 @@ class CpuThreads:
             log.warning("threads: auto cannot see other stages, so it takes all %d cores: %s; set TMPDIR or a number", self._cores, error)
             self.choose(self._cores)
             return
-        file, places = self._file, range(self._cores)
-        self._has_byte = self._has_byte or any(_is_free(file, place, os.F_TLOCK) for place in places)
-        others = sum(not _is_free(file, place, os.F_TEST) for place in places)
+        file = self._file
+        offsets = range(self._cores)  # one byte for each core
+        if not self._has_byte:  # lock the first free byte
+            self._has_byte = any(_is_free(file, offset, os.F_TLOCK) for offset in offsets)
+        others = sum(not _is_free(file, offset, os.F_TEST) for offset in offsets)  # the other working stages
         self._set(max(self._cores // (others + 1), 1))
 
     def release(self) -> None:
         """Leave the cores to the other stages."""
         if self._file is not None:
             os.close(self._file)
-        self._file, self._has_byte = None, False
+        self._file = None
+        self._has_byte = False
 
     def _set(self, threads: int) -> None:
         if threads != self.threads:  # each call empties a cache of oneDNN's kernels

@@ -56,16 +56,16 @@ class StageThread:
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix=name)
         self._lock = threading.Lock()
         self._arrived = deque[Task | _ControlWork]()  # work that has not begun, in the order of arrival
-        self._between_steps = deque[_ControlWork]()  # short chores that need not wait for the running calls to end
-        self._stepped: list[Task] = []  # the calls that have begun and are not answered yet
+        self._between_steps = deque[_ControlWork]()  # short work that need not wait for the running calls to end
+        self._begun_tasks: list[Task] = []  # the calls that have begun and are not answered yet
         self._is_working = False  # whether the thread's loop (`_work`) is running
         self._woken = threading.Event()  # set when work arrives, or a subgroup's step ends
         self._gpu = gpu or GPU(torch.device("cpu"))
         self._memory = StepMemory(self._gpu)
         self._cores = CpuThreads()
         self._computing: list[Task] = []  # the calls that the thread computes right now
-        self._chore: _ControlWork | None = None  # the one that is running now
-        self._refusal: str | None = None  # once the replica is broken: the error message for all work
+        self._running_control_work: _ControlWork | None = None
+        self._broken_message: str | None = None  # once the replica is broken: the error message for all work
         self.sizes = BatchSizes()
         self.order = TaskOrder(self._gpu)
         self.subgroups = SubgroupTasks(self._gpu, self.order, count=ranks, wake=self._woken.set)
@@ -84,7 +84,7 @@ class StageThread:
         future = Future[T]()
 
         def run() -> T:
-            for task in self._stepped:  # the function may move weights
+            for task in self._begun_tasks:  # the function may move weights
                 task.park()  # offloads its sampler state to RAM
             return function()
 
@@ -112,21 +112,21 @@ class StageThread:
         Only the calls that are being computed may be at fault, so only these lose an attempt.
         """
         with self._lock:
-            self._refusal = message
-            waiting = [*self._arrived, *self._between_steps, *self._stepped]
+            self._broken_message = message
+            waiting = [*self._arrived, *self._between_steps, *self._begun_tasks]
             self._arrived.clear()
             self._between_steps.clear()
         for task in [] if self.host.is_hung_for_other_call else [*self._computing, *self.subgroups.computing]:
             fail_if_pending(task.answer, UnavailableError(message))
-        for work in filter(None, (self._chore, *waiting)):
+        for work in filter(None, (self._running_control_work, *waiting)):
             fail_if_pending(work.answer, NotReadyError(message))
         self.host.refuse_all_work(message)
         self._woken.set()
 
     def _arrive(self, work: Task | _ControlWork, *, queue: deque[Any]) -> None:
         with self._lock:
-            if self._refusal is not None:
-                fail_if_pending(work.answer, NotReadyError(self._refusal))
+            if self._broken_message is not None:
+                fail_if_pending(work.answer, NotReadyError(self._broken_message))
                 return
             queue.append(work)
             self._woken.set()
@@ -139,20 +139,20 @@ class StageThread:
         while True:
             self.watchdog.beat()
             try:
-                self._cores.follow()
+                self._cores.apply_wanted()
                 self._go_on()
                 self._drop_answered()
-                if not self._stepped and not self._arrived and self._refusal is None:
+                if not self._begun_tasks and not self._arrived and self._broken_message is None:
                     self._gpu.rest()
             except Exception as error:  # else these calls would wait for ever, and all that follow
-                failed = [task for task in self._stepped if not task.answer.done()] or list(filter(self._take, self._waiting_calls()))
+                failed = [task for task in self._begun_tasks if not task.answer.done()] or list(filter(self._take, self._waiting_calls()))
                 log.exception("%d calls of a stage fail", len(failed))
                 self.subgroups.wait()  # the policy will not see these calls any more, and would give their ranks away
                 for task in failed:
                     task.fail(error)
-                self._stepped = []
+                self._begun_tasks = []
             with self._lock:
-                if not self._arrived and not self._stepped and not self._between_steps:
+                if not self._arrived and not self._begun_tasks and not self._between_steps:
                     self._cores.release()
                     self.watchdog.rest()
                     self._is_working = False
@@ -162,7 +162,7 @@ class StageThread:
         """Begin a call or take a step, as the policy says. A function waits until no call is left, and those behind it wait for it."""
         self._woken.clear()
         self.subgroups.collect()
-        for task in [task for task in self._stepped if not task.is_computing]:
+        for task in [task for task in self._begun_tasks if not task.is_computing]:
             try:
                 task.progress.check()
             except CancelledError as error:
@@ -170,14 +170,14 @@ class StageThread:
         self._drop_answered()
         self._run_between_steps()
         calls = self._waiting_calls()
-        if not calls and not self._stepped:
+        if not calls and not self._begun_tasks:
             if self._arrived and isinstance(chore := self._arrived[0], _ControlWork) and self._take(chore):
                 self._run_chore(chore)
             return
         if self.subgroups.is_in_use:
-            self._divide_ranks([*self._stepped, *calls])
+            self._divide_ranks([*self._begun_tasks, *calls])
             return
-        chosen = self.order.choose(self._without_held_up([*self._stepped, *calls]))
+        chosen = self.order.choose(self._without_held_up([*self._begun_tasks, *calls]))
         self._cores.adjust()
         if not chosen:
             time.sleep(POLL_SECONDS)
@@ -218,13 +218,13 @@ class StageThread:
             self.watchdog.beat()
 
     def _run_chore(self, chore: _ControlWork) -> None:
-        self._chore = chore
+        self._running_control_work = chore
         self.watchdog.beat(is_loading=True)
         try:
             chore.answer.set_result(chore.function())
         except Exception as error:  # noqa: BLE001 - it is raised where the answer is awaited
             fail_if_pending(chore.answer, error)
-        self._chore = None
+        self._running_control_work = None
 
     def _waiting_calls(self) -> list[Task]:
         """Return the calls that have arrived before the next function. No weights are moved for those that are cancelled."""
@@ -243,7 +243,7 @@ class StageThread:
     def _take(self, work: Task | _ControlWork) -> bool:
         """Take work from those that have arrived. False: it was cancelled or refused."""
         with self._lock:
-            if self._refusal is not None:
+            if self._broken_message is not None:
                 return False
             self._arrived.remove(work)
         return work.answer.set_running_or_notify_cancel()
@@ -251,8 +251,8 @@ class StageThread:
     def _begin(self, task: Task) -> None:
         if not self._take(task):
             return
-        self._stepped.append(task)
-        for other in self._stepped:
+        self._begun_tasks.append(task)
+        for other in self._begun_tasks:
             if other.stage_id != task.stage_id:  # before any weights leave, of which a state may hold views
                 other.park()
         with self._working_for([task]):
@@ -301,7 +301,7 @@ class StageThread:
         rows = sum(task.state.rows for task in tasks)
         computed = [task.state.rows - task.skipped_in(1) for task in tasks]
         is_whole = sum(computed) == rows  # else its time and memory say nothing of other steps
-        for task in self._stepped:
+        for task in self._begun_tasks:
             if task not in tasks and not task.answer.done():
                 task.park()
 
@@ -344,8 +344,8 @@ class StageThread:
             task.advance(state, seconds=seconds * cost / sum(costs), together=len(tasks))
 
     def _drop_answered(self) -> None:
-        answered = [task for task in self._stepped if task.answer.done()]
-        self._stepped = [task for task in self._stepped if task not in answered]
+        answered = [task for task in self._begun_tasks if task.answer.done()]
+        self._begun_tasks = [task for task in self._begun_tasks if task not in answered]
         errors = [task.answer.exception() for task in answered]
         for error in filter(is_device_lost, errors):  # before another call meets it, and is blamed
             self.health.mark_broken(describe_device_loss(error))

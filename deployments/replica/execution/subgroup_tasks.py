@@ -29,7 +29,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-Timed = tuple[SteppedState, float]  # a step's result, and its duration in seconds
+TimedResult = tuple[SteppedState, float]  # a step's result, and its duration in seconds
 
 
 @dataclass(frozen=True)
@@ -70,13 +70,13 @@ class SubgroupTasks:
         self._order = order
         self._wake = wake
         self._threads = [_RankThread(Watchdog(gpu)) for _ in range(count)]
-        self._steps: dict[Task, Future[Timed | None]] = {}  # the steps that are running
-        self._held: dict[Task, _StateHolder] = {}
-        self._too_few: dict[Hashable, _MemoryShortage] = {}  # by `Task.workload`
+        self._steps: dict[Task, Future[TimedResult | None]] = {}  # the steps that are running
+        self._state_holders: dict[Task, _StateHolder] = {}
+        self._memory_shortages: dict[Hashable, _MemoryShortage] = {}  # by `Task.workload`
 
     @property
     def is_in_use(self) -> bool:
-        return self.min_ranks < self.count or bool(self._steps or self._held)
+        return self.min_ranks < self.count or bool(self._steps or self._state_holders)
 
     @property
     def computing(self) -> list[Task]:
@@ -99,11 +99,11 @@ class SubgroupTasks:
     def choose(self, tasks: Sequence[Task]) -> dict[Task, range]:
         """Return the tasks that go on now, with their ranks. The states of the others leave the GPUs."""
         now = time.monotonic()
-        self._too_few = {workload: lack for workload, lack in self._too_few.items() if now < lack.until}
+        self._memory_shortages = {workload: lack for workload, lack in self._memory_shortages.items() if now < lack.until}
         for task in tasks:
             task.min_ranks = max(self.min_ranks, self._ranks_too_few(task) + 1) if task.can_step else self.count
         chosen = dict(self._order.assign(tasks, count=self.count))
-        self._release([task for task, held in self._held.items() if not task.is_computing and chosen.get(task) != held.ranks])
+        self._release([task for task, held in self._state_holders.items() if not task.is_computing and chosen.get(task) != held.ranks])
         for task in tasks:
             if task.state is not None and len(chosen.get(task, ())) < self.count:
                 task.park()
@@ -112,7 +112,7 @@ class SubgroupTasks:
     def start(self, task: Task, ranks: range) -> None:
         """Begin a step of a task that has begun."""
         thread = self._threads[ranks[0]]
-        state = None if task in self._held else task.park()
+        state = None if task in self._state_holders else task.park()
         task.ranks = ranks
         task.is_computing = True
         step = partial(self._step, task.stage.rank_group, ranks, state, needs_values=task.needs_next_values)
@@ -134,13 +134,15 @@ class SubgroupTasks:
         wait(self._steps.values())
 
     def release_answered(self) -> None:
-        self._release([task for task in self._held if task.answer.done() and not task.is_computing])
+        self._release([task for task in self._state_holders if task.answer.done() and not task.is_computing])
 
     def _ranks_too_few(self, task: Task) -> int:
-        lack = None if task.state is None else self._too_few.get(task.workload)
+        lack = None if task.state is None else self._memory_shortages.get(task.workload)
         return 0 if lack is None else lack.ranks
 
-    def _step(self, group: RankGroup, ranks: range, state: OffloadedState | None, *, needs_values: bool, threads: int) -> Timed | None:
+    def _step(
+        self, group: RankGroup, ranks: range, state: OffloadedState | None, *, needs_values: bool, threads: int
+    ) -> TimedResult | None:
         """Take a step in the thread of its first rank. None: these ranks have too little memory for it."""
         watchdog = self._threads[ranks[0]].watchdog
         watchdog.beat(elsewhere=None if 0 in ranks else partial(group.activity_of, ranks[0]))
@@ -158,18 +160,18 @@ class SubgroupTasks:
             self._gpu.recover()
         return None
 
-    def _book(self, task: Task, timed: Timed | None) -> None:
+    def _book(self, task: Task, timed: TimedResult | None) -> None:
         if task.answer.done():  # it was given up meanwhile
             return
         if timed is None:
             log.info("a step ran out of memory on %d ranks; videos of its kind get more for %g s", len(task.ranks), LIMIT_SECONDS)
-            self._too_few[task.workload] = _MemoryShortage(
+            self._memory_shortages[task.workload] = _MemoryShortage(
                 max(len(task.ranks), self._ranks_too_few(task)), time.monotonic() + LIMIT_SECONDS
             )
             return
         stepped, seconds = timed
         part = seconds * len(task.ranks) / self.count  # its part of the replica's time, as in a batch
-        self._held[task] = _StateHolder(task.ranks, stepped.is_whole)
+        self._state_holders[task] = _StateHolder(task.ranks, stepped.is_whole)
         self._order.note_step(task, part)
         with self._order.charging([task]):
             task.advance_parked(stepped.state, seconds=seconds, charged=part)
@@ -177,7 +179,7 @@ class SubgroupTasks:
     def _release(self, tasks: Collection[Task]) -> None:
         """Take these tasks' states from their subgroups, which are idle."""
         for task in tasks:
-            held = self._held.pop(task)
+            held = self._state_holders.pop(task)
             try:
                 whole = task.stage.rank_group.release(held.ranks, is_wanted=not held.is_whole and not task.answer.done())
             except AiprodError as error:

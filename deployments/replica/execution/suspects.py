@@ -41,7 +41,8 @@ class _CallEntry:
         An interactive call goes before a batch call. Within one class and tenant, a higher priority goes first,
         unless the other job is older by more than the difference between their head starts.
         """
-        own, theirs = self.priority, other.priority
+        own = self.priority
+        theirs = other.priority
         if own.job_class != theirs.job_class:
             return own.job_class < theirs.job_class
         lead = own.head_start - theirs.head_start
@@ -73,7 +74,8 @@ class Isolation:
         has_passed = False
         for place, other in enumerate(self._waiting):
             if visit.account == other.account and (has_passed or visit.outranks(other)):
-                self._waiting[place], visit = visit, other
+                self._waiting[place] = visit
+                visit = other
                 has_passed = True
         self._waiting.append(visit)
 

@@ -13,7 +13,7 @@ from deployments.scheduling.ranks import assign_ranks
 from deployments.scheduling.state import JOBS_PER_ROUND, Device, History, WholeJob
 
 # Assumed seconds per unit of cost for a kind of call without timings; low, so that it runs and is timed soon.
-UNTIMED_RATE = 0.001
+UNTIMED_SECONDS_PER_COST = 0.001
 
 
 class TaskOrder:
@@ -96,11 +96,11 @@ class TaskOrder:
     def _family_rate(self, task: Task) -> float:
         family = family_of(task.stage_id)
         timed_cost = self._family_costs[family]
-        return self._family_seconds[family] / timed_cost if timed_cost else UNTIMED_RATE
+        return self._family_seconds[family] / timed_cost if timed_cost else UNTIMED_SECONDS_PER_COST
 
     def _estimate(self, task: Task) -> float:
         """Return the seconds that a task has left: by its steps once they are timed, else by its cost."""
-        rate = self._rates.shortest((task.stage_id, type(task.call))) or UNTIMED_RATE
+        rate = self._rates.shortest((task.stage_id, type(task.call))) or UNTIMED_SECONDS_PER_COST
         if task.state is None:
             return task.cost * rate
         left = task.steps - task.state.done

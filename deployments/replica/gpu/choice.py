@@ -55,7 +55,7 @@ def named_gpus() -> list[str]:
     """Return CUDA's names for the GPUs of this deployment. Raises ConfigError."""
     text = os.environ[GPUS]
     if not re.fullmatch(r"\d+(,\d+)*", text, re.ASCII):
-        raise ConfigError(f"{GPUS} is {text!r}; write the numbers of cards, such as 0,1,2")
+        raise ConfigError(f"{GPUS} is {text!r}; write the numbers of GPUs, such as 0,1,2")
     if not os.environ.get(KEEP_VISIBLE):
         raise ConfigError(f"{GPUS} needs {KEEP_VISIBLE}; set that to '1' beside it")
     numbers = [int(each) for each in text.split(",")]
@@ -63,7 +63,7 @@ def named_gpus() -> list[str]:
         return [str(number) for number in numbers]
     names = visible.split(",")
     if max(numbers) >= len(names):
-        problem = f"{GPUS} is {text}, and CUDA_VISIBLE_DEVICES has {len(names)} cards"
+        problem = f"{GPUS} is {text}, and CUDA_VISIBLE_DEVICES has {len(names)} GPUs"
         raise ConfigError(f"{problem}; make the config anew for this machine")
     return [names[number] for number in numbers]
 
@@ -79,8 +79,8 @@ def lock_gpu(gpus: Sequence[str], folder: Path, *, timeout: float) -> tuple[str,
                 lock.acquire(blocking=False)
                 return gpu, lock
         if time.monotonic() >= deadline:
-            problem = f"each of the {len(gpus)} cards in {GPUS} has a replica of this deployment"
-            raise ConfigError(f"{problem}; name more cards, or lower num_replicas")
+            problem = f"each of the {len(gpus)} GPUs in {GPUS} has a replica of this deployment"
+            raise ConfigError(f"{problem}; name more GPUs, or lower num_replicas")
         time.sleep(1)
 
 

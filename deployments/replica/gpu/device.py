@@ -24,7 +24,8 @@ from deployments.telemetry.logs import logger
 log = logger(__name__)
 
 # The environment variables that name the folders in which PyTorch's compiler and Triton cache compiled code.
-INDUCTOR, TRITON = "TORCHINDUCTOR_CACHE_DIR", "TRITON_CACHE_DIR"
+INDUCTOR_CACHE_VARIABLE = "TORCHINDUCTOR_CACHE_DIR"
+TRITON_CACHE_VARIABLE = "TRITON_CACHE_DIR"
 
 
 def granted_device() -> torch.device:
@@ -57,13 +58,13 @@ def granted_device() -> torch.device:
 
 def check_given_gpu() -> None:
     """Raise ConfigError if this process uses a different GPU than CUDA_VISIBLE_DEVICES names. Pass if that cannot be determined."""
-    own = current_gpu_uuid()  # the UUID of the GPU that this process uses
-    named = own and visible_gpu_uuid()  # the UUID of the GPU that it should use
+    own = current_gpu_uuid()  # the GPU that this process uses
+    named = own and visible_gpu_uuid()  # the GPU that it should use
     if named is None or named == own:
         return
     raise ConfigError(
         f"this stage was given GPU {os.environ.get('CUDA_VISIBLE_DEVICES')} ({named}), but computes on {own}: "
-        "an import has started CUDA before the card was chosen; import libraries such as diffusers inside "
+        "an import has started CUDA before the GPU was chosen; import libraries such as diffusers inside "
         "the functions of your own modules, and not in a worker's setup hook or sitecustomize"
     )
 
@@ -115,11 +116,11 @@ def keep_compiled_code() -> None:
     """Have PyTorch and Triton cache what they compile in the user's cache folder, unless the operator has named other folders."""
     folder = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser().absolute() / "aiprod" / "compiled"
     # Importing PyTorch's compiler writes its default, a temporary folder, into the variable.
-    named = os.environ.get(INDUCTOR)
+    named = os.environ.get(INDUCTOR_CACHE_VARIABLE)
     if named and not Path(named).match(f"{tempfile.gettempdir()}/torchinductor_*"):
         return
     if not os.access(next(each for each in (folder, *folder.parents) if os.access(each, os.F_OK)), os.W_OK):
         log.warning("compiled code is kept in a temporary folder, since %s cannot be written; set XDG_CACHE_HOME", folder)
         return
-    os.environ[INDUCTOR] = str(folder / "inductor")
-    os.environ.setdefault(TRITON, str(folder / "triton"))
+    os.environ[INDUCTOR_CACHE_VARIABLE] = str(folder / "inductor")
+    os.environ.setdefault(TRITON_CACHE_VARIABLE, str(folder / "triton"))

@@ -21,10 +21,10 @@ class EvictionOrder:
         """Record that a stage computes now. The stages that followed it last time are predicted to follow it again."""
         if self._recent[-1:] == [stage_id]:
             return
-        at = self._recent.index(stage_id) if stage_id in self._recent else 0
+        last_use = self._recent.index(stage_id) if stage_id in self._recent else 0
         others = [each for each in self._recent if each != stage_id]
         # First the stages that ran since this stage's last use, in the same order; then the older ones, the most recent first.
-        self._expected = [*others[at:], *reversed(others[:at])]
+        self._expected = [*others[last_use:], *reversed(others[:last_use])]
         self._recent = [*others, stage_id]
 
     def choose(self, sizes: Mapping[StageSet, int], *, lacking: float) -> list[StageSet]:

@@ -29,7 +29,7 @@ from deployments.telemetry.logs import logger
 
 log = logger(__name__)
 
-SPARE = 0.1  # fraction of GPU memory to free for work whose need is unknown; MIN_BUDGET_BYTES bytes at most
+UNKNOWN_NEED_FRACTION = 0.1  # fraction of GPU memory to free for work whose need is unknown; MIN_BUDGET_BYTES bytes at most
 OFFLOAD_RAM_FRACTION = 0.8  # fraction of the process's RAM for offloaded weights; LoRAs, uploads and frames need the rest
 
 T = TypeVar("T")
@@ -58,7 +58,8 @@ class GPU:
     """
 
     def __init__(self, device: torch.device, *, has_neighbours: bool = False, ram_fraction: float = 1.0) -> None:
-        self._device, self._has_neighbours = device, has_neighbours
+        self._device = device
+        self._has_neighbours = has_neighbours
         self.is_cpu = device.type == "cpu"
         self.clock: Callable[[], float] = time.process_time if self.is_cpu else time.perf_counter
         self._module: Any = torch.get_device_module(device)
@@ -68,17 +69,19 @@ class GPU:
         self._stages: dict[str, Callable[[], Any]] = {}  # by `stage_id`: a function that returns the stage object
         self._networks = SharedNetworks()  # lets stages share identical networks
         self._loading = ""  # the FAMILY.STAGE that is being loaded
-        self._held: list[object] = []  # the networks that this stage has loaded so far
-        self._present: set[StageSet] = set()  # the groups of weights on the device, each named by the stages that use it
-        self._away: list[_OffloadedGroup] = []  # the groups that are offloaded
+        self._loaded_networks: list[object] = []  # the networks that this stage has loaded so far
+        self._resident: set[StageSet] = set()  # the groups of weights on the device, each named by the stages that use it
+        self._offloaded: list[_OffloadedGroup] = []  # the groups that are offloaded
         self._working = WorkingMemory()
         self._family = ""  # the family whose weights were last moved back to the device
-        self.swaps, self.moved_at, self.moving_seconds = 0, 0.0, 0.0
+        self.swaps = 0
+        self.moved_at = 0.0
+        self.moving_seconds = 0.0
 
     def add(self, stage_id: str, stage: Callable[[], Any]) -> None:
         """Let the weights of a stage be moved. The function returns the stage as it is at the time."""
         self._stages[stage_id] = stage
-        self._present.add(StageSet([stage_id]))
+        self._resident.add(StageSet([stage_id]))
 
     def load(self, stage_id: str, make: Callable[[], T]) -> T:
         """Load a stage that was added, by calling `make`.
@@ -90,8 +93,8 @@ class GPU:
             with self._networks.loading(self):
                 return self.run(stage_id, make)
         finally:
-            self._held.clear()
-            self._present.add(StageSet([stage_id]))
+            self._loaded_networks.clear()
+            self._resident.add(StageSet([stage_id]))
 
     def expect(self, source: Source) -> None:
         """Free GPU memory for the next network of the stage that is loading, and for its warm-up."""
@@ -100,11 +103,11 @@ class GPU:
 
     def hold(self, network: object) -> None:
         """Keep a network on the device for the stage that is loading, also if loading runs out of memory and is repeated."""
-        self._held.append(network)
-        if not self._away:
+        self._loaded_networks.append(network)
+        if not self._offloaded:
             return
         storages = find_weights(network, self._device).storages
-        self._away = [part for group in self._away for part in self._split(group, storages)]
+        self._offloaded = [part for group in self._offloaded for part in self._split(group, storages)]
         self._free_memory(WorkKey(self._loading))
 
     def _split(self, group: _OffloadedGroup, held: Storages) -> list[_OffloadedGroup]:
@@ -204,21 +207,21 @@ class GPU:
         began = time.monotonic()
         for group in groups:
             self.copies.move_in(group.storages)
-            self._away.remove(group)
-            self._present.add(group.users)
+            self._offloaded.remove(group)
+            self._resident.add(group.users)
         log.info("stage %s is back on the device after %.1f s", stage_id, self._end_move(began))
         self.swaps += family_of(stage_id) != self._family
         self._family = family_of(stage_id)
 
     def _away_of(self, stage_id: str) -> list[_OffloadedGroup]:
-        return [group for group in self._away if stage_id in group.users]
+        return [group for group in self._offloaded if stage_id in group.users]
 
     def _has_others(self, stage_id: str) -> bool:
         """Return whether the device may have weights that a stage does not use."""
-        return any(stage_id not in users for users in self._present)
+        return any(stage_id not in users for users in self._resident)
 
     def _spare_bytes(self) -> float:
-        return min(SPARE * self.memory.mem_get_info()[1], MIN_BUDGET_BYTES)
+        return min(UNKNOWN_NEED_FRACTION * self.memory.mem_get_info()[1], MIN_BUDGET_BYTES)
 
     def _free(self, nbytes: float, *, stage_id: str) -> None:
         """Take what a stage does not use off the device, until this many bytes are free."""
@@ -228,14 +231,14 @@ class GPU:
         if nbytes <= self.free_bytes() or not self._has_others(stage_id):
             return
         stages = {other: stage() for other, stage in self._stages.items()}
-        stages[stage_id] = [stages.get(stage_id), *self._held]
+        stages[stage_id] = [stages.get(stage_id), *self._loaded_networks]
         weights = {other: find_weights(stage, self._device) for other, stage in stages.items()}
         for fuser in {fuser for each in weights.values() for fuser in each.fusers} - weights[stage_id].fusers:
             fuser.placed.drop()
             self.copies.forget(fuser.take_written())
             drop_graphs(fuser.model)
         groups = group_by_users(weights)
-        self._present = set(groups)
+        self._resident = set(groups)
         sizes = {users: count_bytes(group) for users, group in groups.items() if stage_id not in users}
         if chosen := self.order.choose(sizes, lacking=nbytes - self.free_bytes()):
             self._move_out([_OffloadedGroup(users, groups[users], sizes[users]) for users in chosen], instead=stage_id)
@@ -245,8 +248,8 @@ class GPU:
         self.synchronize()  # `offload: group` copies in a stream of its own
         for group in groups:
             self.copies.move_out(group.storages)
-            self._away.append(group)
-            self._present.remove(group.users)
+            self._offloaded.append(group)
+            self._resident.remove(group.users)
         self.memory.empty_cache()
         stage_ids = ", ".join(sorted({stage_id for group in groups for stage_id in group.users}))
         size = sum(group.nbytes for group in groups) / 1e9

@@ -26,8 +26,10 @@ class StepMemory:
         if len(rows) == 1 or kind not in self._row_bytes:
             return len(rows)
         free = self._gpu.free_bytes()  # other stages may share the GPU
-        # Count the requests, in order, for which the running total of rows still fits with the safety margin.
-        return max(sum(MARGIN * self._row_bytes[kind] * total <= free for total in accumulate(rows)), 1)
+        row_bytes = MARGIN * self._row_bytes[kind]  # with a safety margin
+        # Count the requests, in order, for which the running total of rows still fits.
+        fitting = sum(row_bytes * total <= free for total in accumulate(rows))
+        return max(fitting, 1)
 
     @contextmanager
     def measure(self, kind: Hashable, *, rows: int) -> Iterator[None]:

@@ -22,9 +22,9 @@ from aiprod_components.stages.distributed.rank_group import RankGroup
 
 # Only tensors reached through these types count as weights; other tensors may belong to a cache that all stages
 # use.
-OWNERS = (nn.Module, LoraFuser)
+WEIGHT_OWNER_TYPES = (nn.Module, LoraFuser)
 # The types that `find_weights` does not look into. A RankGroup is among them because it may serve other stages too.
-WITHOUT_WEIGHTS = (
+TYPES_WITHOUT_WEIGHTS = (
     str,
     int,
     float,
@@ -53,7 +53,7 @@ def find_weights(stage: Any, device: torch.device) -> StageStorages:
     """Return a stage's weights on `device`, found by searching its attributes recursively."""
     found = StageStorages()
     seen: set[tuple[int, bool]] = set()
-    todo: list[tuple[Any, bool]] = [(stage, False)]  # each value, with whether it was reached through one of OWNERS
+    todo: list[tuple[Any, bool]] = [(stage, False)]  # each value, with whether it was reached through one of WEIGHT_OWNER_TYPES
     while todo:
         value, is_owned = todo.pop()
         if (id(value), is_owned) in seen:
@@ -65,16 +65,20 @@ def find_weights(stage: Any, device: torch.device) -> StageStorages:
             continue
         if isinstance(value, LoraFuser):
             found.fusers.add(value)
-        is_owned = is_owned or isinstance(value, OWNERS)
+        is_owned = is_owned or isinstance(value, WEIGHT_OWNER_TYPES)
         todo += [(part, is_owned) for part in _parts_of(value)]
     return found
 
 
 def _parts_of(value: Any) -> list[Any]:
-    items = value.values() if isinstance(value, dict) else value if isinstance(value, list | tuple | set) else ()
+    items: Any = ()
+    if isinstance(value, dict):
+        items = value.values()
+    elif isinstance(value, list | tuple | set):
+        items = value
     parts = (*items, *getattr(value, "__dict__", {}).values())
     # Each of a network's thousands of modules has a dozen empty tables of hooks.
-    return [part for part in parts if (part if isinstance(part, dict) else not isinstance(part, WITHOUT_WEIGHTS))]
+    return [part for part in parts if (part if isinstance(part, dict) else not isinstance(part, TYPES_WITHOUT_WEIGHTS))]
 
 
 def group_by_users(stages: Mapping[str, StageStorages]) -> dict[StageSet, Storages]:

@@ -107,7 +107,7 @@ def running(tmp_path, monkeypatch):
     monkeypatch.setattr(dispatching, "SURVEY_SECONDS", 600)
     monkeypatch.setattr(dispatching.Maintenance, "rounds", ())
     monkeypatch.setattr(Dispatcher, "_beat", lambda self: asyncio.sleep(600))
-    monkeypatch.setattr(reporter, "QUIET_SECONDS", 600)
+    monkeypatch.setattr(reporter, "MIN_REPORTED_SECONDS", 600)
     monkeypatch.setattr(result_cache, "FILE_SECONDS", 600)
     monkeypatch.setattr(retry_rules, "LOST_REPLICA_SECONDS", 0)
     world = World()

@@ -29,8 +29,8 @@ def test_only_a_process_that_moves_data_reports_progress(moved, tmp_path, monkey
             has_looked.set()
         return look * moved
 
-    monkeypatch.setenv(start_progress.PROGRESS_FILE, str(file))
-    monkeypatch.setattr(start_progress, "SECONDS", 0.001)
+    monkeypatch.setenv(start_progress.PROGRESS_FILE_VARIABLE, str(file))
+    monkeypatch.setattr(start_progress, "INTERVAL_SECONDS", 0.001)
     monkeypatch.setattr(start_progress, "_moved_bytes", count_bytes)
     with start_progress.reporting_progress():
         assert has_looked.wait(60)

@@ -42,9 +42,9 @@ SHORT_PAUSES = {
     "dispatcher.retry_rules": {"WAIT_SECONDS": 0.1, "LOST_REPLICA_SECONDS": 0.02, "MAX_SECONDS": 0.2},
     "scheduling.policy": {"SLICE_SECONDS": 0.01, "LINGER_SECONDS": 0.02},
     "service.watcher": {"POLL_SECONDS": 0.05},
-    "replica.sampler_checkpoints": {"SECONDS": 0.015},
+    "replica.sampler_checkpoints": {"INTERVAL_SECONDS": 0.015},
     "replica.progress": {"REPORT_SECONDS": 0.02},
-    "replica.reporter": {"QUIET_SECONDS": 0.04},
+    "replica.reporter": {"MIN_REPORTED_SECONDS": 0.04},
 }
 
 

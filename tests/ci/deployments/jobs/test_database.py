@@ -174,7 +174,7 @@ def test_an_older_version_works_on_while_a_new_one_copies_its_jobs(postgres):
 
 
 def test_a_new_version_waits_for_another_and_for_readers_longer_than_their_time_limits(postgres, monkeypatch):
-    monkeypatch.setattr(migrations, "TABLE_SECONDS", 0.05)
+    monkeypatch.setattr(migrations, "TABLE_LOCK_SECONDS", 0.05)
     monkeypatch.setattr(migrations, "PAUSE_SECONDS", 0.05)
     url = postgres.create_schema("waiting")
     old, opened = at_revision(url, "0001"), []

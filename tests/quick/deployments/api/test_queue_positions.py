@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from deployments.jobs.claims import SAMPLED
+from deployments.jobs.claims import SAMPLE_STRIDE
 from deployments.service import queue_positions
 from deployments.service.auth import Caller
 from testbed.servers.api import Api
@@ -58,7 +58,7 @@ def test_a_place_behind_the_front_of_a_long_queue_is_estimated_from_samples(api:
     every = api.storage.jobs.list("local", None, 3001, "asc")[0]
     places = asyncio.run(queue_positions.QueuePositions(api.storage.jobs).find(every))
     in_order = sorted(every, key=lambda job: (job.rank, job.id))
-    assert max(abs(places[job.id] - place) for place, job in enumerate(in_order, 1)) < SAMPLED and counts[0] < 1100
+    assert max(abs(places[job.id] - place) for place, job in enumerate(in_order, 1)) < SAMPLE_STRIDE and counts[0] < 1100
 
 
 @pytest.mark.parametrize(("short", "most"), [(5, 1), (200, 2)])

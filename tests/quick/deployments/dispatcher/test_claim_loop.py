@@ -44,7 +44,7 @@ class Claimer:
 
 @pytest.fixture
 def claimer(tmp_path, monkeypatch):
-    monkeypatch.setattr(claim_loop, "TIMEOUT_SECONDS", 60)
+    monkeypatch.setattr(claim_loop, "COMMIT_WAIT_SECONDS", 60)
     return Claimer(tmp_path)
 
 

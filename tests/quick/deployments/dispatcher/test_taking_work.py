@@ -88,7 +88,7 @@ def test_without_the_head_a_stage_that_is_scaled_to_zero_is_absent(monkeypatch):
     cluster = ServeStandIn()
     surveys = [Survey({"miniature": "RUNNING"}, {"miniature.denoiser": 1}, serving=frozenset({"miniature.denoiser", "miniature.reward"}))]
     monkeypatch.setattr(cluster, "survey", surveys.pop)  # and then it fails
-    monkeypatch.setattr(known_stages, "SILENT_SECONDS", 1e-9)
+    monkeypatch.setattr(known_stages, "HEAD_LOST_SECONDS", 1e-9)
     known = known_stages.KnownStages({"miniature": FAMILY}, cluster)
 
     async def look():

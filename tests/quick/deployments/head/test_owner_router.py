@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from deployments.head.owner_router import OWNER_SECONDS, OwnerRouter
+from deployments.head.owner_router import OWNER_ONLY_SECONDS, OwnerRouter
 
 REPLICAS = [SimpleNamespace(replica_id=SimpleNamespace(unique_id=name)) for name in "abcdefgh"]
 
@@ -28,6 +28,6 @@ def test_a_report_goes_to_its_jobs_dispatcher_alone():
     assert chosen("report", owner="c") == {"c"}
 
 
-@pytest.mark.parametrize(("method", "owner", "waited"), [("wake", "c", -60), ("report", "gone", -60), ("report", "c", OWNER_SECONDS)])
+@pytest.mark.parametrize(("method", "owner", "waited"), [("wake", "c", -60), ("report", "gone", -60), ("report", "c", OWNER_ONLY_SECONDS)])
 def test_other_calls_and_reports_for_a_lost_or_silent_dispatcher_go_to_any(method, owner, waited):
     assert len(chosen(method, owner=owner, waited=waited)) > 2

@@ -161,7 +161,7 @@ def test_a_large_busy_pool_is_not_asked_whole():
         assert await send(router) == 0
         return sum(replica.asked for replica in replicas) - before
 
-    assert asyncio.run(run()) <= 2 * stage_router.ASKED_AT_ONCE
+    assert asyncio.run(run()) <= 2 * stage_router.MAX_PARALLEL_PROBES
 
 
 def test_a_choice_ends_though_the_replicas_publish_their_loads_all_the_time():

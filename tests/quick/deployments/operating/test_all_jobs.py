@@ -8,7 +8,7 @@ from sqlalchemy import func, select, update
 
 from aiprod_components.errors import DatabaseUnavailableError, QueueFullError
 from deployments.config.settings import DispatcherConfig
-from deployments.dispatcher.known_stages import Stages
+from deployments.dispatcher.known_stages import StageAvailability
 from deployments.dispatcher.stranded import StrandedJobs
 from deployments.jobs import bulk
 from deployments.jobs.audit_log import AuditLog
@@ -242,7 +242,7 @@ def test_a_removed_models_job_outlasts_a_pause_and_can_be_retried_afterwards(sit
     config = DispatcherConfig(unserved_hours=1e-12)
 
     def failed():
-        return [job.id for _ in range(2) for job in watch.fail_overdue(Stages(), config)]
+        return [job.id for _ in range(2) for job in watch.fail_overdue(StageAvailability(), config)]
 
     site.act("pause")
     assert failed() == []

@@ -19,7 +19,7 @@ from aiprod_components.errors import ConfigError
 from aiprod_components.local import best_device
 from deployments.local.cluster import start_ray
 from deployments.replica.gpu.choice import GPUS, KEEP_VISIBLE
-from deployments.replica.gpu.device import INDUCTOR, TRITON, granted_device, keep_compiled_code
+from deployments.replica.gpu.device import INDUCTOR_CACHE_VARIABLE, TRITON_CACHE_VARIABLE, granted_device, keep_compiled_code
 from testbed.servers.forked_workers import forking
 from tests.support.graph import ENVIRONMENT
 from tests.support.held import Ask, Held, held
@@ -174,8 +174,8 @@ def test_compiled_code_goes_to_the_cache_folder_unless_the_operator_names_one(
 ) -> None:
     from torch._inductor.runtime.cache_dir_utils import default_cache_dir
 
-    given = {} if named is None else {INDUCTOR: named if named == "/mine" else default_cache_dir()}
+    given = {} if named is None else {INDUCTOR_CACHE_VARIABLE: named if named == "/mine" else default_cache_dir()}
     monkeypatch.setattr(os, "environ", {"XDG_CACHE_HOME": str(tmp_path), **given})
     keep_compiled_code()
     ours = [str(tmp_path / "aiprod/compiled" / name) for name in ("inductor", "triton")]
-    assert [os.environ[INDUCTOR], os.environ.get(TRITON)] == (["/mine", None] if named == "/mine" else ours)
+    assert [os.environ[INDUCTOR_CACHE_VARIABLE], os.environ.get(TRITON_CACHE_VARIABLE)] == (["/mine", None] if named == "/mine" else ours)

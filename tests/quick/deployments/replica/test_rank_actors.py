@@ -8,7 +8,7 @@ import pytest
 import ray
 
 from aiprod_components.errors import ConfigError
-from deployments.local.start_progress import PROGRESS_FILE
+from deployments.local.start_progress import PROGRESS_FILE_VARIABLE
 from deployments.replica import rank_actors
 from deployments.replica.rank_actors import ranks_here
 
@@ -47,7 +47,7 @@ def test_ranks_on_several_nodes_are_refused(monkeypatch):
 
 def test_a_further_rank_reports_its_start(tmp_path, monkeypatch):
     os.utime(tmp_path, (0, 0))
-    monkeypatch.setenv(PROGRESS_FILE, str(tmp_path))
+    monkeypatch.setenv(PROGRESS_FILE_VARIABLE, str(tmp_path))
     monkeypatch.setattr(rank_actors, "granted_device", lambda: "cpu")
     rank_actors.RankActor(pickle.dumps(str), None)
     assert tmp_path.stat().st_mtime

@@ -46,7 +46,7 @@ def test_a_large_result_is_written_after_it_was_passed_on(tmp_path, monkeypatch)
     cache, job = ResultCache(), ForJob(Claim("video_a", 1, "owner"), f"file://{tmp_path}", "f", "identity", "tenant")
     asked = time.monotonic()
     cache.keep(Sealed.of("a prompt" * LARGE_BYTES, receipts=()), job)
-    assert begun.result(timeout=60) - asked >= module.HAND_OVER_SECONDS
+    assert begun.result(timeout=60) - asked >= module.WRITE_DELAY_SECONDS
 
 
 def test_files_do_not_pile_up_before_a_slow_store(tmp_path, monkeypatch):

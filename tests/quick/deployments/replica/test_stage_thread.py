@@ -263,7 +263,7 @@ def test_a_call_that_gives_way_keeps_all_of_its_steps(tmp_path):
 
 
 def test_a_long_call_goes_on_in_another_replica_from_its_kept_state(tmp_path, monkeypatch):
-    monkeypatch.setattr(sampler_checkpoints, "SECONDS", 4 * STEP)
+    monkeypatch.setattr(sampler_checkpoints, "INTERVAL_SECONDS", 4 * STEP)
     job = ForJob(Claim("video_1", 1, "a"), f"file://{tmp_path}", "f", "identity", "scope")
     stage, killed, cache = Counter(), CallProgress(count=lambda: len(stage.steps) == 12 and killed.stop()), ResultCache()
     answered(StageThread("first"), turn_of(stage, Counting("a", 20), progress=killed, checkpoint=SamplerCheckpoint(job, cache)))

@@ -100,7 +100,7 @@ def refuse_to_delete(patch, jobs, prefix):
 
 
 def test_one_sweep_removes_all_that_is_due_beside_a_job_that_cannot_be_removed(jobs, monkeypatch):
-    monkeypatch.setattr(erasure, "AT_ONCE", 2)
+    monkeypatch.setattr(erasure, "ROWS_AT_ONCE", 2)
     stuck, *_ = (jobs.make(retention=-1, seed=seed) for seed in range(6))
     fresh = jobs.make(seed=9)
     refuse_to_delete(monkeypatch, jobs, f"videos/{stuck.job.id}")

@@ -9,7 +9,7 @@ from sqlalchemy import update
 
 from deployments.config.settings import DispatcherConfig
 from deployments.dispatcher import stranded
-from deployments.dispatcher.known_stages import KnownStages, Stages
+from deployments.dispatcher.known_stages import KnownStages, StageAvailability
 from deployments.dispatcher.maintenance import Maintenance
 from deployments.dispatcher.telemetry import DispatcherTelemetry
 from deployments.head.cluster import RAY
@@ -20,7 +20,7 @@ from tests.support.deployments.jobs.samples import pass_time
 from tests.support.deployments.stages_here import new_job
 from tests.support.receipts import receipt
 
-NO_REFINER = Stages(families=("miniature",), missing=frozenset({"miniature.refiner"}))
+NO_REFINER = StageAvailability(families=("miniature",), missing=frozenset({"miniature.refiner"}))
 
 
 def test_a_sweep_removes_expired_videos_and_records_older_than_kept_days(jobs, database):
@@ -48,10 +48,10 @@ def fail_after(jobs, database, monkeypatch):
 
 
 def test_the_jobs_of_a_model_that_is_not_configured_fail_an_hour_after_the_start(fail_after):
-    assert fail_after([0, 0.9, 1], Stages(), configured=["other"]) == [[], [], ["model_not_found"] * 2]
+    assert fail_after([0, 0.9, 1], StageAvailability(), configured=["other"]) == [[], [], ["model_not_found"] * 2]
 
 
-@pytest.mark.parametrize("stages", [Stages(), NO_REFINER], ids=["model", "stage"])
+@pytest.mark.parametrize("stages", [StageAvailability(), NO_REFINER], ids=["model", "stage"])
 def test_only_a_batch_waits_longer_than_a_day_for_a(fail_after, stages):
     assert fail_after([0, 23, 24, 100], stages) == [[], [], ["unavailable"], []]
 
@@ -62,13 +62,13 @@ def test_jobs_that_need_nothing_missing_go_on_waiting(fail_after):
 
 def test_the_jobs_of_a_model_that_another_cluster_serves_go_on_waiting(fail_after, jobs):
     theirs = jobs.claim()
-    assert fail_after([0, 2], Stages(), configured=["other"]) == [[], []]
+    assert fail_after([0, 2], StageAvailability(), configured=["other"]) == [[], []]
     jobs.finish(theirs)
-    assert fail_after([0, 2], Stages(), configured=["other"]) == [[], []]
+    assert fail_after([0, 2], StageAvailability(), configured=["other"]) == [[], []]
 
 
 def test_a_drained_cluster_neither_fails_queued_jobs_nor_scales_for_them(jobs, database, monkeypatch):
-    monkeypatch.setattr("deployments.dispatcher.maintenance.LONGEST_PAUSE", 0)
+    monkeypatch.setattr("deployments.dispatcher.maintenance.MAX_PUBLISHING_PAUSE_SECONDS", 0)
     removed, _ = jobs.storage.jobs.create(replace(new_job(100), family="removed"))
     pass_time(database, removed.id, 86_400, "created_at")
     jobs.create(with_work=True)

@@ -108,7 +108,7 @@ def test_a_live_timeline_counts_no_time_as_waiting_in_which_a_step_may_have_run(
 
 
 def test_the_late_report_of_a_steps_begin_has_the_time_that_it_has_run(monkeypatch):
-    monkeypatch.setattr(reporter, "QUIET_SECONDS", 0.02)
+    monkeypatch.setattr(reporter, "MIN_REPORTED_SECONDS", 0.02)
 
     async def first_report():
         heard = asyncio.Queue()

@@ -247,7 +247,7 @@ def test_jobs_survive_a_lost_rank(served, tmp_path, monkeypatch):
         instance._stages[0].close()
 
     expected = {seed: drawn(served.stages["denoiser"], draft_of(served, steps=12, seed=seed)) for seed in (1, 2)}
-    monkeypatch.setattr(sampler_checkpoints, "SECONDS", 0.0)
+    monkeypatch.setattr(sampler_checkpoints, "INTERVAL_SECONDS", 0.0)
     monkeypatch.setattr(DiffusersDenoiser, "finish", note_end)
     monkeypatch.setattr(Task, "advance_parked", note_step)
     replicas = Replicas(served.family)

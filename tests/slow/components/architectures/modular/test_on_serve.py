@@ -77,7 +77,7 @@ def test_after_a_killed_denoiser_the_frames_and_the_audio_are_those_of_diffusers
         video = http.post("/v1/videos", json=body).json()["id"]
         wait_for(http, video, stage="denoiser")
         os.kill(denoiser, signal.SIGSTOP)  # so that a state is due, however fast the machine is
-        time.sleep(sampler_checkpoints.SECONDS)
+        time.sleep(sampler_checkpoints.INTERVAL_SECONDS)
         os.kill(denoiser, signal.SIGCONT)
         while not (kept := kept_steps(pools)):
             wait_for(http, video, stage="denoiser")
