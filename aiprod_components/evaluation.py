@@ -25,7 +25,7 @@ from aiprod_components.errors import CheckpointError, InvalidMediaError, Invalid
 from aiprod_components.local import best_device
 from aiprod_components.media.films import read_film
 from aiprod_components.media.frames import to_unit
-from aiprod_components.miniature.input_images import shows_world
+from aiprod_components.miniature.input_images import looks_like_training_data
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
 from aiprod_components.models.dinov2 import DINOv2
 from aiprod_components.models.lpips import load_lpips
@@ -49,7 +49,7 @@ class Distances:
     """The distances between two folders; 0 means equal. FVD, LPIPS and DINOv2's distances are None without their weights.
 
     `pairs` is the number of pairs of videos. `frechet` and `paired` are measured on the VAE's latents, and `reward_*`
-    on the reward model's features. `shows_world` says whether all videos resemble the procedural videos on which the
+    on the reward model's features. `looks_like_training_data` says whether all videos resemble the procedural videos on which the
     miniature model's networks were trained.
     """
 
@@ -102,7 +102,7 @@ def compare_videos(
             lpips_distances.append(lpips(*(rearrange(to_unit(clip), "1 c t h w -> t c h w") for clip in clips)).mean().item())
         if dino is not None:
             dino_features.append(tuple(dino.features(clip[0, ::DINO_STEP]) for clip in clips))
-        all_procedural = all_procedural and all(shows_world(clip[0, -1].numpy()) for clip in clips)
+        all_procedural = all_procedural and all(looks_like_training_data(clip[0, -1].numpy()) for clip in clips)
         watch(number)
     fvd_and_lpips = _between(i3d_features) if i3d_features else None, mean(lpips_distances) if lpips_distances else None
     dino_distances = frame_distances(dino_features) if dino_features else (None, None)

@@ -17,7 +17,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.model_file import FAMILY, LORA_FILES, MAGNITUDES_FILE, MODEL_FILE, TOKENIZER_FILES
 from aiprod_components.hub.repositories import is_named
-from aiprod_components.lora.description import BESIDE, REFERENCE_FACTOR
+from aiprod_components.lora.description import REFERENCE_FACTOR, SIDECAR_FIELDS
 from aiprod_components.lora.headers import ALPHA_FIELDS, CONFIG_KEY, read_metadata
 from aiprod_components.models.text.token_counts import BYTES
 from aiprod_components.models.tiny_decoder_file import OWN_FILE
@@ -32,7 +32,7 @@ OWN_TOKENIZER = "./tokenizer"  # how a config names a tokenizer that lies in the
 VOCABULARIES = ("tokenizer.json", "vocab.json", "added_tokens.json")
 PATH_FIELD = re.compile(r"(.*_)?(path|file|dir)")  # config fields in which transformers records local paths; they are removed
 # The fields of a LoRA's header that serving reads. All others are removed, since trainers put captions, paths and user names there.
-LORA_FIELDS = {*BESIDE, *ALPHA_FIELDS, CONFIG_KEY, REFERENCE_FACTOR, "family", "phrases", "needs", "format"}
+LORA_FIELDS = {*SIDECAR_FIELDS, *ALPHA_FIELDS, CONFIG_KEY, REFERENCE_FACTOR, "family", "phrases", "needs", "format"}
 
 
 def model_files(folder: Path, *, repository: str) -> dict[str, Path | bytes]:

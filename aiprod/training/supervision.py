@@ -10,7 +10,7 @@ from typing import TypeVar
 import torch
 
 from aiprod.training.finetune.dataset import Watcher
-from aiprod.training.finetune.estimate import duration
+from aiprod.training.finetune.estimate import format_duration
 from aiprod_components.errors import DamagedCacheError, DecoderKilledError, InvalidMediaError
 
 T = TypeVar("T")
@@ -60,7 +60,8 @@ class HangReporter:
             while not ended.wait(self._silent_seconds / 10):
                 if (seconds := count.take_silence()) is not None:
                     self.say(
-                        f"warning: {what} has stood at {count.done} of {total} for {duration(seconds)}. If it hangs, end the command "
+                        f"warning: {what} has stood at {count.done} of {total} for {format_duration(seconds)}. "
+                        "If it hangs, end the command "
                         "with Ctrl-C or SIGTERM and repeat it: it resumes from the last checkpoint"
                     )
 

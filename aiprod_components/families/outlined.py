@@ -22,6 +22,6 @@ class OutlinedLoras(Family):
         return replace(super().lora(name), origin=None)
 
     def load_lora(self, file: Path) -> "Lora":
-        from aiprod_components.lora.files import outline_lora, outline_tensors
+        from aiprod_components.lora.files import placeholder_lora, placeholder_tensors
 
-        return outline_lora(self.read_lora(file), outline_tensors(file), file)
+        return placeholder_lora(self.read_lora(file), placeholder_tensors(file), file)

@@ -22,8 +22,8 @@ from aiprod_components.families.ranges import FlowShift, NoiseLevel, Scale
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.files.written_values import matching
 from aiprod_components.hub.repositories import HubName
-from aiprod_components.lora.headers import Layout, Shapes, misfit, names_beside, read_beside, read_metadata
-from aiprod_components.lora.layers import SECOND
+from aiprod_components.lora.headers import Layout, Shapes, find_shape_mismatch, read_metadata, read_sidecars, sidecar_names
+from aiprod_components.lora.layers import SECOND_TRANSFORMER
 from aiprod_components.lora.names import find_halves, stage_1_kind, steps_in_name
 from aiprod_components.media.controls import CONTROL_NAMES
 
@@ -32,15 +32,15 @@ REFERENCE_FACTOR = "reference_downscale_factor"  # the header field in which LTX
 COMPONENTS = ("denoiser", "refiner")  # the stages whose networks take LoRAs
 
 # The header fields that the NAME.json beside a LoRA may override.
-BESIDE = ("component", "refines", "control", "downscale", "camera", "transformer")
+SIDECAR_FIELDS = ("component", "refines", "control", "downscale", "camera", "transformer")
 BOTH = "both"
-NOISES = ("high", "low", BOTH)  # which transformer a LoRA is for, in models with one for high noise and one for low noise
-ANSWERS = {"yes": True, "true": True, "no": False, "false": False}  # values of `refines`, which says if stage 2 applies the LoRA
-DIGITS = 12  # hex digits of a LoRA's digest
+NOISE_RANGES = ("high", "low", BOTH)  # which transformer a LoRA is for, in models with one for high noise and one for low noise
+BOOLEAN_WORDS = {"yes": True, "true": True, "no": False, "false": False}  # values of `refines`, which says if stage 2 applies the LoRA
+DIGEST_DIGITS = 12  # hex digits of a LoRA's digest
 
 SAMPLERS = tuple(dict.fromkeys((*NATIVE_SAMPLERS, *EVALUATIONS_PER_STEP)))
 MOTION_TRACK = "motion-track"  # in the file name of LTX-2's in-context LoRA that follows point tracks
-SEVERAL = "+"  # separates several controls, or several required LoRAs, in one field
+LIST_SEPARATOR = "+"  # separates several controls, or several required LoRAs, in one field
 
 
 class Settings(BaseModel, allow_inf_nan=False):
@@ -73,7 +73,7 @@ class LoraFile:
     camera: str | None = None  # the camera move that it makes
     phrases: tuple[str, ...] = ()  # prompt phrases that ask for that move
     needs: tuple[str, ...] = ()  # the LoRAs that it was trained together with
-    noise: str = BOTH  # which of two transformers it changes: one of NOISES
+    noise: str = BOTH  # which of two transformers it changes: one of NOISE_RANGES
     states_noise: bool = False  # its header or NAME.json states `noise`
     partner: str | None = None  # the other LoRA of a high/low-noise pair, if only the two names together reveal the pair
     skipped: tuple[str, ...] = ()  # the layers in its file that are not applied
@@ -108,20 +108,20 @@ class LoraFile:
         For a LoRA on the Hub, hash name and commit.
         """
         if self.origin is not None:
-            return hashlib.sha256(str(self.origin).encode()).hexdigest()[:DIGITS]
-        files = (self.path, *map(self.path.with_name, names_beside(self.path.stem)))
+            return hashlib.sha256(str(self.origin).encode()).hexdigest()[:DIGEST_DIGITS]
+        files = (self.path, *map(self.path.with_name, sidecar_names(self.path.stem)))
         digests = (digest_of_file(file) for file in files if file.is_file())
-        return hashlib.sha256("".join((self.noise, *digests)).encode()).hexdigest()[:DIGITS]
+        return hashlib.sha256("".join((self.noise, *digests)).encode()).hexdigest()[:DIGEST_DIGITS]
 
 
 def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], read_layout: Callable[[Path], Layout]) -> LoraFile:
     """Describe a file. `weights` are the shapes that each component has, `read_layout` reads what the file changes.
 
-    NAME.json beside NAME.safetensors overrides the header. What the name says of two transformers is left to `with_noise`.
+    NAME.json beside NAME.safetensors overrides the header. What the name says of two transformers is left to `with_noise_range`.
     """
     changing = None
     try:
-        beside = read_beside(file)
+        beside = read_sidecars(file)
         settings = _read_settings(beside)
         metadata = _with_control(_read_fields(file, beside), file)
         fault = _error(metadata, family=family, components=weights)
@@ -132,7 +132,7 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
     is_placed = not metadata.keys().isdisjoint(("component", "refines", "control"))
     taken_for = None if is_placed else stage_1_kind(file)
     wished = _wished_stages(metadata) if taken_for is None else COMPONENTS[:1]
-    misfits = {stage: misfit(layout.shapes, weights[stage]) for stage in wished if stage in weights}
+    misfits = {stage: find_shape_mismatch(layout.shapes, weights[stage]) for stage in wished if stage in weights}
     stages = tuple(stage for stage, reason in misfits.items() if reason is None)
     fault = fault or (None if stages else next(iter(misfits.values())))
     downscale = int(_downscale(metadata)) if fault is None else 1
@@ -143,7 +143,7 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
         lora = replace(lora, camera=camera, phrases=searchable(metadata.get("phrases", "").splitlines() or usual_phrases(camera)))
     return replace(
         lora,
-        needs=tuple(filter(None, metadata.get("needs", "").split(SEVERAL))),
+        needs=tuple(filter(None, metadata.get("needs", "").split(LIST_SEPARATOR))),
         noise=noise or BOTH,
         states_noise=noise is not None,
         skipped=layout.skipped,
@@ -153,7 +153,7 @@ def describe_lora(file: Path, *, family: str, weights: Mapping[str, Shapes], rea
     )
 
 
-def with_noise(lora: LoraFile, *, among: frozenset[str]) -> LoraFile:
+def with_noise_range(lora: LoraFile, *, among: frozenset[str]) -> LoraFile:
     """Give a LoRA the transformer that its name stands for, unless it states one. `among` are the stems of all files, its own too."""
     half = find_halves(among)[lora.path.stem]
     return lora if lora.states_noise or half.noise == BOTH else replace(lora, noise=half.noise, partner=half.partner)
@@ -161,10 +161,10 @@ def with_noise(lora: LoraFile, *, among: frozenset[str]) -> LoraFile:
 
 def _read_fields(file: Path, beside: Mapping[str, Any]) -> dict[str, str]:
     """Return the fields of the header, and over them those of NAME.json."""
-    if (noise := beside.get("transformer", BOTH)) not in NOISES:
-        raise CheckpointError(f"its transformer is {str(noise)[:40]}; write one of {', '.join(NOISES)}")
+    if (noise := beside.get("transformer", BOTH)) not in NOISE_RANGES:
+        raise CheckpointError(f"its transformer is {str(noise)[:40]}; write one of {', '.join(NOISE_RANGES)}")
     header = {key: value for key, value in read_metadata(file).items() if key != "refines" or "component" not in beside}
-    return header | {key: str(beside[key]) for key in BESIDE if key in beside}
+    return header | {key: str(beside[key]) for key in SIDECAR_FIELDS if key in beside}
 
 
 def _wished_stages(metadata: Mapping[str, str]) -> tuple[str, ...]:
@@ -172,14 +172,14 @@ def _wished_stages(metadata: Mapping[str, str]) -> tuple[str, ...]:
     component = metadata.get("component", BOTH)
     if component not in (BOTH, COMPONENTS[0]):
         return (component,)
-    refines = ANSWERS.get(metadata.get("refines", "").lower(), component == BOTH)
+    refines = BOOLEAN_WORDS.get(metadata.get("refines", "").lower(), component == BOTH)
     return COMPONENTS if refines and "control" not in metadata else COMPONENTS[:1]
 
 
 def _stated_noise(metadata: Mapping[str, str], layout: Layout) -> str | None:
-    if metadata.get("transformer") in NOISES:
+    if metadata.get("transformer") in NOISE_RANGES:
         return metadata["transformer"]
-    return "low" if any(SECOND.search(layer.name) for layer in layout.layers.values()) else None
+    return "low" if any(SECOND_TRANSFORMER.search(layer.name) for layer in layout.layers.values()) else None
 
 
 def _read_settings(beside: Mapping[str, Any]) -> dict[str, Any]:
@@ -200,7 +200,7 @@ def stamp_of(file: Path) -> object:
     """Return a stamp that changes when a LoRA's file or one beside it does. Every request calls this, so no content is read."""
     folder, name = os.path.split(file)
     stamps: list[tuple[int, int]] = []
-    for each in (name, *names_beside(file.stem)):
+    for each in (name, *sidecar_names(file.stem)):
         with suppress(OSError):
             status = os.stat(f"{folder or os.curdir}/{each}")  # noqa: PTH116 - a Path takes longer to make than this call
             stamps.append((status.st_size, status.st_mtime_ns))
@@ -223,17 +223,18 @@ def _redact_path(error: CheckpointError, file: Path) -> str:
     return error.message.replace(str(file), "its file")
 
 
-def layers_in(weights: Shapes) -> Shapes:
+def changeable_layers(weights: Shapes) -> Shapes:
     """Return the shapes of the weights that a LoRA can change, by module: those of linear layers and convolutions."""
     return {key.removesuffix(".weight"): shape for key, shape in weights.items() if key.endswith(".weight") and len(shape) > 1}
 
 
 def by_control(name: str, lora: LoraFile) -> dict[str, LoraFile]:
     """Return a LoRA by its name, or one for several controls by the name of each. A trained one keeps the name of its version."""
-    if lora.fault is not None or lora.control is None or SEVERAL not in lora.control:
+    if lora.fault is not None or lora.control is None or LIST_SEPARATOR not in lora.control:
         return {name: lora}
     return {
-        control: replace(lora, name=control if lora.name == name else lora.name, control=control) for control in lora.control.split(SEVERAL)
+        control: replace(lora, name=control if lora.name == name else lora.name, control=control)
+        for control in lora.control.split(LIST_SEPARATOR)
     }
 
 
@@ -242,11 +243,11 @@ def _error(metadata: Mapping[str, str], *, family: str, components: Mapping[str,
     component, control = _wished_stages(metadata)[0], metadata.get("control")
     if component not in components:
         return f"it changes {component}, which takes no LoRAs; write {' or '.join(components)} as its component, or none"
-    if metadata.get("refines", "no").lower() not in ANSWERS:
+    if metadata.get("refines", "no").lower() not in BOOLEAN_WORDS:
         return f"its refines is {metadata['refines'][:40]}; write true or false"
     if (made_for := metadata.get("family", family)) != family:
         return f"it was made for family {made_for}"
-    if control is not None and (unknown := [name for name in control.split(SEVERAL) if name not in CONTROL_NAMES]):
+    if control is not None and (unknown := [name for name in control.split(LIST_SEPARATOR) if name not in CONTROL_NAMES]):
         return f"its control is {unknown[0]}; the controls are {', '.join(CONTROL_NAMES)}"
     if control is not None and component != "denoiser":
         return f"it takes a reference video, and changes {component}; only stage 1 looks at one"

@@ -17,7 +17,7 @@ from aiprod_components.lora.weight_changes import Bias, Change, Decomposed, Diff
 from aiprod_components.models.tensor_file import TensorFile
 
 # The roles (see `headers.ROLES`) of tensors that have one row per output of their layer.
-BY_OUTPUT = ("up", "diff", "bias", "magnitude")
+ROLES_WITH_OUTPUT_ROWS = ("up", "diff", "bias", "magnitude")
 
 
 @dataclass(frozen=True, eq=False)
@@ -50,21 +50,21 @@ def count_bytes(change: Change) -> int:
 def read_lora(path: Path, naming: LayerNames | None = None) -> Lora:
     """Read a LoRA. Raises CheckpointError naming the file and the problem."""
     file = TensorFile(path)
-    return lora_of(layout_of(file.shapes, path, naming), file.read, read_alphas(file), path)
+    return build_lora(layout_of(file.shapes, path, naming), file.read, read_alphas(file), path)
 
 
-def lora_of(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, path: Path) -> Lora:
+def build_lora(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, path: Path) -> Lora:
     """Build the LoRA of the file at `path`. `tensor` reads a tensor by its key. Raises CheckpointError if a value is not finite."""
-    return _assemble(layout, lambda key: _checked(tensor(key), key, path), alphas, path)
+    return _assemble(layout, lambda key: _check_finite(tensor(key), key, path), alphas, path)
 
 
-def outline_tensors(path: Path) -> dict[str, Tensor]:
+def placeholder_tensors(path: Path) -> dict[str, Tensor]:
     """Return placeholder tensors with the shapes in a file's header. They take no memory."""
     return {key: torch.ones((), dtype=torch.bfloat16).expand(shape) for key, shape in TensorFile(path).shapes.items()}
 
 
-def outline_lora(layout: Layout, tensors: Mapping[str, Tensor], path: Path) -> Lora:
-    """Build a placeholder LoRA from `outline_tensors`. Applying it takes as much computation as applying the real one."""
+def placeholder_lora(layout: Layout, tensors: Mapping[str, Tensor], path: Path) -> Lora:
+    """Build a placeholder LoRA from `placeholder_tensors`. Applying it takes as much computation as applying the real one."""
     return _assemble(layout, tensors.__getitem__, Alphas({}, {}, None, rank_stabilized=False), path)
 
 
@@ -77,7 +77,7 @@ def _assemble(layout: Layout, tensor: Callable[[str], Tensor], alphas: Alphas, p
     return Lora(path.stem, factors, tuple((name, change) for name, change in changes if not isinstance(change, LowRank)))
 
 
-def _checked(tensor: Tensor, key: str, path: Path) -> Tensor:
+def _check_finite(tensor: Tensor, key: str, path: Path) -> Tensor:
     """Return a tensor whose numbers are finite; float8 as bfloat16, which holds the same numbers."""
     own = tensor.bfloat16() if tensor.is_floating_point() and tensor.itemsize == 1 else tensor
     if not own.isfinite().all():
@@ -87,7 +87,7 @@ def _checked(tensor: Tensor, key: str, path: Path) -> Tensor:
 
 def _changes(parts: Mapping[str, Tensor], strength: Callable[..., float], rows: Rows | None) -> Iterator[Change]:
     if rows is not None:
-        parts = {role: tensor[rows] if role in BY_OUTPUT else tensor for role, tensor in parts.items()}
+        parts = {role: tensor[rows] if role in ROLES_WITH_OUTPUT_ROWS else tensor for role, tensor in parts.items()}
     if set(parts) != {"bias"}:
         change, lengths = _weight_change(parts, strength), parts.get("magnitude")
         if rows is not None and isinstance(change, Kronecker):

@@ -12,19 +12,19 @@ from torch import Tensor, nn
 from aiprod_components.errors import CheckpointError
 from aiprod_components.kernels.graphs import eagerly
 from aiprod_components.lora.files import Lora, weight_shapes
-from aiprod_components.lora.headers import misfit
+from aiprod_components.lora.headers import find_shape_mismatch
 from aiprod_components.lora.hooks import LayerHooks
 from aiprod_components.lora.placement import Placed, PlacedLoras
 from aiprod_components.lora.weight_changes import Bias, Change, Difference
 
 # Unfused LoRAs hook these layers; any other parameter is small, and is temporarily replaced by a changed copy.
-LAYERS = (nn.Linear, nn.Conv2d, nn.Conv3d)
+HOOKED_LAYER_TYPES = (nn.Linear, nn.Conv2d, nn.Conv3d)
 
 
 class LoraFuser:
     """Applies LoRAs to a network, and restores its original weights exactly.
 
-    `fuse` adds LoRAs into the weights, and `beside` applies them through hooks. `device` and `dtype` say where the
+    `fuse` adds LoRAs into the weights, and `apply_unfused` applies them through hooks. `device` and `dtype` say where the
     network computes; by default that is where its weights are. See `LayerHooks` for `lean`, and `PlacedLoras` for
     `max_bytes`. Stages that share a network share its fuser.
     """
@@ -47,7 +47,7 @@ class LoraFuser:
         self._originals: dict[str, Tensor] = {}
         # The fused LoRAs with their scales; None after fusing has failed midway.
         self._fused: list[tuple[Lora, float]] | None = []
-        self._has_written = False  # weights have changed since the last `take_written`
+        self._has_written = False  # weights have changed since the last `take_changed_weights`
         self._hooks: dict[str, LayerHooks] = {}
         # Cache for `_owner`; each pass looks up a thousand modules while the GPU waits.
         self._owners: dict[str, tuple[nn.Module, str]] = {}
@@ -62,7 +62,7 @@ class LoraFuser:
         if list(loras) == self._fused:
             return
         for lora, _ in loras:
-            if error := misfit({name: pair.shape for name, pair in lora.factors.items()}, weight_shapes(self.model)):
+            if error := find_shape_mismatch({name: pair.shape for name, pair in lora.factors.items()}, weight_shapes(self.model)):
                 raise CheckpointError(f"lora {lora.name} does not fit this network: {error}")
         self._fused = None  # until all weights are written: after an error, the next call starts from the original ones
         self._has_written = True
@@ -76,21 +76,21 @@ class LoraFuser:
                 weight.add_(pair.placed(self.model, partial(Tensor.to, device=weight.device)).delta(), alpha=scale)
         self._fused = list(loras)
 
-    def take_written(self) -> list[Tensor]:
+    def take_changed_weights(self) -> list[Tensor]:
         """Return the weights that have changed since the last call, whose copies are outdated."""
         written = list(map(self._weight, self._originals)) if self._has_written else []
         self._has_written = False
         return written
 
-    def watch_all(self) -> None:
+    def install_all_hooks(self) -> None:
         """Give every layer its hook now: compiled code does not notice a hook that comes later."""
         self._is_compiled = True
         for name, layer in self.model.named_modules():
-            if isinstance(layer, LAYERS):
+            if isinstance(layer, HOOKED_LAYER_TYPES):
                 self._hooks_of(name)
 
     @contextmanager
-    def beside(self, loras: Sequence[tuple[Lora, Sequence[float]]]) -> Iterator[None]:
+    def apply_unfused(self, loras: Sequence[tuple[Lora, Sequence[float]]]) -> Iterator[None]:
         """Apply LoRAs without changing the weights, each with a scale for every row of the batch. Rows with 0 do not compute it."""
         self.placed.begin_pass(lora for lora, _ in loras)
         with ExitStack() as undo:
@@ -100,7 +100,7 @@ class LoraFuser:
                 undo.enter_context(eagerly(self.model))  # a graph would not notice the hooks
                 scales = tuple(by_row[:1] if len(set(by_row)) == 1 else by_row)
                 for name, change in self.placed.get(lora, self._place):
-                    if isinstance(layer := self._owner(name)[0], LAYERS):
+                    if isinstance(layer := self._owner(name)[0], HOOKED_LAYER_TYPES):
                         hooks = self._hooks_of(name)
                         hooks.active.append((change, scales))
                         undo.callback(hooks.active.pop)

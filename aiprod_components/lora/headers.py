@@ -34,8 +34,8 @@ ROLES = {
     **dict.fromkeys(("alpha", "lora_alpha"), "alpha"),
     "lora_rank": "rank",  # redundant with the factors' shapes
 }
-NUMBERS = ("alpha", "rank")  # roles that are scalars, not weight changes
-PLAIN = ("down", "up", *NUMBERS)  # the roles of a plain low-rank LoRA
+SCALAR_ROLES = ("alpha", "rank")  # roles that are scalars, not weight changes
+PLAIN_ROLES = ("down", "up", *SCALAR_ROLES)  # the roles of a plain low-rank LoRA
 ADAPTER = r"(\.(?P<adapter>(?!weight$|bias$)[^.]+))?"  # matches PEFT's optional adapter name in a key, such as `.default`
 KEY = re.compile(rf"(?P<layer>.+)\.(?P<role>{'|'.join(map(re.escape, ROLES))}){ADAPTER}(\.weight)?")
 # Header fields with an alpha for the whole file. kohya's `ss_network_alpha` is deliberately missing: kohya's files
@@ -114,9 +114,9 @@ def _sort_keys(tensors: Shapes, path: Path, naming: LayerNames | None) -> tuple[
         match = KEY.fullmatch(PREFIXES.sub("", key))
         if match is None and naming is not None and is_of_other_part(key):
             skipped.append(key)
-        elif match is None or (naming is None and ROLES[match["role"]] not in PLAIN):
+        elif match is None or (naming is None and ROLES[match["role"]] not in PLAIN_ROLES):
             raise _no_factor(key, path, takes_only_pairs=naming is None or naming.takes_only_pairs)
-        elif (role := ROLES[match["role"]]) not in NUMBERS:
+        elif (role := ROLES[match["role"]]) not in SCALAR_ROLES:
             found.setdefault(match["layer"] + (".modulation" if match["role"] == "diff_m" else ""), {})[role] = key
             adapters.update(filter(None, [match["adapter"]]))
     if len(adapters) > 1:
@@ -125,7 +125,7 @@ def _sort_keys(tensors: Shapes, path: Path, naming: LayerNames | None) -> tuple[
 
 
 def _check_pairs(layers: Iterable[Layer], path: Path) -> None:
-    if other := next((key for layer in layers for role, key in layer.keys.items() if role not in PLAIN), None):
+    if other := next((key for layer in layers for role, key in layer.keys.items() if role not in PLAIN_ROLES), None):
         raise _no_factor(other, path, takes_only_pairs=True)
 
 
@@ -200,14 +200,14 @@ def _ending(text: str) -> re.Pattern[str]:
     return re.compile(rf"(.*\.)?({PREFIXES.sub('', text)})")
 
 
-def names_beside(stem: str) -> tuple[str, ...]:
+def sidecar_names(stem: str) -> tuple[str, ...]:
     """Return the names of the JSON files that can say more of a LoRA. A later one overrides an earlier one."""
     return (*(["adapter_config.json"] if stem == "adapter_model" else []), f"{stem}.json")
 
 
-def read_beside(path: Path) -> dict[str, Any]:
+def read_sidecars(path: Path) -> dict[str, Any]:
     """Read the fields of the JSON files beside a LoRA."""
-    files = [file for file in map(path.with_name, names_beside(path.stem)) if file.is_file()]
+    files = [file for file in map(path.with_name, sidecar_names(path.stem)) if file.is_file()]
     if empty := next((file for file in files if not file.stat().st_size), None):
         raise truncated_file_error(empty, f"{empty.name} is empty", way_out="write its fields, or delete it")
     read = [read_json(file, refuse=CheckpointError) for file in files]
@@ -217,10 +217,10 @@ def read_beside(path: Path) -> dict[str, Any]:
 def _config(file: TensorFile) -> dict[str, Any]:
     header = file.metadata
     plain = {field: header[field] for field in ALPHA_FIELDS if field in header}
-    return read_beside(file.path) | plain | dict(json.loads(header.get(CONFIG_KEY) or "{}"))
+    return read_sidecars(file.path) | plain | dict(json.loads(header.get(CONFIG_KEY) or "{}"))
 
 
-def misfit(lora_shapes: Shapes, weights: Shapes) -> str | None:
+def find_shape_mismatch(lora_shapes: Shapes, weights: Shapes) -> str | None:
     """Return why a LoRA that changes these shapes does not fit a network with these weights; None when it fits."""
     for module, shape in lora_shapes.items():
         if module not in weights:

@@ -16,13 +16,13 @@ WORD = re.compile(r"([._/]*)([^._/]+)")  # matches a word of a name, and capture
 # Words that torch.compile, checkpointing, FSDP, DDP and PEFT insert into a module's name. They are ignored.
 WRAPPER = re.compile(r"(?<![^._])(orig_mod|(checkpoint|fsdp)_wrapped_module|module|base_layer)(?![^._])")
 # Names with these prefixes are joined by underscores only, so nothing marks where the prefix ends.
-FLATTENED = ("lora_", "lycoris_")
+FLATTENED_PREFIXES = ("lora_", "lycoris_")
 # Words that are common in prefixes, and do not indicate a different network. One file may mix prefixes that are made of them.
-USUAL = {"base", "model", "diffusion", "transformer", "pipe", "dit", "unet", "lora", "lycoris"}
+COMMON_PREFIX_WORDS = {"base", "model", "diffusion", "transformer", "pipe", "dit", "unet", "lora", "lycoris"}
 # Words that belong to the layer's name, not to the prefix: `vace_blocks` are not `blocks`.
 QUALIFIERS = {"single", "double", "audio", "vace", "refiner", "temporal", "spatial"}
 # How diffusers and DiffSynth name a model's second transformer, the one for low noise.
-SECOND = re.compile(r"(?<![a-z])(transformer|dit)_?2(?![^._])")
+SECOND_TRANSFORMER = re.compile(r"(?<![a-z])(transformer|dit)_?2(?![^._])")
 # Matches the names of a model's other parts, such as its text encoder. LoRAs are not applied to those.
 OTHER_PARTS = re.compile(
     r"(?<![^_])(text_(encoders?|model|embedding_projection)|te\d?|clip_[lg]|u?m?t5(xxl)?|gemma\d?|language_model"
@@ -35,7 +35,7 @@ class _Match:
     """Holds the network's layer that a name in a file matches."""
 
     layer: str
-    network: Words  # the words of the name's prefix that are not in USUAL; they tell networks apart
+    network: Words  # the words of the name's prefix that are not in COMMON_PREFIX_WORDS; they tell networks apart
 
 
 @dataclass(frozen=True)
@@ -79,10 +79,10 @@ class LayerNames:
         for cut in range(max(len(words) - self._max_words, 0), len(words)):
             if (layer := self._by_words.get(words[cut:])) is None:
                 continue
-            is_flat = name.startswith(FLATTENED) or "." not in "".join(separators[cut:])
+            is_flat = name.startswith(FLATTENED_PREFIXES) or "." not in "".join(separators[cut:])
             is_whole = cut == 0 or bool(separators[cut].strip("_")) or (is_flat and not _qualifies(words[:cut], words[cut]))
             if is_whole and _is_prefix(words[:cut]):
-                return _Match(layer, tuple(word for word in words[:cut] if word not in USUAL))
+                return _Match(layer, tuple(word for word in words[:cut] if word not in COMMON_PREFIX_WORDS))
         return None
 
     @cached_property
@@ -120,7 +120,7 @@ def _qualifies(prefix: Words, word: str) -> bool:
 
 def _is_prefix(words: Words) -> bool:
     """Return whether these words can name the network. With a number they name one of a list of blocks, which it lacks."""
-    text = SECOND.sub("", "_".join(words))
+    text = SECOND_TRANSFORMER.sub("", "_".join(words))
     return not OTHER_PARTS.search(text) and not any(word.isdigit() for word in text.split("_"))
 
 

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.architecture import Architecture
 from aiprod_components.hub.repositories import HubName, repository_of
-from aiprod_components.lora.description import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of, with_noise
+from aiprod_components.lora.description import COMPONENTS, LoraFile, Shapes, by_control, describe_lora, stamp_of, with_noise_range
 from aiprod_components.lora.headers import Layout, read_layout
 from aiprod_components.lora.layers import LayerNames
-from aiprod_components.lora.trained import LoraRun, find_run, key_of_weights, published, version_named
+from aiprod_components.lora.trained import LoraRun, find_run, key_of_weights, published_loras, version_named
 
 if TYPE_CHECKING:
     from aiprod_components.lora.files import Lora
@@ -68,7 +68,7 @@ class LoraLookup:
     @property
     def trained_lora_files(self) -> dict[str, Path]:
         """The newest version of each LoRA that was trained for this model on this machine."""
-        return published(self.name, *self.lora_keys)
+        return published_loras(self.name, *self.lora_keys)
 
     @property
     def loras(self) -> dict[str, LoraFile]:
@@ -93,7 +93,7 @@ class LoraLookup:
 
     def _describe_loras(self, files: Mapping[str, Path]) -> dict[str, LoraFile]:
         stems = frozenset(file.stem for file in files.values())
-        described = {name: with_noise(self._describe_lora(file), among=stems) for name, file in files.items()}
+        described = {name: with_noise_range(self._describe_lora(file), among=stems) for name, file in files.items()}
         return {name: each for stem, lora in described.items() for name, each in by_control(stem, lora).items()}
 
     def _describe_lora(self, file: Path) -> LoraFile:

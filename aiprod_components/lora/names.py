@@ -15,32 +15,32 @@ Words = tuple[str, ...]
 # Splits a name at separators, digits and camelCase; each character of another script is a word.
 WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|\d+|[^\W\d_A-Za-z]")
 # These are always one word, in any letter case. Otherwise "LoRA" would be split into the mark "Lo" and "RA".
-OWN_WORD = re.compile(r"(?i)noise|lo(ra|kr|ha|con)")
-IN_CHINESE = str.maketrans({"高": "_hi_", "低": "_lo_", "噪": "_noise_"})  # translates Chinese "high", "low" and "noise"
-OTHER = {"high": "low", "low": "high"}
+UNSPLIT_WORDS = re.compile(r"(?i)noise|lo(ra|kr|ha|con)")
+CHINESE_MARKS = str.maketrans({"高": "_hi_", "低": "_lo_", "噪": "_noise_"})  # translates Chinese "high", "low" and "noise"
+OPPOSITE_NOISE = {"high": "low", "low": "high"}
 # The noise range that each mark stands for.
 MARKS = {**dict.fromkeys(("high", "hi", "hn", "h"), "high"), **dict.fromkeys(("low", "lo", "ln", "l"), "low")}
-GLUED = re.compile(r"(.*?)(high|low|hi|lo)")  # a mark at the end of a longer word, as in "stylehigh"
+TRAILING_MARK = re.compile(r"(.*?)(high|low|hi|lo)")  # a mark at the end of a longer word, as in "stylehigh"
 # Technical words that may follow a mark at the end of a name. If any other word follows, `high` or `low` is taken to
 # describe the subject, as in low_angle.
-TECHNICAL = {"lora", "model", "rank", "r", "v", "e", "epoch", "step", "steps", "fp", "bf", "wan", "t", "i", "a", "b"}
-SHORT = 2  # a word of at most this many letters only tells files apart, as in style_a and style_b, and is not their subject
+TECHNICAL_WORDS = {"lora", "model", "rank", "r", "v", "e", "epoch", "step", "steps", "fp", "bf", "wan", "t", "i", "a", "b"}
+MAX_VARIANT_LETTERS = 2  # a word of at most this many letters only tells files apart, as in style_a and style_b, and is not their subject
 MAX_STEPS = 16  # max step count that a few-step LoRA's name can state
 # STEPS matches a step count in a name, such as "4steps", or lightx2v's `cfg_step_distill`, which implies DISTILLED_STEPS.
-FEW = "|".join(str(steps) for steps in range(1, MAX_STEPS + 1))
-STEPS = re.compile(rf"(?<![a-z\d.])(?P<steps>{FEW})[ _-]?steps?(?![a-z\d])|cfg[_-]step[_-]distill")
+STEP_COUNTS = "|".join(str(steps) for steps in range(1, MAX_STEPS + 1))
+STEPS = re.compile(rf"(?<![a-z\d.])(?P<steps>{STEP_COUNTS})[ _-]?steps?(?![a-z\d])|cfg[_-]step[_-]distill")
 # Methods and authors of few-step LoRAs. A step count in a name is trusted only together with one of these, since
 # alone it may name a dance, as in texas_2_step.
-SPEEDERS = re.compile(
+FEW_STEP_METHODS = re.compile(
     r"distil(?!ler)|lightning|lightx2v|seko|turbo|causvid|accvid|fusionx|self.?forcing|fast.?(wan|video|h3)|schnell"
     r"|(?<![a-z])(hyper|flash|acc|lcm|pcm|tcd|tdm|rcm|dmd)(?![a-z])"
 )
 # Numbers that describe training, not sampling steps.
-CHECKPOINT = re.compile(r"(epoch|rank|dim)[ _-]?\d+|[ _-]steps?[ _-]\d+")
+TRAINING_NUMBERS = re.compile(r"(epoch|rank|dim)[ _-]?\d+|[ _-]steps?[ _-]\d+")
 DISTILLED_STEPS = 4  # the steps of lightx2v's `cfg_step_distill` LoRAs
 # The kinds of LoRA that are for stage 1 only, with the pattern of their names. Stage 2 is already distilled, and sees
 # no reference video.
-FOR_STAGE_1 = {"distilled": re.compile(r"(?<!un)(?<!de)(?<!non.)distil(?!ler)"), "in-context": re.compile(r"(?<![a-z])ic[ _-]?lora")}
+STAGE_1_KINDS = {"distilled": re.compile(r"(?<!un)(?<!de)(?<!non.)distil(?!ler)"), "in-context": re.compile(r"(?<![a-z])ic[ _-]?lora")}
 
 
 @dataclass(frozen=True)
@@ -81,7 +81,7 @@ def find_halves(names: frozenset[str]) -> Mapping[str, Half]:
         for mark in marks[name]:
             if mark.is_clear:
                 return Half(mark.noise)
-            opposite = owners.get((OTHER[mark.noise], mark.rest, mark.before), ())
+            opposite = owners.get((OPPOSITE_NOISE[mark.noise], mark.rest, mark.before), ())
             if partner := next((other for other in opposite if other != name), None):
                 return Half(mark.noise, partner)
         return Half()
@@ -94,13 +94,13 @@ def _marks(name: str) -> Iterator[_Mark]:
     written = _words(name)
     words = tuple(word.lower() for word in written)
     for index in sorted(range(len(words)), key=lambda index: (words[index + 1 : index + 2] == ("noise",), index), reverse=True):
-        glued = GLUED.fullmatch(words[index])
+        glued = TRAILING_MARK.fullmatch(words[index])
         start, mark = glued.groups() if glued else ("", words[index])
         if mark not in MARKS:
             continue
         later = [each for each in words[index + 1 :] if each.isascii() and not each.isdigit()]
-        is_last = index == len(words) - 1 and TECHNICAL.isdisjoint(words)  # of an ordinary name, such as sky_high
-        stands_out = mark in OTHER and (written[index].isupper() or (TECHNICAL.issuperset(later) and not is_last))
+        is_last = index == len(words) - 1 and TECHNICAL_WORDS.isdisjoint(words)  # of an ordinary name, such as sky_high
+        stands_out = mark in OPPOSITE_NOISE and (written[index].isupper() or (TECHNICAL_WORDS.issuperset(later) and not is_last))
         is_clear = not start and (stands_out or later[:1] == ["noise"])
         rest = (each for each in (*words[:index], start, *words[index + 1 :]) if each not in MARKS)
         before = sum(each in MARKS for each in words[:index])
@@ -112,43 +112,43 @@ def look_like_a_pair(one: str, other: str) -> bool:
     words = [{word.lower() for word in _words(name)} for name in (one, other)]
     first, second = ({word for word in each if _is_subject(word)} for each in words)
     noises = [{MARKS[word] for word in each if word in MARKS} for each in words]
-    are_opposite = any(OTHER[noise] in noises[1] for noise in noises[0])
+    are_opposite = any(OPPOSITE_NOISE[noise] in noises[1] for noise in noises[0])
     return bool(first & second) and (first == second or are_opposite)
 
 
 def _words(name: str) -> list[str]:
-    return WORD.findall(OWN_WORD.sub(lambda found: f"_{found[0].lower()}_", name.translate(IN_CHINESE)))
+    return WORD.findall(UNSPLIT_WORDS.sub(lambda found: f"_{found[0].lower()}_", name.translate(CHINESE_MARKS)))
 
 
 def _is_telling(word: str) -> bool:
     """Return whether both halves of a pair must have this word. They are often of different epochs or versions."""
-    return word not in ("", "noise", *TECHNICAL) and not word.isdigit()
+    return word not in ("", "noise", *TECHNICAL_WORDS) and not word.isdigit()
 
 
 def _is_subject(word: str) -> bool:
-    return _is_telling(word) and word not in MARKS and (len(word) > SHORT or not word.isascii())
+    return _is_telling(word) and word not in MARKS and (len(word) > MAX_VARIANT_LETTERS or not word.isascii())
 
 
 def stage_1_kind(file: Path) -> str | None:
     """Return `distilled` or `in-context` if a LoRA's name says that it is such a one."""
-    named = next((kind for kind, pattern in FOR_STAGE_1.items() if pattern.search(file.stem.lower())), None)
+    named = next((kind for kind, pattern in STAGE_1_KINDS.items() if pattern.search(file.stem.lower())), None)
     return named or (None if steps_in_name(file) is None else "distilled")
 
 
-def names_meant(name: str, *, known: Container[str]) -> list[str]:
+def expand_pair_name(name: str, *, known: Container[str]) -> list[str]:
     """Return the halves of the pair NAME_high_noise and NAME_low_noise that are there, unless a LoRA has the name itself."""
-    halves = [half for noise in OTHER if (half := f"{name}_{noise}_noise") in known]
+    halves = [half for noise in OPPOSITE_NOISE if (half := f"{name}_{noise}_noise") in known]
     return halves if halves and name not in known else [name]
 
 
 def steps_in_name(file: Path) -> int | None:
     """Return the step count in a LoRA's name, if the name also has a few-step method or author."""
-    return possible_steps(file) if SPEEDERS.search(_full_name(file)) else None
+    return possible_steps(file) if FEW_STEP_METHODS.search(_full_name(file)) else None
 
 
 def possible_steps(file: Path) -> int | None:
     """Return a small step count in a LoRA's name, whatever it means."""
-    found = STEPS.search(CHECKPOINT.sub("", _full_name(file)))
+    found = STEPS.search(TRAINING_NUMBERS.sub("", _full_name(file)))
     return None if found is None else int(found["steps"] or DISTILLED_STEPS)
 
 

@@ -13,7 +13,7 @@ from aiprod_components.lora.weight_changes import Change
 
 Placed = list[tuple[str, Change]]  # a LoRA's changes with their tensors on the device, each with its module's name
 
-_all = WeakSet["PlacedLoras"]()  # all caches of this process; `_lock` guards the set
+_all_caches = WeakSet["PlacedLoras"]()  # all caches of this process; `_lock` guards the set
 _lock = Lock()
 
 
@@ -24,7 +24,7 @@ class PlacedLoras:
         self._cached = ByteCache[ref[Lora], Placed](max_bytes)
         self._needed: set[ref[Lora]] = set()
         with _lock:
-            _all.add(self)
+            _all_caches.add(self)
 
     def begin_pass(self, loras: Iterable[Lora]) -> None:
         """Note which LoRAs the next pass needs. All others are "spare", and may be evicted."""
@@ -51,10 +51,10 @@ class PlacedLoras:
 def drop_loras(*, only_spare: bool = False) -> int:
     """Take the LoRAs of all networks of this process off the device, and return their bytes."""
     with _lock:
-        return sum(each.drop(only_spare=only_spare) for each in _all)
+        return sum(each.drop(only_spare=only_spare) for each in _all_caches)
 
 
 def spare_lora_bytes() -> int:
     """Return the bytes of the LoRAs on the device that no network needed in its latest pass."""
     with _lock:
-        return sum(each.count_spare() for each in _all)
+        return sum(each.count_spare() for each in _all_caches)

@@ -19,8 +19,8 @@ from aiprod_components.files.digests import digest_of_file
 from aiprod_components.files.private_files import make_private_folder
 from aiprod_components.files.user_files import replacing, write_file
 
-DIGITS = 12  # hex digits of HASH
-HOLDER = ".run"  # ending of the file NAME.run, which records the folder of the training run that owns NAME
+HASH_DIGITS = 12  # hex digits of HASH
+OWNER_FILE_ENDING = ".run"  # ending of the file NAME.run, which records the folder of the training run that owns NAME
 RETENTION_SECONDS = 24 * 3600  # how long a replaced version stays, for videos that were planned with it
 
 
@@ -50,7 +50,7 @@ def find_run(folder: Path) -> LoraRun | None:
 
 def key_of_weights(identity: str) -> str:
     """Return the subfolder's name for the weights from `identity`, a repository or a path. The @ keeps it apart from model names."""
-    return f"@{hashlib.sha256(os.fsencode(identity)).hexdigest()[:DIGITS]}"
+    return f"@{hashlib.sha256(os.fsencode(identity)).hexdigest()[:HASH_DIGITS]}"
 
 
 def publish(file: Path, *, family: str, run: Path | None = None) -> None:
@@ -58,18 +58,18 @@ def publish(file: Path, *, family: str, run: Path | None = None) -> None:
     folder = _folder_of(family)
     for each in (folder.parents[1], folder.parent, folder):  # from the data folder down
         make_private_folder(each)
-    path = folder / f"{file.stem}@{digest_of_file(file)[:DIGITS]}{file.suffix}"
+    path = folder / f"{file.stem}@{digest_of_file(file)[:HASH_DIGITS]}{file.suffix}"
     if _newest(family).get(file.stem) != path:
         _remove_replaced(folder, file.stem)
         with replacing(path) as partial:
             shutil.copyfile(file, partial)  # a link would change with the user's file
     if run is not None:
-        write_file(folder / f"{file.stem}{HOLDER}", os.fsencode(run.resolve()))
+        write_file(folder / f"{file.stem}{OWNER_FILE_ENDING}", os.fsencode(run.resolve()))
 
 
-def holder_of(version: Path) -> Path | None:
+def owner_of(version: Path) -> Path | None:
     """Return the folder of the run that owns a published version's name, or None if that is not recorded."""
-    file = version.with_name(version.stem.rpartition("@")[0] + HOLDER)
+    file = version.with_name(version.stem.rpartition("@")[0] + OWNER_FILE_ENDING)
     return Path(os.fsdecode(file.read_bytes())) if file.is_file() else None
 
 
@@ -81,7 +81,7 @@ def _remove_replaced(folder: Path, name: str) -> None:
             older.unlink(missing_ok=True)
 
 
-def published(*keys: str) -> dict[str, Path]:
+def published_loras(*keys: str) -> dict[str, Path]:
     """Return the newest version of each LoRA, by its name. That of a later key wins."""
     return {name: file for key in dict.fromkeys(keys) for name, file in _newest(key).items()}
 

@@ -19,7 +19,7 @@ from torch import Tensor, nn
 
 from aiprod_components.kernels.quantized import QuantizedLinear
 
-Place = Callable[[Tensor], Tensor]  # moves a tensor to the device and dtype in which a layer computes
+MoveTensor = Callable[[Tensor], Tensor]  # moves a tensor to the device and dtype in which a layer computes
 
 
 @dataclass(frozen=True)
@@ -35,7 +35,7 @@ class LowRank:
         """Shape of the weight that the factors change."""
         return (len(self.up), *self.down.shape[1:])
 
-    def placed(self, layer: nn.Module, place: Place) -> "LowRank":
+    def placed(self, layer: nn.Module, place: MoveTensor) -> "LowRank":
         return LowRank(place(self.down), place(self.up if self.strength == 1 else self.up.float() * self.strength), 1.0)
 
     def delta(self) -> Float[Tensor, "o *rest"]:
@@ -43,7 +43,7 @@ class LowRank:
         return ((self.strength * up) @ down.flatten(start_dim=1)).unflatten(1, down.shape[1:])
 
     def apply(self, layer: nn.Module, x: Tensor, made: Tensor | None = None) -> Tensor:
-        narrow, up = _like(layer, x, self.down), self.up.reshape(*self.up.shape[:2], *[1] * (self.down.ndim - 2))
+        narrow, up = _forward_with_weight(layer, x, self.down), self.up.reshape(*self.up.shape[:2], *[1] * (self.down.ndim - 2))
         change = PRODUCTS[up.ndim](narrow, up)
         return change if self.strength == 1 else change * self.strength
 
@@ -55,7 +55,7 @@ class Kronecker:
     first: Float[Tensor, "a b"]
     second: Float[Tensor, "c d"]
 
-    def placed(self, layer: nn.Module, place: Place) -> "Kronecker":
+    def placed(self, layer: nn.Module, place: MoveTensor) -> "Kronecker":
         return Kronecker(place(self.first), place(self.second))
 
     def delta(self) -> Float[Tensor, "o i"]:
@@ -72,14 +72,14 @@ class Difference:
 
     weight: Tensor
 
-    def placed(self, layer: nn.Module, place: Place) -> "Difference":
+    def placed(self, layer: nn.Module, place: MoveTensor) -> "Difference":
         return Difference(place(self.weight))
 
     def delta(self) -> Tensor:
         return self.weight.float()
 
     def apply(self, layer: nn.Module, x: Tensor, made: Tensor) -> Tensor:
-        return _like(layer, x, self.weight)
+        return _forward_with_weight(layer, x, self.weight)
 
 
 @dataclass(frozen=True)
@@ -89,7 +89,7 @@ class KroneckerRows:
     whole: Kronecker
     rows: slice | list[int]
 
-    def placed(self, layer: nn.Module, place: Place) -> "KroneckerRows":
+    def placed(self, layer: nn.Module, place: MoveTensor) -> "KroneckerRows":
         return KroneckerRows(self.whole.placed(layer, place), self.rows)
 
     def delta(self) -> Float[Tensor, "o i"]:
@@ -105,7 +105,7 @@ class Bias:
 
     bias: Float[Tensor, " o"]
 
-    def placed(self, layer: nn.Module, place: Place) -> "Bias":
+    def placed(self, layer: nn.Module, place: MoveTensor) -> "Bias":
         return Bias(place(self.bias))
 
     def apply(self, layer: nn.Module, x: Tensor, made: Tensor) -> Tensor:
@@ -122,7 +122,7 @@ class Decomposed:
     inner: LowRank | Kronecker | KroneckerRows | Difference
     lengths: Float[Tensor, "o i"]
 
-    def placed(self, layer: nn.Module, place: Place) -> "Decomposed":
+    def placed(self, layer: nn.Module, place: MoveTensor) -> "Decomposed":
         weight = _dense_weight(layer)
         changed = weight + self.inner.delta().to(weight.device)
         gains = self.lengths.to(changed) / changed.norm(dim=int(self.lengths.shape[1] == 1), keepdim=True).clamp(min=1e-12)
@@ -142,7 +142,7 @@ Change = LowRank | Kronecker | KroneckerRows | Difference | Bias | Decomposed
 PRODUCTS: dict[int, Callable[..., Tensor]] = {2: F.linear, 4: F.conv2d, 5: F.conv3d}  # by the dimensions of a weight
 
 
-def _like(layer: Any, x: Tensor, weight: Tensor) -> Tensor:
+def _forward_with_weight(layer: Any, x: Tensor, weight: Tensor) -> Tensor:
     """Compute a linear layer or a convolution with another weight, and no bias."""
     return PRODUCTS[weight.ndim](x, weight, None, *(() if weight.ndim == 2 else (layer.stride, layer.padding, layer.dilation)))
 

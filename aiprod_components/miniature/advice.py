@@ -10,14 +10,14 @@ from pathlib import Path
 
 from aiprod_components.miniature.palette import BACKGROUNDS, COLOURS
 from aiprod_components.miniature.prompts import language_of, patterns_in, read_prompt
-from aiprod_components.miniature.vocabulary import lexicons, other_grounds, other_things, unknown_words
+from aiprod_components.miniature.vocabulary import impossible_backgrounds, impossible_objects, lexicons, unknown_words
 from aiprod_components.words import words_in
 
 # An example prompt and a sentence about the model, for each language.
 # `aiprod/training/miniature/playground_greetings.py` generates this file.
 EXAMPLES = Path(__file__).with_name("examples.json")
-FOR_SCENES, FOR_FOOTAGE = "wan2.2-5b", "ltx2.3"  # real models to recommend: for other subjects, and for input videos
-MAX_NAMED = 12  # max number of unknown words that a warning lists
+MODEL_FOR_SCENES, MODEL_FOR_FOOTAGE = "wan2.2-5b", "ltx2.3"  # real models to recommend: for other subjects, and for input videos
+MAX_LISTED_WORDS = 12  # max number of unknown words that a warning lists
 
 
 def one_of(words: Iterable[str]) -> str:
@@ -26,7 +26,7 @@ def one_of(words: Iterable[str]) -> str:
     return f"{', '.join(some)} or {last}"
 
 
-def serve_real(model: str) -> str:
+def recommend_model(model: str) -> str:
     """Return the end of a sentence that recommends serving `model`."""
     return f"a real model, on a GPU and with the extra diffusers: `aiprod serve {model}`"
 
@@ -38,7 +38,7 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
     """
     lora_words = {word.casefold() for name in loras for word in words_in(name)}
     # Phrases such as "red background", which ask for a colour that only objects can have.
-    bad_backgrounds = {prompt: list(other_grounds(prompt)) for prompt in prompts}
+    bad_backgrounds = {prompt: list(impossible_backgrounds(prompt)) for prompt in prompts}
     parsed = {prompt: read_prompt(prompt) for prompt in prompts}  # once, since finding the language may try a hundred lexicons
     found = {
         word.casefold(): word for prompt in prompts for word in (*unknown_words(prompt, parsed[prompt].language), *bad_backgrounds[prompt])
@@ -49,16 +49,16 @@ def warn_of_prompts(prompts: Sequence[str], *, loras: Iterable[str] = ()) -> str
     without_backgrounds = (reduce(lambda text, ground: text.replace(ground, ""), bad_backgrounds[prompt], prompt) for prompt in prompts)
     if any((parsed.get(text) or read_prompt(text)).has_several for text in without_backgrounds):
         problems.append("cannot draw two things, nor a second colour")
-    if thing := next((thing for prompt in prompts for thing in other_things(prompt)), None):
+    if thing := next((thing for prompt in prompts for thing in impossible_objects(prompt)), None):
         problems.append(f"has no {thing}: a thing is {one_of(COLOURS)}")
     if unknown:
-        more = f" and {len(unknown) - MAX_NAMED} more" if len(unknown) > MAX_NAMED else ""
-        problems.append(f"did not understand: {', '.join(unknown[:MAX_NAMED])}{more}")
+        more = f" and {len(unknown) - MAX_LISTED_WORDS} more" if len(unknown) > MAX_LISTED_WORDS else ""
+        problems.append(f"did not understand: {', '.join(unknown[:MAX_LISTED_WORDS])}{more}")
     if not problems:
         return None
     example = _examples()[parsed[prompts[0]].language if len(prompts) == 1 else language_of(" ".join(prompts))]
     draws = f"one {one_of(lexicons()['en']['shape'])} on a ground of {one_of(BACKGROUNDS)}"
-    advice = f'It draws {draws}, such as "{example["idea"]}"; anything else needs {serve_real(FOR_SCENES)}'
+    advice = f'It draws {draws}, such as "{example["idea"]}"; anything else needs {recommend_model(MODEL_FOR_SCENES)}'
     warning = f"This demo model {'. It '.join(problems)}. {advice}"
     return f"{example['intro']} {warning}" if "intro" in example else warning
 
@@ -75,7 +75,7 @@ def warn_of_camera(prompt: str, *, is_given_plain: bool | None) -> str | None:
     way_out = "Give a picture with a pattern" if is_given_plain else f"Make the background {one_of(patterns)}"
     return (
         f"This demo model cannot show a moving camera on a plain ground, where only the shape drifts. {way_out}, "
-        f"or serve {serve_real(FOR_SCENES)}"
+        f"or serve {recommend_model(MODEL_FOR_SCENES)}"
     )
 
 

@@ -13,20 +13,29 @@ from jaxtyping import UInt8
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.footage import probe_footage, read_footage
 from aiprod_components.media.images import read_image
-from aiprod_components.miniature.advice import FOR_FOOTAGE, FOR_SCENES, one_of, serve_real
+from aiprod_components.miniature.advice import MODEL_FOR_FOOTAGE, MODEL_FOR_SCENES, one_of, recommend_model
 from aiprod_components.miniature.palette import BACKGROUNDS, COLOURS, lighter
 from aiprod_components.values import Footage, InputImage, Upload
 
 SIDE = 64  # uploads are checked at this size in pixels, which still shows the dots of a pattern
-NEAR = 24.0  # max distance in 8-bit levels at which a pixel has a known colour; JPEG shifts colours by about 10
-# An upload passes if at least MIN_GROUND of its pixels are background, and at most MAX_OTHER have unknown colours, as edges do.
-MIN_GROUND, MAX_OTHER = 0.5, 0.3
-MIN_TONE = 0.08  # a background is patterned if its dark and its light tone each cover this fraction of the pixels
-FRAMES, SECONDS = 3, 2.0  # a video is checked in this many frames of its first seconds, since its very first frame may be black
+MAX_COLOUR_DISTANCE = 24.0  # max distance in 8-bit levels at which a pixel has a known colour; JPEG shifts colours by about 10
+# An upload passes if at least MIN_BACKGROUND_FRACTION of its pixels are background, and at most MAX_UNKNOWN_FRACTION
+# have unknown colours, as edges do.
+MIN_BACKGROUND_FRACTION, MAX_UNKNOWN_FRACTION = 0.5, 0.3
+MIN_TONE_FRACTION = 0.08  # a background is patterned if its dark and its light tone each cover this fraction of the pixels
+CHECKED_FRAMES, CHECKED_SECONDS = (
+    3,
+    2.0,
+)  # a video is checked in this many frames of its first seconds, since its very first frame may be black
 MAX_CACHED = 1000  # max entries of `_verdicts`
-DRAWS = f"This demo model draws coloured shapes on a ground of {one_of(BACKGROUNDS)}"
-WARNING = f"{DRAWS}; photos need {serve_real(FOR_SCENES)}. It cannot continue a picture of anything else, which will fall apart"
-FOOTAGE_WARNING = f"{DRAWS}; real footage needs {serve_real(FOR_FOOTAGE)}. It cannot follow or retake a video of anything else"
+WHAT_IT_DRAWS = f"This demo model draws coloured shapes on a ground of {one_of(BACKGROUNDS)}"
+IMAGE_WARNING = (
+    f"{WHAT_IT_DRAWS}; photos need {recommend_model(MODEL_FOR_SCENES)}. "
+    "It cannot continue a picture of anything else, which will fall apart"
+)
+FOOTAGE_WARNING = (
+    f"{WHAT_IT_DRAWS}; real footage needs {recommend_model(MODEL_FOR_FOOTAGE)}. It cannot follow or retake a video of anything else"
+)
 
 
 class _Verdict(NamedTuple):
@@ -39,7 +48,7 @@ _verdicts: dict[str, _Verdict] = {}  # cached by the upload's digest, since the 
 
 def warn_of_images(images: Iterable[InputImage]) -> str | None:
     """Return a warning if the model cannot continue one of the images, else None. Decodes them in the sandbox."""
-    return None if all(_inspect_image(image).is_known for image in images) else WARNING
+    return None if all(_inspect_image(image).is_known for image in images) else IMAGE_WARNING
 
 
 def is_plain(image: InputImage) -> bool:
@@ -51,8 +60,8 @@ def warn_of_footage(footage: Footage) -> str | None:
     """Return a warning if the model cannot use a video, else None. Decodes its beginning in the sandbox."""
 
     def read() -> UInt8[np.ndarray, "T H W 3"]:
-        seconds = min(probe_footage(footage).seconds, SECONDS)
-        return read_footage(footage, num_frames=FRAMES, height=SIDE, width=SIDE, frame_rate=FRAMES / seconds)[0]
+        seconds = min(probe_footage(footage).seconds, CHECKED_SECONDS)
+        return read_footage(footage, num_frames=CHECKED_FRAMES, height=SIDE, width=SIDE, frame_rate=CHECKED_FRAMES / seconds)[0]
 
     try:
         return None if _inspect(footage, read).is_known else FOOTAGE_WARNING
@@ -70,21 +79,21 @@ def _inspect(upload: Upload, read: Callable[[], UInt8[np.ndarray, "T H W 3"]]) -
         if len(_verdicts) >= MAX_CACHED:
             _verdicts.clear()
         frames = read()
-        is_known = all(map(shows_world, frames))
+        is_known = all(map(looks_like_training_data, frames))
         look = _verdicts[digest] = _Verdict(is_known, is_known and not shows_pattern(frames[0]))
     return look
 
 
-def shows_world(pixels: UInt8[np.ndarray, "H W 3"]) -> bool:
+def looks_like_training_data(pixels: UInt8[np.ndarray, "H W 3"]) -> bool:
     """Return whether most pixels have the tones of one background, and nearly all others the colours of shapes."""
     ground = np.logical_or(*_tones(pixels))
     other = ~(ground | _is_near(pixels, np.array([*COLOURS.values()], float)).any(axis=-1))
-    return bool(ground.mean() >= MIN_GROUND and other.mean() <= MAX_OTHER)
+    return bool(ground.mean() >= MIN_BACKGROUND_FRACTION and other.mean() <= MAX_UNKNOWN_FRACTION)
 
 
 def shows_pattern(pixels: UInt8[np.ndarray, "H W 3"]) -> bool:
     """Whether the background has both of its tones."""
-    return all(tone.mean() >= MIN_TONE for tone in _tones(pixels))
+    return all(tone.mean() >= MIN_TONE_FRACTION for tone in _tones(pixels))
 
 
 def _tones(pixels: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
@@ -97,4 +106,4 @@ def _tones(pixels: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
 
 def _is_near(pixels: np.ndarray, colours: np.ndarray) -> np.ndarray:
     """For each pixel, which colours it is near to."""
-    return np.linalg.norm(pixels[..., None, :] - colours, axis=-1) < NEAR
+    return np.linalg.norm(pixels[..., None, :] - colours, axis=-1) < MAX_COLOUR_DISTANCE

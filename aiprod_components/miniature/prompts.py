@@ -8,15 +8,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
 
-from aiprod_components.miniature.vocabulary import JOINT, SMALL_WORDS, UNSPACED, lexicons, plain, texts_in, vocabularies
+from aiprod_components.miniature.vocabulary import PLACEHOLDER_MARK, STOP_WORDS, UNSPACED, fold_word, lexicons, texts_in, vocabularies
 from aiprod_components.models.text.languages import find_language
 from aiprod_components.words import WORDS
 
 # Scores for choosing a prompt's language when no lexicon knows all its words. A language loses one point per letter
-# of the words that it does not know. Since short words match many languages by chance, points are added: FOUND for
-# the language that `find_language` detects, ENGLISH for English, and FOREIGN_LETTER for each letter outside a
+# of the words that it does not know. Since short words match many languages by chance, points are added: DETECTED_BONUS for
+# the language that `find_language` detects, ENGLISH_BONUS for English, and FOREIGN_LETTER_SCORE for each letter outside a
 # language's alphabet.
-FOUND, ENGLISH, FOREIGN_LETTER = 6, 4, -2
+DETECTED_BONUS, ENGLISH_BONUS, FOREIGN_LETTER_SCORE = 6, 4, -2
 # The slots: the kinds of attribute that the lexicons have phrases for. If a phrase is in two slots, the later slot
 # wins. The phrases of the first slots must be parsed since they contain colours or shapes that are not meant as such,
 # as in "dark blue" and "in a circle".
@@ -59,11 +59,11 @@ def read_prompt(prompt: str) -> ParsedPrompt:
 def language_of(prompt: str) -> str:
     """Return the language whose lexicon fits a prompt best, even if the miniature does not understand the prompt."""
     text = unicodedata.normalize("NFC", prompt)
-    runs, words = list(UNSPACED.finditer(text)), [plain(word) for word in WORDS.findall(UNSPACED.sub(" ", text)) if len(word) > 1]
+    runs, words = list(UNSPACED.finditer(text)), [fold_word(word) for word in WORDS.findall(UNSPACED.sub(" ", text)) if len(word) > 1]
     found, letters = find_language(text), _letters(text)
-    head_start = {"en": ENGLISH} | ({} if found is None else {found.code: FOUND})
+    head_start = {"en": ENGLISH_BONUS} | ({} if found is None else {found.code: DETECTED_BONUS})
     foreign, unknown = {word for word in words if not vocabularies()["en"].has(word)}, dict[str, int]()
-    for language in dict.fromkeys((*SMALL_WORDS, *lexicons())):  # the most spoken ones first
+    for language in dict.fromkeys((*STOP_WORDS, *lexicons())):  # the most spoken ones first
         known = vocabularies()[language]
         if not letters and language not in head_start and foreign and not runs and not any(map(known.has, foreign)):
             continue  # it knows no word that English lacks
@@ -75,7 +75,7 @@ def language_of(prompt: str) -> str:
         if not parts:
             return language
         unknown[language] = sum(map(len, parts))
-    return max(unknown, key=lambda each: head_start.get(each, 0) - unknown[each] + FOREIGN_LETTER * len(letters - _alphabet(each)))
+    return max(unknown, key=lambda each: head_start.get(each, 0) - unknown[each] + FOREIGN_LETTER_SCORE * len(letters - _alphabet(each)))
 
 
 def _names_thing(word: str, language: str) -> bool:
@@ -85,7 +85,10 @@ def _names_thing(word: str, language: str) -> bool:
 def patterns_in(language: str) -> list[str]:
     """Return the plainest word of a language for each pattern."""
     table = lexicons()[language]
-    return [" ".join(next(texts_in(word, table.get("paradigms", {}))).replace(JOINT, "").split()) for word in table["pattern"].values()]
+    return [
+        " ".join(next(texts_in(word, table.get("paradigms", {}))).replace(PLACEHOLDER_MARK, "").split())
+        for word in table["pattern"].values()
+    ]
 
 
 @cache
@@ -97,7 +100,7 @@ def _phrases(language: str) -> dict[tuple[str, ...], tuple[tuple[str, str], ...]
         for slot in SLOTS
         for value, word in table[slot].items()
         for text in texts_in(word, table.get("paradigms", {}))
-        for part in text.split(JOINT)
+        for part in text.split(PLACEHOLDER_MARK)
         if (tokens := _tokens(part, language))
     }
     if language == "en":  # which has a plural for all shapes, though "crosses" is rather a verb
@@ -114,7 +117,9 @@ def _colour_stems(language: str) -> dict[str, tuple[tuple[str, str], ...]]:
     """Return colours without their last letter, which is another before a ground than before a shape: "auf weißem Hintergrund"."""
     words = {tokens[0]: named for tokens, named in _phrases(language).items() if len(tokens) == 1 and named[0][0] == "colour"}
     table = lexicons()[language]
-    sizes = {plain(text)[:-1] for text in texts_in(table["size"], table.get("paradigms", {}))}  # Danish "lille" is small, "lilla" purple
+    sizes = {
+        fold_word(text)[:-1] for text in texts_in(table["size"], table.get("paradigms", {}))
+    }  # Danish "lille" is small, "lilla" purple
     return {word[:-1]: named for word, named in words.items() if len(word) > 4 and word[:-1] not in sizes and language != "en"}
 
 
@@ -123,7 +128,7 @@ def _tokens(text: str, language: str) -> tuple[str, ...]:
 
     def split() -> Iterator[str]:
         for word in WORDS.findall(UNSPACED.sub(lambda run: f" {' '.join(run[0])} ", unicodedata.normalize("NFC", text))):
-            yield from vocabularies()[language].parts(plain(word)) or (plain(word),)
+            yield from vocabularies()[language].parts(fold_word(word)) or (fold_word(word),)
 
     return tuple(filter(None, split()))
 

@@ -24,13 +24,13 @@ UNSPACED = re.compile(
 # Matches a template's placeholders, and the brackets and bars of its alternatives.
 TEMPLATE_MARKS = re.compile(r"(\{[^}]*\})|[][|]")
 SINDHI = "۽۾"  # Sindhi's "and" and "in", which Unicode classifies as symbols, and which must not be reported as such
-JOINT = "\0"  # stands for a placeholder in a template's text, where another word is joined on
+PLACEHOLDER_MARK = "\0"  # stands for a placeholder in a template's text, where another word is joined on
 # Matches a phrase such as "dark blue background". The groups are "dark", "blue background" and "blue".
-GROUND = re.compile(r"\b(?:(\w+) )?((\w+) (?:background|backdrop))\b", re.IGNORECASE)
+BACKGROUND_PHRASE = re.compile(r"\b(?:(\w+) )?((\w+) (?:background|backdrop))\b", re.IGNORECASE)
 # Keys of a lexicon whose values are settings, not words.
-NOT_WORDS = ("name", "stop", "forms", "classes", "class", "rules", "paradigms", "capitals")
+SETTING_KEYS = ("name", "stop", "forms", "classes", "class", "rules", "paradigms", "capitals")
 # Stop words that count as known, in addition to the lexicons' words.
-SMALL_WORDS = {
+STOP_WORDS = {
     "en": "an the and or from by with for into onto over under through across along around away its it's this that these there then than "
     "are be been being was were has have some one very just so also both each other another while it they them we you make show please "
     "towards next side edge frame screen scene",
@@ -75,7 +75,7 @@ def unknown_words(prompt: str, language: str | None = None) -> list[str]:
     """
     text = unicodedata.normalize("NFC", prompt)
     words = [match for match in WORDS.finditer(UNSPACED.sub(lambda run: " " * len(run[0]), text)) if len(match[0]) > 1]
-    spaced = [(match.start(), match[0], plain(match[0])) for match in words]
+    spaced = [(match.start(), match[0], fold_word(match[0])) for match in words]
     unspaced = list(UNSPACED.finditer(text))
     symbols = [(at, character) for at, character in enumerate(text) if unicodedata.category(character) == "So" and character not in SINDHI]
     all_known = vocabularies().values()
@@ -108,19 +108,19 @@ def phrases_for(slot: str, value: str) -> set[str]:
         word, paradigms = table[slot][value], table.get("paradigms", {})
         # A text may begin with one of the lexicon's phrases, such as its words for a camera.
         parts = [*texts_in([inner for name, inner in table["phrases"].items() if f"{{{name}}}" in str(word)], paradigms)]
-        found |= {text.replace(JOINT, part) for text in texts_in(word, paradigms) for part in parts or [JOINT]}
-    return {text for text in found if JOINT not in text and "\n" not in text}
+        found |= {text.replace(PLACEHOLDER_MARK, part) for text in texts_in(word, paradigms) for part in parts or [PLACEHOLDER_MARK]}
+    return {text for text in found if PLACEHOLDER_MARK not in text and "\n" not in text}
 
 
-def other_grounds(prompt: str) -> Iterator[str]:
+def impossible_backgrounds(prompt: str) -> Iterator[str]:
     """Yield the backgrounds that an English prompt wants in a colour that only things have."""
     colours, grounds = _english("colour"), _english("background")
-    for before, phrase, colour in GROUND.findall(prompt):
+    for before, phrase, colour in BACKGROUND_PHRASE.findall(prompt):
         if colour.casefold() in colours - grounds and f"{before} {colour}".casefold() not in grounds:  # as "dark blue" is
             yield phrase
 
 
-def other_things(prompt: str) -> Iterator[str]:
+def impossible_objects(prompt: str) -> Iterator[str]:
     """Yield the things that an English prompt wants in a colour that only backgrounds have."""
     colours, grounds, shapes = _english("colour"), _english("background"), _english("shape")
     for colour, shape in pairwise(WORDS.findall(prompt)):
@@ -138,10 +138,10 @@ class Vocabulary:
 
     def __init__(self, texts: Iterable[str]) -> None:
         texts = [unicodedata.normalize("NFC", text) for text in texts]
-        self._words = {plain(word) for text in texts for word in WORDS.findall(text)}
+        self._words = {fold_word(word) for text in texts for word in WORDS.findall(text)}
         # Words that others are joined to, as in Arabic and Swahili: "wa{shape}", "{subject}jizungusha".
-        self._heads = {plain(word) for text in texts for word in re.findall(rf"({WORDS.pattern}){JOINT}", text)}
-        self._tails = {plain(word) for text in texts for word in re.findall(rf"{JOINT}({WORDS.pattern})", text)}
+        self._heads = {fold_word(word) for text in texts for word in re.findall(rf"({WORDS.pattern}){PLACEHOLDER_MARK}", text)}
+        self._tails = {fold_word(word) for text in texts for word in re.findall(rf"{PLACEHOLDER_MARK}({WORDS.pattern})", text)}
         self._stems = {word[:-1] for word in self._words if len(word) > 4}
         runs = {run for text in texts for run in UNSPACED.findall(text)}
         parts = {run[start:end] for run in runs for start in range(len(run)) for end in range(start + 2, len(run) + 1)}
@@ -194,7 +194,7 @@ def lexicons() -> Mapping[str, Mapping[str, Any]]:
 def vocabularies() -> Mapping[str, Vocabulary]:
     return {
         language: Vocabulary(
-            [*SMALL_WORDS.get(language, "").split(), *SYNONYMS.get(language, "").split(), *texts_in(table, table.get("paradigms", {}))]
+            [*STOP_WORDS.get(language, "").split(), *SYNONYMS.get(language, "").split(), *texts_in(table, table.get("paradigms", {}))]
         )
         for language, table in lexicons().items()
     }
@@ -204,7 +204,7 @@ def texts_in(value: object, paradigms: Mapping[str, object]) -> Iterator[str]:
     """Yield the texts below a value of a lexicon: with all their endings, and without the marks of templates."""
     if isinstance(value, dict):
         for name, inner in value.items():
-            if name not in NOT_WORDS:
+            if name not in SETTING_KEYS:
                 yield from texts_in(inner, paradigms)
     elif isinstance(value, list):
         for inner in value:
@@ -212,13 +212,13 @@ def texts_in(value: object, paradigms: Mapping[str, object]) -> Iterator[str]:
     elif isinstance(value, str):
         stem, mark, rest = value.partition("~")
         if not mark:
-            yield TEMPLATE_MARKS.sub(lambda mark: JOINT if mark[1] else "\n", value)
+            yield TEMPLATE_MARKS.sub(lambda mark: PLACEHOLDER_MARK if mark[1] else "\n", value)
             return
         name = re.split(r"\W", rest, maxsplit=1)[0]
         for ending in texts_in(paradigms[name], paradigms):
             yield from texts_in(stem + ending + rest.removeprefix(name), paradigms)
 
 
-def plain(word: str) -> str:
+def fold_word(word: str) -> str:
     """Remove case and accents, which many people leave out."""
     return "".join(letter for letter in unicodedata.normalize("NFKD", word.casefold()) if not unicodedata.combining(letter))

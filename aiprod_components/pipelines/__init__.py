@@ -15,7 +15,7 @@ from aiprod_components.errors import InvalidRequestError, UnknownModelError
 from aiprod_components.errors import shown as shown
 from aiprod_components.families.base import Family
 from aiprod_components.lora.description import LoraFile
-from aiprod_components.lora.names import MAX_STEPS, names_meant, possible_steps
+from aiprod_components.lora.names import MAX_STEPS, expand_pair_name, possible_steps
 from aiprod_components.pipelines.audio_to_video import AudioToVideo
 from aiprod_components.pipelines.distilled import Distilled
 from aiprod_components.pipelines.ic_lora import ICLora
@@ -227,7 +227,7 @@ def _halves_of(lora: Any, family: Family) -> list[Any]:
     fields = dict[str, Any](lora) if isinstance(lora, Mapping | LoraChoice) else {}
     if not isinstance(name := fields.get("name"), str):
         return [lora]
-    return [fields | {"name": half} for half in names_meant(name, known=family.loras)]
+    return [fields | {"name": half} for half in expand_pair_name(name, known=family.loras)]
 
 
 def with_defaults(pipeline: str, given: Mapping[str, Any], *, family: Family) -> VideoRequest:

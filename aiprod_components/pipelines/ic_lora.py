@@ -14,7 +14,7 @@ from pydantic import Field
 from aiprod_components.calls import DrawFlow, EncodeFootage, Guide
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
-from aiprod_components.lora.description import SEVERAL, LoraFile
+from aiprod_components.lora.description import LIST_SEPARATOR, LoraFile
 from aiprod_components.media.footage import probe_footage
 from aiprod_components.pipelines.features.chunks import Chunk, ChunkRecorder, Conditioning, StageChunk, distilled_stage1, first_frame
 from aiprod_components.pipelines.optical_flow import estimate_flow
@@ -133,7 +133,7 @@ class ICLora(Upscaled, frozen=True):
                 whole = multiple * numerator // denominator
                 raise InvalidRequestError(f"{field} must be a multiple of {whole} for control {self.control}, got {side}", field=field)
         if self.flow:
-            if (lora.control or "").partition(SEVERAL)[0] != "flow":
+            if (lora.control or "").partition(LIST_SEPARATOR)[0] != "flow":
                 raise InvalidRequestError(f"flow is for control flow, and control is {self.control}; leave one out", field="flow")
         elif not self.tracks:
             self._check_reference(lora, family)
@@ -148,7 +148,7 @@ class ICLora(Upscaled, frozen=True):
         if lora := controls.get(self.control) or _find_control_lora(self.control, controls):
             return lora
         edges = _find_control_lora("canny", controls) if self.control in CONTROLS_WITH_EDGES else None
-        return None if edges is None else replace(edges, control=f"{self.control}{SEVERAL}canny")
+        return None if edges is None else replace(edges, control=f"{self.control}{LIST_SEPARATOR}canny")
 
     def _lora(self, family: Family) -> LoraFile:
         lora = self._find_lora(family)
@@ -176,7 +176,7 @@ class ICLora(Upscaled, frozen=True):
             raise InvalidRequestError(f"{missing} is required for control {self.control}", field=missing)
         footage = self.reference_video.footage
         check_clip_length(footage, num_frames=self.num_frames, frame_rate=self.frame_rate, grid=family.grid, field="reference_video")
-        follows = (lora.control or "").partition(SEVERAL)[0]
+        follows = (lora.control or "").partition(LIST_SEPARATOR)[0]
         if self.reference_shows == "control":
             self._check_shown(probe_footage(footage), family)
         elif follows == "depth" and not family.has_flat_world:
@@ -251,11 +251,11 @@ class ICLora(Upscaled, frozen=True):
     ) -> "Ref[Latents]":
         """Add the steps that encode the control images for one chunk of the reference video."""
         name = chunk.name("reference")
-        follows, *edges = control.split(SEVERAL)
+        follows, *edges = control.split(LIST_SEPARATOR)
         finds_poses = family.pose_estimator is not None or family.has_flat_world
         is_shown = self.reference_shows == "control" or follows == "tracks" or (follows == "pose" and not finds_poses)
         if is_shown and follows != "flow":
-            return steps.add(name, EncodeFootage(footage, chunk.start, size, SEVERAL.join(edges) or None))
+            return steps.add(name, EncodeFootage(footage, chunk.start, size, LIST_SEPARATOR.join(edges) or None))
         if is_shown or follows != "flow":
             return steps.add(name, EncodeFootage(footage, chunk.start, size, control))
         larger = -(-MIN_FLOW_SIDE // min(size.height, size.width))

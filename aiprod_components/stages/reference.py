@@ -13,7 +13,7 @@ from torch import Tensor
 
 from aiprod_components.calls import EncodeFlow, EncodeFootage, EncodeFrames, EncodeMoved, EncodeTracks, EstimateFlow
 from aiprod_components.families.base import Family
-from aiprod_components.lora.description import SEVERAL
+from aiprod_components.lora.description import LIST_SEPARATOR
 from aiprod_components.media.control_images import (
     draw_nearness,
     draw_pose_of,
@@ -65,7 +65,7 @@ def prepare_frames(call: FramesCall, progress: Progress, *, family: Family) -> P
     if not isinstance(call, EncodeFootage | EncodeFlow) or not call.control:
         return PreparedFrames(frames)
     # A call may chain several controls. Those before the first that needs a network are applied here.
-    controls = tuple(call.control.split(SEVERAL))
+    controls = tuple(call.control.split(LIST_SEPARATOR))
     on_host = list(takewhile(lambda name: not _needs_estimator(name, family), controls))
     for name in on_host:
         frames = _apply_on_host(name, frames, progress)

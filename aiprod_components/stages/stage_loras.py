@@ -40,4 +40,4 @@ class StageLoras:
         for number, row in enumerate(rows):
             for use in row:
                 scales.setdefault(self.get(use), [0.0] * len(rows))[number] += use.scale
-        return self._fuser.beside(list(scales.items()))
+        return self._fuser.apply_unfused(list(scales.items()))

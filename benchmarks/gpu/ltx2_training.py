@@ -25,7 +25,7 @@ from aiprod.training.data.cache import Example
 from aiprod.training.data.check import Clip
 from aiprod.training.data.rows import Row
 from aiprod.training.engine.adapters import Adapters
-from aiprod.training.finetune.flow import UNPROMPTED, Flow
+from aiprod.training.finetune.flow import EMPTY_PROMPT, FlowLoss
 from aiprod.training.finetune.planner import fit_memory, make_recipe
 from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod.training.finetune.run import make_loop
@@ -89,10 +89,10 @@ def time_steps(recipe: TuningRecipe, family: RandomLTX2, video: VideoShape, *, f
     save_file({"latents": torch.randn(1, grid.audio_tokens_of(video), grid.channels)}, folder / "sound")
     prompt = prompt_of(family)
     save_file({part: getattr(prompt, part) for part in ("embeds", "audio_embeds", "mask")}, folder / "prompt")
-    example = Example("random", UNPROMPTED, video, folder / "video", audio=folder / "sound")
+    example = Example("random", EMPTY_PROMPT, video, folder / "video", audio=folder / "sound")
     network = hooks_of(family).network(family, Placement(device, recipe.checkpointing, recipe.offloaded))
     adapters = Adapters(network.module, modules=layer_pattern(recipe.layers, family), rank=recipe.rank).to(device)
-    flow = Flow(recipe, family, network, [example], {UNPROMPTED: folder / "prompt"}, adapters)
+    flow = FlowLoss(recipe, family, network, [example], {EMPTY_PROMPT: folder / "prompt"}, adapters)
     ends = list[float]()  # a step reads its loss last, and so waits for the GPU
     make_loop(recipe, flow, adapters, folder=folder).run(watch=lambda step, figures: ends.append(time.perf_counter()))
     return median(end - begin for begin, end in pairwise(ends[:-1]))

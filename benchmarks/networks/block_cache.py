@@ -15,7 +15,7 @@ from typing import Any
 
 import torch
 
-from aiprod.training.miniature.quality.examiner import Examiner, Sample, held_out_scenes, likeness, summarize
+from aiprod.training.miniature.quality.examiner import Examiner, JudgedVideo, frames_psnr, held_out_scenes, summarize
 from aiprod_components.architectures import make_family
 from benchmarks.measuring import read_options, save
 from testbed.instruments.block_cache import Metered
@@ -29,7 +29,7 @@ class Trial:
         self._stages = self.examiner.stages
         self.metered = {name: Metered(self._stages[name]) for name in ("denoiser", "refiner")}
         self.examiner.stages = self
-        self.samples: list[Sample] = []
+        self.samples: list[JudgedVideo] = []
 
     def __getitem__(self, name: str) -> Any:
         return self.metered.get(name) or self._stages[name]
@@ -37,7 +37,7 @@ class Trial:
     def figures(self, exact: "Trial") -> dict[str, Any]:
         """Return the figures beside those of the trial without the cache. Videos that are equal have no PSNR."""
         pairs = [(ours.frames, theirs.frames) for ours, theirs in zip(self.samples, exact.samples, strict=True)]
-        psnr = [likeness(*pair) for pair in pairs if not torch.equal(*pair)]
+        psnr = [frames_psnr(*pair) for pair in pairs if not torch.equal(*pair)]
         seconds, exact_seconds = (fmean(trial.metered["denoiser"].seconds) for trial in (self, exact))
         return {
             "threshold": asdict(self.examiner.family.options)["cache"],

@@ -9,11 +9,11 @@ from typing import Any
 
 import torch
 
-from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
+from aiprod.training.miniature.dataset import FRAME_RATE, render_clips
 from aiprod.training.miniature.objectives.audio import render_waveforms
-from aiprod.training.miniature.quality.audio import RATE, SECONDS
-from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, png
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.quality.audio import SAMPLE_RATE, SECONDS
+from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, encode_png
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import Family
 from aiprod_components.local import LocalStages, best_device, run_plan
@@ -24,7 +24,7 @@ from aiprod_components.tensors import Frames, Waveform
 from aiprod_components.values import Footage, InputAudio, InputImage
 from benchmarks.measuring import medians, read_options, save
 
-SCENE = Scene((Thing("ball", "red", "big", "moves right", "slowly", (-0.2, 0.0)),), "navy")
+SCENE = Scene((SceneObject("ball", "red", "big", "moves right", "slowly", (-0.2, 0.0)),), "navy")
 PROMPT = "a big red ball moves right slowly on a navy background"
 BASELINE = "ti2vid_two_stages"
 
@@ -49,10 +49,12 @@ def main() -> None:
 
 def plans_of(family: Family) -> dict[str, Plan]:
     """Plan the same scene with every pipeline that makes a video, with the pictures, the video or the sound that it needs."""
-    truth = clips_of([SCENE], num_frames=NUM_FRAMES, size=SIZE)
-    images = [{"picture": InputImage(png(truth[0, frame])), "frame": frame} for frame in (0, NUM_FRAMES - 1)]
+    truth = render_clips([SCENE], num_frames=NUM_FRAMES, size=SIZE)
+    images = [{"picture": InputImage(encode_png(truth[0, frame])), "frame": frame} for frame in (0, NUM_FRAMES - 1)]
     footage = Footage(encode_mp4(Frames(truth, FRAME_RATE)))
-    audio = InputAudio(encode_audio(Waveform(render_waveforms([SCENE], seconds=SECONDS, rate=RATE), RATE), container="wav"), SECONDS)
+    audio = InputAudio(
+        encode_audio(Waveform(render_waveforms([SCENE], seconds=SECONDS, rate=SAMPLE_RATE), SAMPLE_RATE), container="wav"), SECONDS
+    )
     needed: dict[str, dict[str, Any]] = {
         "audio_to_video": {"sound": {"sound": audio}},
         "ic_lora": {"reference_video": {"footage": footage}},

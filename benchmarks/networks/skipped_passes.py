@@ -16,7 +16,7 @@ from typing import Any
 
 import torch
 
-from aiprod.training.miniature.quality.examiner import Examiner, held_out_caption, held_out_scenes, likeness
+from aiprod.training.miniature.quality.examiner import Examiner, frames_psnr, held_out_caption, held_out_scenes
 from aiprod_components.architectures import make_family
 from aiprod_components.local import NoProgress
 from aiprod_components.media.decode import decode_video
@@ -54,7 +54,7 @@ def compare(count: int) -> list[dict[str, Any]]:
         for name, fields in ways.items():
             frames[name], taken = make(examiner, record | fields)
             seconds[name] += taken
-            psnr[name] += [likeness(frames[name], frames["exact"])] if fields else []
+            psnr[name] += [frames_psnr(frames[name], frames["exact"])] if fields else []
     return [
         {
             "way": name,

@@ -15,10 +15,10 @@ from typing import Any
 
 import torch
 
-from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
+from aiprod.training.miniature.dataset import FRAME_RATE, render_clips
 from aiprod.training.miniature.objectives.audio import render_waveforms
-from aiprod.training.miniature.quality.audio import RATE, SECONDS
-from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, png
+from aiprod.training.miniature.quality.audio import SAMPLE_RATE, SECONDS
+from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, encode_png
 from aiprod_client import Keyframe, VideoSettings
 from aiprod_components.architectures import make_family
 from aiprod_components.media.output.encode import encode_audio, encode_mp4
@@ -44,15 +44,15 @@ def main() -> None:
 
 def bodies_by_pipeline() -> dict[str, Video]:
     """Ask for the same scene at the default size and steps, with the pictures, the video or the sound that each pipeline needs."""
-    truth = clips_of([SCENE], num_frames=NUM_FRAMES, size=SIZE)
+    truth = render_clips([SCENE], num_frames=NUM_FRAMES, size=SIZE)
     footage = encode_mp4(Frames(truth, FRAME_RATE))
-    audio = encode_audio(Waveform(render_waveforms([SCENE], seconds=SECONDS, rate=RATE), RATE), container="wav")
+    audio = encode_audio(Waveform(render_waveforms([SCENE], seconds=SECONDS, rate=SAMPLE_RATE), SAMPLE_RATE), container="wav")
     needed: dict[str, dict[str, Any]] = {
         "ti2vid_two_stages": {},
         "ti2vid_one_stage": {},
         "distilled": {},
         "ic_lora": {"reference_video": footage},
-        "keyframe_interpolation": {"keyframes": tuple(Keyframe(png(truth[0, frame]), frame) for frame in (0, NUM_FRAMES - 1))},
+        "keyframe_interpolation": {"keyframes": tuple(Keyframe(encode_png(truth[0, frame]), frame) for frame in (0, NUM_FRAMES - 1))},
         "retake": {"reference_video": footage, "more": {"from_seconds": 0.5, "to_seconds": 1.5}},
         "audio_to_video": {"sound": audio},
     }

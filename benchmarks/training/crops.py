@@ -22,15 +22,15 @@ from aiprod.training.objectives.vae import VAEObjective
 from aiprod.training.pretrain import pixels
 from aiprod.training.pretrain.footage import Span
 from aiprod.training.pretrain.part_recipes import vae_recipe
-from aiprod.training.pretrain.pixels import FITTED_WINDOWS_A_SPAN, WINDOWS_A_SPAN, CropSource, FrameReader, Frames
-from aiprod.training.pretrain.recipe import default_fields, with_wishes
+from aiprod.training.pretrain.pixels import CROPS_PER_SPAN, FITTED_CROPS_PER_SPAN, CropSource, FrameReader, Frames
+from aiprod.training.pretrain.recipe import apply_user_settings, default_fields
 from aiprod_components.values import VideoShape
 from benchmarks.measuring import read_options, save
 from testbed.footage import real_frames
 
 CLIP = VideoShape(17, 160, 160, 24.0)
 POOL = 18
-WAYS = {"default": (WINDOWS_A_SPAN, FITTED_WINDOWS_A_SPAN), "four": (4, 4)}
+WAYS = {"default": (CROPS_PER_SPAN, FITTED_CROPS_PER_SPAN), "four": (4, 4)}
 
 
 class _Pieces(FrameReader):
@@ -64,9 +64,9 @@ def main() -> None:
         trained = pieces.cut(2000, rng, begin=0.0, end=0.8)
         unseen = pieces.cut(pixels.HELD_OUT_SPANS, rng, begin=0.8, end=1.0)
         wishes = {"new_model": "tiny", "data": "", "output": "", "steps": options.steps, "seed": seed, "threads": 1}
-        recipe = with_wishes(default_fields("tiny", {}), wishes, chosen=())
+        recipe = apply_user_settings(default_fields("tiny", {}), wishes, chosen=())
         source = CropSource(pieces, trained, unseen, recipe.sized.vae_crop, recipe.parts["vae"].rows, 0.3, windows_a_span=windows)
-        with tempfile.TemporaryDirectory() as scratch, patch.object(pixels, "spans_at_once", return_value=POOL):
+        with tempfile.TemporaryDirectory() as scratch, patch.object(pixels, "max_cached_spans", return_value=POOL):
             workspace = Workspace("aiprod", Path(scratch), Path(scratch))
             objective = VAEObjective(vae_recipe(recipe, "vae"), workspace, source, varied=replace(source, windows_a_span=fitted))
             losses[way].append(objective.train(workspace.output)["held_out"])

@@ -27,13 +27,13 @@ from aiprod.training.data.cache import Cache, Example, default_cache
 from aiprod.training.data.check import check_clips
 from aiprod.training.data.rows import read_rows
 from aiprod.training.engine.adapters import Adapters
-from aiprod.training.finetune.flow import Flow
+from aiprod.training.finetune.flow import FlowLoss
 from aiprod.training.finetune.phases import plan_phases
 from aiprod.training.finetune.planner import make_recipe
 from aiprod.training.finetune.recipe import TuningRecipe, open_family
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from aiprod.training.hooks import hooks_of, layer_pattern
-from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, clips_of, scenes_of
+from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, render_clips, scenes_from_seeds
 from aiprod.training.miniature.world.captions import write_caption
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod.training.pretrain.planner import plan_model
@@ -95,7 +95,7 @@ def measure(place: Path, *, steps: int, clips: int) -> Iterator[dict[str, Any]]:
         if number == 0:
             yield {"phase": "untrained", "errors": errors_of(held_out, denoiser=recipe.weights)}
         began = time.process_time()
-        result = carry_out(run, watcher=Unwatched())
+        result = train_run(run, watcher=Unwatched())
         seconds = round(time.process_time() - began)
         if recipe.kind == "full":
             errors = errors_of(held_out, denoiser=str(result))
@@ -130,8 +130,8 @@ def write_curriculum(place: Path, *, clips: int) -> Path:
 
 def write_clips(folder: Path, mix: SceneMix, seeds: range) -> None:
     folder.mkdir(parents=True)
-    for seed, scene in zip(seeds, scenes_of(seeds, mix=mix), strict=True):
-        frames = clips_of([scene], num_frames=VIDEO.num_frames, size=VIDEO.height)
+    for seed, scene in zip(seeds, scenes_from_seeds(seeds, mix=mix), strict=True):
+        frames = render_clips([scene], num_frames=VIDEO.num_frames, size=VIDEO.height)
         (folder / f"{seed}.mp4").write_bytes(encode_chunks([frames], frame_rate=FRAME_RATE))
         (folder / f"{seed}.txt").write_text(write_caption(scene, language="en", rng=random.Random(seed)).text)
 
@@ -155,7 +155,7 @@ def errors_of(
         trained, file = lora
         Adapters(network.module, modules=layer_pattern(trained.layers, family), rank=trained.rank).set_lora(read_lora(file))
     prompts = Cache(default_cache(), family, device=CPU).encode_texts((each.caption for each in everything), watch=lambda done: None)
-    flow = Flow(recipe, family, network, everything, prompts)
+    flow = FlowLoss(recipe, family, network, everything, prompts)
     return {
         name: round(fmean(flow.errors_of(examples, random.Random(seed)).each.mean().item() for seed in range(NOISES)), 3)
         for name, examples in held_out.items()

@@ -54,7 +54,7 @@ def main(count: int) -> None:
             rows = read_rows(Path(folder))
         with measured("checking"):
             clips = check_clips(rows, [SHAPE])
-    assert sum("mask" in clip.beside for clip in clips) == count
+    assert sum("mask" in clip.companion_digests for clip in clips) == count
 
 
 if __name__ == "__main__":

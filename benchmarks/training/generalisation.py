@@ -23,8 +23,8 @@ from einops import rearrange
 from PIL import Image
 
 from aiprod import VideoGenerator, VideoSettings
-from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
-from aiprod.training.miniature.judge.reader import Reading, read_clip, score
+from aiprod.training.miniature.dataset import FRAME_RATE, render_clips
+from aiprod.training.miniature.judge.reader import ClipReading, read_clip, score
 from aiprod.training.miniature.world.captions import Caption, write_caption
 from aiprod.training.miniature.world.scenes import HELD_OUT_PAIRS, SHAPES, Scene, SceneMix, sample_scene
 from aiprod.training.pretrain.pixels import Frames
@@ -100,7 +100,7 @@ def training_clips(count: int = CLIPS) -> list[tuple[Scene, list[str]]]:
 
 
 def render(scene: Scene) -> Frames:
-    return clips_of([scene], num_frames=NUM_FRAMES, size=SIDE)[0]
+    return render_clips([scene], num_frames=NUM_FRAMES, size=SIDE)[0]
 
 
 def write_clips(clips: Sequence[tuple[Scene, list[str]]], folder: Path) -> None:
@@ -147,7 +147,7 @@ def generate(model: Path, captions: Sequence[Caption], *, first_seed: int) -> It
             yield decode_video(generator.generate(caption.text, VideoSettings(seed=seed)).data)
 
 
-def read(frames: Frames) -> Reading:
+def read(frames: Frames) -> ClipReading:
     return read_clip(frames, frame_rate=FRAME_RATE)
 
 
@@ -161,7 +161,7 @@ def _words(text: str) -> set[str]:
     return set(re.findall(r"\w+", text.lower()))
 
 
-def scores_of(readings: Sequence[Reading], captions: Sequence[Caption]) -> Mapping[str, float]:
+def scores_of(readings: Sequence[ClipReading], captions: Sequence[Caption]) -> Mapping[str, float]:
     """Return the share of videos that show each attribute, all three, and all three so cleanly that the judge finds no fault."""
     rows = list[dict[str, bool]]()
     for reading, caption in zip(readings, captions, strict=True):

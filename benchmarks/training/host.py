@@ -17,12 +17,12 @@ from typing import Any
 from unittest.mock import patch
 
 from aiprod.cli.training.data import TerminalWatcher
-from aiprod.training.data.archive import split_films
+from aiprod.training.data.archive import split_videos
 from aiprod.training.estimate import needs as training_needs
-from aiprod.training.estimate.gpu import target_of
+from aiprod.training.estimate.gpu import choose_target
 from aiprod.training.estimate.host import cpu_seconds
 from aiprod.training.estimate.needs import RunNeeds
-from aiprod.training.estimate.plan import fit_recipe, needs_of
+from aiprod.training.estimate.plan import estimate_needs, fit_recipe
 from aiprod.training.pretrain import pixels
 from aiprod.training.pretrain.planner import ModelRun, plan_model
 from aiprod.training.pretrain.run import train_model
@@ -62,13 +62,13 @@ def _plan(clips: Path, **wishes: Any) -> ModelRun:
 
 
 def _needs(run: ModelRun) -> RunNeeds:
-    return needs_of(run.recipe, run.footage, target_of(run.recipe))
+    return estimate_needs(run.recipe, run.footage, choose_target(run.recipe))
 
 
 def _on_an_h100(film: bytes, folder: Path) -> dict[str, Any]:
     """Compute 150 hours with 16 cores, from the measured costs of the clips that splitting makes."""
     films = _copies(film, 1, folder / "films")
-    (split,) = split_films([films / "0.mp4"], folder / "split", below=films, longest=5.0, side=720, watch=lambda seconds: None)
+    (split,) = split_videos([films / "0.mp4"], folder / "split", below=films, longest=5.0, side=720, watch=lambda seconds: None)
     run = _plan(_copies(split.clips[0].read_bytes(), 4, folder / "clips"), new_model="specified", card="h100", hours=150, threads=16)
     needs = _needs(run)
     whole = needs.time_left(run.recipe.trained_parts)

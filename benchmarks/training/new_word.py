@@ -20,9 +20,9 @@ from typing import Any
 
 import torch
 
-from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
+from aiprod.training.miniature.dataset import FRAME_RATE, render_clips
 from aiprod.training.miniature.judge.reader import read_clip
-from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, Examiner, follow_prompts, summarize
+from aiprod.training.miniature.quality.examiner import NUM_FRAMES, SIZE, Examiner, generate_held_out, summarize
 from aiprod.training.miniature.world.scenes import Scene, SceneMix, sample_scene
 from aiprod_components.architectures import make_family
 from aiprod_components.media.output.encode import encode_chunks
@@ -52,7 +52,7 @@ def describe(scene: Scene) -> str:
 def write_clips(folder: Path, *, pair: tuple[str, str]) -> None:
     folder.mkdir(parents=True)
     for number, scene in enumerate(zorb_scenes(CLIPS, pair=pair, seed=0)):
-        frames = clips_of([scene], num_frames=NUM_FRAMES, size=SIZE)
+        frames = render_clips([scene], num_frames=NUM_FRAMES, size=SIZE)
         (folder / f"{number:02}.mp4").write_bytes(encode_chunks([frames], frame_rate=FRAME_RATE))
         (folder / f"{number:02}.txt").write_text(describe(scene))
 
@@ -107,7 +107,7 @@ def main() -> None:
         }
         for name, loras in (("with", with_it), ("without", [])):
             zorbs = draw_zorbs(examiner, loras, pair=pair, count=new)
-            plain = summarize(follow_prompts(examiner, count=ordinary, loras=loras))
+            plain = summarize(generate_held_out(examiner, count=ordinary, loras=loras))
             result[name] = {"zorbs": zorbs, "legible": plain["attributes_legible"], "right": plain["attributes_right"]}
             sys.stderr.write(json.dumps({name: result[name]}) + "\n")
         result["by_its_own_words"] = draw_zorbs(examiner, [], pair=pair, count=new, word=f"{colour} {shape}")

@@ -19,10 +19,10 @@ from einops import rearrange
 from torch import Tensor
 
 from aiprod import VideoGenerator, VideoSettings
-from aiprod.training.pretrain.footage import Span, spread
+from aiprod.training.pretrain.footage import Span, pick_varied_spans
 from aiprod.training.pretrain.pixels import FrameReader, Frames, resized
 from aiprod.training.pretrain.planner import ModelRun
-from aiprod.training.pretrain.quality import Examiner, Likeness, likeness
+from aiprod.training.pretrain.quality import Examiner, Similarity, measure_similarity
 from aiprod_components.hub.repositories import fetch_folder
 from aiprod_components.media.films import read_film
 from aiprod_components.models.dinov2 import DINOv2
@@ -46,9 +46,9 @@ def measure_run(run: ModelRun, films: Path) -> dict[str, Any]:
     rate, length = run.recipe.size.frame_rate, run.recipe.size.num_frames
     vae = {
         name: {
-            "linear_code": _rounded(likeness(linear(frames), frames)),
+            "linear_code": _rounded(measure_similarity(linear(frames), frames)),
             # The VAE begins with a single frame. That is a copy here, so both code the same frames in the same blocks.
-            "vae": _rounded(likeness(examiner.reconstruct(torch.cat([frames[:1], frames]), frame_rate=rate)[1:], frames)),
+            "vae": _rounded(measure_similarity(examiner.reconstruct(torch.cat([frames[:1], frames]), frame_rate=rate)[1:], frames)),
         }
         for name, frames in unseen.items()
     }
@@ -85,8 +85,8 @@ def fit_linear_code(films: Sequence[Frames], *, channels: int) -> Callable[[Fram
 
 
 def compare_enlarging(examiner: Examiner, spans: Sequence[tuple[Frames, str]], *, frame_rate: float) -> dict[str, Any]:
-    found = [[likeness(made, true) for made in examiner.enlarge(true, caption, frame_rate=frame_rate)] for true, caption in spans]
-    means = (Likeness(*map(fmean, zip(*each, strict=True))) for each in zip(*found, strict=True))
+    found = [[measure_similarity(made, true) for made in examiner.enlarge(true, caption, frame_rate=frame_rate)] for true, caption in spans]
+    means = (Similarity(*map(fmean, zip(*each, strict=True))) for each in zip(*found, strict=True))
     return {"spans": len(spans), **dict(zip(("enlarged", "upsampled", "refined"), map(_rounded, means), strict=True))}
 
 
@@ -97,7 +97,7 @@ def match_scenes(run: ModelRun, reader: FrameReader, *, others: dict[str, Frames
     def features(frames: Frames) -> Tensor:
         return F.normalize(F.normalize(dino.features(resized(frames[::APART], height=168, width=224))).mean(dim=0), dim=0)
 
-    spans: list[Span] = spread(run.footage.trained, 40)
+    spans: list[Span] = pick_varied_spans(run.footage.trained, 40)
     scenes = [*(span.captions[0] for span in spans), *others]
     known = torch.stack([*(features(reader.frames(span)) for span in spans), *(features(frames[:33]) for frames in others.values())])
     captions = sorted({span.captions[0] for span in spans})
@@ -124,5 +124,5 @@ def _motion(frames: Frames) -> float:
     return frames[::APART].float().diff(dim=0).abs().mean().item()
 
 
-def _rounded(found: Likeness) -> dict[str, float]:
+def _rounded(found: Similarity) -> dict[str, float]:
     return {"psnr": round(found.psnr, 2), "ssim": round(found.ssim, 3)}

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
-from aiprod.training.data.archive import split_films
+from aiprod.training.data.archive import split_videos
 from aiprod.training.estimate.host import cpu_seconds
 from aiprod_components.media.output.encode import AUDIO_BITS_PER_SECOND
 from aiprod_components.media.output.encoders import X264_AUTO_OPTIONS
@@ -48,7 +48,7 @@ def main() -> None:
 
 def _split(films: Sequence[Path]) -> None:
     with tempfile.TemporaryDirectory() as output:
-        results = list(split_films(films, Path(output), below=films[0].parent, longest=5.0, side=720, watch=lambda seconds: None))
+        results = list(split_videos(films, Path(output), below=films[0].parent, longest=5.0, side=720, watch=lambda seconds: None))
         assert all(result.clips for result in results)
 
 

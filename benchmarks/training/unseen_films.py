@@ -19,10 +19,10 @@ import torch
 import torch.nn.functional as F
 
 from aiprod import VideoGenerator, VideoSettings
-from aiprod.training.pretrain.camera_moves import STILL, CameraMotion, camera_motion
+from aiprod.training.pretrain.camera_moves import MAX_STILL_MOTION, CameraMotion, camera_motion
 from aiprod.training.pretrain.encoded import FLOW_STRIDE
-from aiprod.training.pretrain.pixels import Frames, halved, resized
-from aiprod.training.pretrain.quality import Examiner, likeness
+from aiprod.training.pretrain.pixels import Frames, half_resolution, resized
+from aiprod.training.pretrain.quality import Examiner, measure_similarity
 from aiprod_components.architectures import make_family
 from aiprod_components.families.base import FLOW
 from aiprod_components.hub.repositories import fetch_folder
@@ -121,7 +121,7 @@ def measure_film(model: Path, spans: Sequence[Frames]) -> dict[str, dict[str, fl
 
     def figures(clips: Sequence[Frames]) -> dict[str, float]:
         return {
-            **likeness(torch.cat(list(clips)), torch.cat(list(spans)))._asdict(),
+            **measure_similarity(torch.cat(list(clips)), torch.cat(list(spans)))._asdict(),
             "texture": texture_energy(clips, code) / texture_energy(made["VAE"], code),
             "finest detail": finest_energy(clips) / finest_energy(made["VAE"]),
             "DINOv2 distance": 1 - F.cosine_similarity(features(clips), true_features).mean().item(),
@@ -139,7 +139,7 @@ def texture_energy(clips: Sequence[Frames], code: LinearCode) -> float:
 
 def finest_energy(clips: Sequence[Frames]) -> float:
     """Return the energy of what frames lose at half their sides. The edges of blocks count too."""
-    return fmean((clip.float() - resized(halved(clip), height=HEIGHT, width=WIDTH)).square().mean().item() for clip in clips)
+    return fmean((clip.float() - resized(half_resolution(clip), height=HEIGHT, width=WIDTH)).square().mean().item() for clip in clips)
 
 
 def measure_cameras(model: Path, *, draft: bool) -> dict[str, Any]:
@@ -160,7 +160,7 @@ def measure_cameras(model: Path, *, draft: bool) -> dict[str, Any]:
 
 def direction_of(motion: CameraMotion) -> str:
     name, distance = max(motion._asdict().items(), key=lambda item: abs(item[1]))
-    return "still" if abs(distance) <= STILL else f"{'+' if distance > 0 else '-'}{name}"
+    return "still" if abs(distance) <= MAX_STILL_MOTION else f"{'+' if distance > 0 else '-'}{name}"
 
 
 if __name__ == "__main__":

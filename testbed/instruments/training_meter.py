@@ -28,13 +28,13 @@ from aiprod.training.objectives.audio_stream import AudioStreamObjective
 from aiprod.training.objectives.backbones import GRID
 from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.distillation import DistillationObjective
-from aiprod.training.objectives.flow import MAX_STILLS, FlowObjective
+from aiprod.training.objectives.flow import MAX_KEYFRAMES, FlowObjective
 from aiprod.training.objectives.preview import PreviewObjective
 from aiprod.training.objectives.prompts import context_of
 from aiprod.training.objectives.tiny_decoder import TinyDecoderObjective
 from aiprod.training.objectives.upsampler import UpsamplerObjective
 from aiprod.training.objectives.vae import VAEObjective
-from aiprod.training.pretrain.part_objectives import AUDIO_LATENTS, FULL_TOKENS
+from aiprod.training.pretrain.part_objectives import AUDIO_LATENTS, FULL_RESOLUTION_TOKEN_FACTOR
 from aiprod.training.pretrain.part_recipes import RECIPES
 from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
 from aiprod.training.pretrain.recipe import ModelRecipe
@@ -132,7 +132,7 @@ class ZeroClips:
         return self.latents[:, :, :1]
 
     def keyframes(self, count: int, rng: random.Random) -> dict[int, Tensor]:
-        return dict.fromkeys(range(1, MAX_STILLS + 1), self.first_frames())
+        return dict.fromkeys(range(1, MAX_KEYFRAMES + 1), self.first_frames())
 
     def control(self, name: str, *, downscale: int) -> Tensor:
         return self.latents
@@ -254,7 +254,7 @@ def _objective(recipe: ModelRecipe, part: str, workspace: Workspace, *, is_half:
     pieces = SameBatches([torch.zeros(rows, 2, samples)])
     makers: dict[str, Callable[[], Any]] = {
         "vae": lambda: VAEObjective(own, workspace, crops(size.vae_crop)),
-        **dict.fromkeys(PHASES, lambda: flow(half if is_half else replace(full, rows=max(rows // FULL_TOKENS, 1)))),
+        **dict.fromkeys(PHASES, lambda: flow(half if is_half else replace(full, rows=max(rows // FULL_RESOLUTION_TOKEN_FACTOR, 1)))),
         "upsampler": upsampler,
         "tiny_decoder": lambda: TinyDecoderObjective(own, workspace, crops(size.vae_crop)),
         "refiner": lambda: flow(full),

@@ -21,7 +21,7 @@ from aiprod_components.hub.repositories import cache_of
 from aiprod_components.kernels.attention import backend_for
 from aiprod_components.local import best_device
 from aiprod_components.media.sandbox.client import try_reader
-from aiprod_components.miniature.advice import FOR_SCENES
+from aiprod_components.miniature.advice import MODEL_FOR_SCENES
 from deployments.config.settings import ApiArgs
 from deployments.version import find_version
 
@@ -146,7 +146,7 @@ def _check_client() -> str | None:
 
 def _way_to_real_models(report: Report) -> str:
     install = f"{install_command('diffusers')} && " if report.extras["diffusers"] else ""
-    return f"{'need a GPU, and torch finds none; with one: ' if report.device == 'cpu' else ''}{install}aiprod serve {FOR_SCENES}"
+    return f"{'need a GPU, and torch finds none; with one: ' if report.device == 'cpu' else ''}{install}aiprod serve {MODEL_FOR_SCENES}"
 
 
 def _describe(sizes: dict[str, int | None]) -> str:

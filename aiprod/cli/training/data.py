@@ -25,7 +25,7 @@ from aiprod_components.hub.repositories import fetch_folder, is_named
 
 if TYPE_CHECKING:
     from aiprod.training.data.cache import Example
-    from aiprod.training.data.captions import Captioner, Remarks
+    from aiprod.training.data.captions import Captioner, CaptionProblems
     from aiprod.training.data.check import Clip
     from aiprod.training.data.rows import Row
 
@@ -75,14 +75,14 @@ def check(
         from aiprod.cli.videos.inprocess import family_named
         from aiprod.training.data.buckets import make_buckets
         from aiprod.training.data.check import check_clips, trains_audio
-        from aiprod.training.data.files import readable
+        from aiprod.training.data.files import printable_name
         from aiprod.training.data.prompts import with_prompts
         from aiprod.training.data.rows import read_rows
-        from aiprod.training.data.sheet import choose_sheet, make_sheet, save_sheet
+        from aiprod.training.data.sheet import choose_sheet_path, make_sheet, save_sheet
 
         family = family_named(model)
         rows = [with_prompts(row, family) for row in read_rows(clips, encoding=encoding)]
-        sheet_path = choose_sheet(clips, rows, named=sheet)
+        sheet_path = choose_sheet_path(clips, rows, named=sheet)
     with counted("checking", len(rows)) as watch:
         checked = check_clips(rows, make_buckets(family), audio=trains_audio(family), watch=watch)
     used = sum(clip.bucket is not None for clip in checked)
@@ -96,7 +96,7 @@ def check(
         warn(f"training needs a caption for each clip: run `{command}`, or train with --caption")
     if (image := make_sheet(checked)) is not None:
         save_sheet(image, sheet_path)
-        err.say(f"{readable(sheet_path)} shows what the model will see")
+        err.say(f"{printable_name(sheet_path)} shows what the model will see")
     if len(checked) != len(rows):
         raise InvalidRequestError(f"{len(rows) - len(checked)} clips were lost while checking; this is a bug", field="data")
     if not used:
@@ -119,7 +119,7 @@ def cache(
     with err.status("loading"):
         from aiprod.cli.models.named_models import build_family, family_args
         from aiprod.training.data.buckets import make_buckets
-        from aiprod.training.data.cache import Cache, default_cache, default_facts
+        from aiprod.training.data.cache import Cache, default_cache, default_inspection_cache
         from aiprod.training.data.check import check_clips, trains_audio
         from aiprod.training.data.rows import read_rows
         from aiprod_components.local import best_device
@@ -129,7 +129,14 @@ def cache(
         folder = default_cache()
         latent_cache = Cache(folder, family, device=best_device())
     with counted("checking", len(rows)) as watch:
-        checked = check_clips(rows, make_buckets(family), facts=default_facts(), audio=trains_audio(family), with_images=False, watch=watch)
+        checked = check_clips(
+            rows,
+            make_buckets(family),
+            inspection_cache=default_inspection_cache(),
+            audio=trains_audio(family),
+            with_images=False,
+            watch=watch,
+        )
     used = [clip for clip in checked if clip.bucket is not None]
 
     def encode(shard: "Sequence[Clip]") -> "list[Example]":
@@ -169,21 +176,21 @@ def caption(
 ) -> None:
     """Let a vision-language model describe the clips that have no caption. It is written beside the clip, as NAME.txt."""
     with err.status("reading the clips"):
-        from aiprod.training.data.captions import Remarks, caption_into, with_caption_files, write_captions
-        from aiprod.training.data.rows import ON_PURPOSE, check_decoded, read_rows
-        from aiprod.training.data.translator import name_languages, untranslated
+        from aiprod.training.data.captions import CaptionProblems, with_caption_files, write_caption_files, write_captions
+        from aiprod.training.data.rows import INTENDED_REASONS, check_text_encoding, read_rows
+        from aiprod.training.data.translator import find_untranslated, parse_languages
 
-        wanted = name_languages(languages)
+        wanted = parse_languages(languages)
         rows = read_rows(clips, encoding=encoding)
-        check_decoded(rows)  # a new caption would go before that of a table which cannot be read
+        check_text_encoding(rows)  # a new caption would go before that of a table which cannot be read
     open_captioner = partial(_open_captioner, model, url=url, translates=bool(wanted))
     if workers is None:
         open_captioner = lru_cache(open_captioner)
     wordless = [row for row in rows if not row.caption and not row.error]
-    remarks = Remarks()
+    remarks = CaptionProblems()
 
-    def describe(shard: "Sequence[tuple[Row, Path]]") -> "Remarks":
-        return caption_into(shard, open_captioner(), hint=hint, watch=lambda done: None)
+    def describe(shard: "Sequence[tuple[Row, Path]]") -> "CaptionProblems":
+        return write_caption_files(shard, open_captioner(), hint=hint, watch=lambda done: None)
 
     if workers is not None:
         with counted("describing", len(wordless)) as watch:
@@ -201,7 +208,7 @@ def caption(
     record = {"had": had, "written": written, "missing": missing, "faults": errors}
     summary = f"{had} had captions, {written} were written, {missing} are missing"
     if wanted:
-        lacking = untranslated(read_rows(clips, encoding=encoding) if written else rows, wanted)
+        lacking = find_untranslated(read_rows(clips, encoding=encoding) if written else rows, wanted)
         failed = _translate(lacking, wanted, open_captioner, workers=workers, runs_model=url is None)
         errors.update(failed)
         record["translated"] = len(lacking) - len(failed)
@@ -209,7 +216,7 @@ def caption(
     for line in together(remarks.unheeded | errors):
         warn(line)
     print_result(summary, record, as_json=as_json)
-    if set(errors.values()) - ON_PURPOSE:
+    if set(errors.values()) - INTENDED_REASONS:
         raise typer.Exit(FAILED)
 
 
@@ -245,7 +252,7 @@ def _on_workers(
 def _open_captioner(model: str | None, *, url: str | None, translates: bool) -> "Captioner":
     """Return the captioner for --model and --url. Downloading and loading a model show their own progress bars."""
     from aiprod.cli.training.caption_server import ServerCaptioner
-    from aiprod.training.data.captions import LARGE, SMALL, WAY_OUT, LocalCaptioner, default_model
+    from aiprod.training.data.captions import LARGE_MODEL, OTHER_MODEL_HINT, SMALL_MODEL, LocalCaptioner, default_model
     from aiprod_components.local import best_device
 
     if url is not None:
@@ -255,17 +262,19 @@ def _open_captioner(model: str | None, *, url: str | None, translates: bool) -> 
     device = best_device()
     if model is None:
         model = default_model(device)
-        if model == SMALL and translates:
-            way_out = f"add --model {LARGE}, or the --url and --model of any chat model"
+        if model == SMALL_MODEL and translates:
+            way_out = f"add --model {LARGE_MODEL}, or the --url and --model of any chat model"
             raise InvalidRequestError(
-                f"--languages needs a model that translates, and {SMALL} writes only English; {way_out}", field="model"
+                f"--languages needs a model that translates, and {SMALL_MODEL} writes only English; {way_out}", field="model"
             )
-        if model == SMALL:
-            err.say(f"{SMALL} describes the clips. It is quick, but invents details and misses motion; --model {LARGE} is better")
+        if model == SMALL_MODEL:
+            err.say(
+                f"{SMALL_MODEL} describes the clips. It is quick, but invents details and misses motion; --model {LARGE_MODEL} is better"
+            )
         else:
-            err.say(f"{model} describes the clips; it takes 9 GB, and --model {SMALL} 0.5 GB")
+            err.say(f"{model} describes the clips; it takes 9 GB, and --model {SMALL_MODEL} 0.5 GB")
     if not is_named(model) and not Path(model).is_dir():
-        message = f"--model {model} is neither a folder nor a name on the Hugging Face Hub; {WAY_OUT}, or give its server as --url"
+        message = f"--model {model} is neither a folder nor a name on the Hugging Face Hub; {OTHER_MODEL_HINT}, or give its server as --url"
         raise InvalidRequestError(message, field="model")
     return LocalCaptioner(fetch_folder(model), device=device)
 

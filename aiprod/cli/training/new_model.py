@@ -62,11 +62,11 @@ def _plan_without_clips(source: Path, overrides: dict[str, Any], *, parts: Seque
     """Print the plan for the requested hours of footage, before any clips exist."""
     from aiprod.training.estimate.plan import fit_recipe
     from aiprod.training.pretrain.planner import named_parts, with_workers
-    from aiprod.training.pretrain.recipe import default_fields, with_wishes
+    from aiprod.training.pretrain.recipe import apply_user_settings, default_fields
 
     chosen = named_parts(parts)
     fields = default_fields(overrides.get("new_model"), overrides) | {"data": str(source), "output": ""}
-    recipe = with_wishes(fields, overrides, chosen=chosen)
+    recipe = apply_user_settings(fields, overrides, chosen=chosen)
     if recipe.hours is None:
         raise InvalidRequestError(f"{source} has no clips; say how many hours will come, such as hours=150", field="hours")
     recipe = with_workers(fit_recipe(recipe, None, overrides, workers=workers), workers)
@@ -89,17 +89,17 @@ def _print_plan(
     folder: Path | None,
 ) -> dict[str, Any]:
     """Print some facts, then what the run and each of these parts need. With a `folder`, warn of what this machine lacks."""
-    from aiprod.training.estimate.gpu import target_of
-    from aiprod.training.estimate.plan import needs_of
-    from aiprod.training.estimate.report import HEADER, facts_of, lacks_of_machine, little_time, rows_of
+    from aiprod.training.estimate.gpu import choose_target
+    from aiprod.training.estimate.plan import estimate_needs
+    from aiprod.training.estimate.report import HEADER, machine_warnings, part_rows, summary_lines, time_budget_warnings
 
-    target = target_of(recipe, workers=workers)
-    needs = needs_of(recipe, footage, target)
-    print_fields([*facts, *facts_of(needs, target, parts)])
-    rows = list(rows_of(needs, parts)) if parts else []
+    target = choose_target(recipe, workers=workers)
+    needs = estimate_needs(recipe, footage, target)
+    print_fields([*facts, *summary_lines(needs, target, parts)])
+    rows = list(part_rows(needs, parts)) if parts else []
     if rows:
         print_rows(HEADER, rows)
-    for warning in (*little_time(needs), *(lacks_of_machine(needs, folder=folder) if folder and parts else ())):
+    for warning in (*time_budget_warnings(needs), *(machine_warnings(needs, folder=folder) if folder and parts else ())):
         warn(f"warning: {warning}")
     table = [dict(zip(HEADER, row, strict=True)) for row in rows]
     return {"plan": table, "recipe": recipe.model_dump(mode="json")}
@@ -107,8 +107,8 @@ def _print_plan(
 
 def _show_model_plan(run: "ModelRun", *, workers: int, is_here: bool) -> dict[str, Any]:
     """Print what is trained, on which clips, and at what cost. `is_here` is false if the plan is for another machine."""
-    from aiprod.training.finetune.estimate import duration
-    from aiprod.training.pretrain.curriculum import has_folders
+    from aiprod.training.finetune.estimate import format_duration
+    from aiprod.training.pretrain.curriculum import has_phase_folders
     from aiprod.training.pretrain.text import count_terms
     from aiprod_components.models.text.video_vocabulary import NUM_TERMS
 
@@ -122,12 +122,12 @@ def _show_model_plan(run: "ModelRun", *, workers: int, is_here: bool) -> dict[st
     going_on = [part for part in run.left if rounds[part].number > 1]
     facts = [
         ("model", _title(recipe)),
-        ("clips", f"{trained} trained, of {duration(footage.seconds)} in all; {held_out} held out"),
+        ("clips", f"{trained} trained, of {format_duration(footage.seconds)} in all; {held_out} held out"),
         *(("left out", line) for line in together({clip.row.name: clip.reason for clip in footage.clips if clip.bucket is None})),
         ("sound", f"of {heard} clips" if recipe.sound else "none"),
         ("text", f"{recipe.text_encoder.partition('@')[0]}; the captions have {terms} of {NUM_TERMS} terms of filming"),
         ("captions", f"in {', '.join(footage.languages) or 'no language that is recognized'}"),
-        ("phases", "by their folders" if has_folders(footage.folders) else "by measured motion, light and error"),
+        ("phases", "by their folders" if has_phase_folders(footage.folders) else "by measured motion, light and error"),
         *([("ended", ", ".join(ended))] if ended else []),
         *([("go on", ", ".join(going_on))] if going_on else []),
         *([("begin anew", f"{', '.join(run.outdated)}; what was trained is set aside")] if run.outdated else []),
@@ -141,11 +141,11 @@ def _show_model_plan(run: "ModelRun", *, workers: int, is_here: bool) -> dict[st
 
 
 def _print_outcome(run: "ModelRun", *, missing: Sequence[str]) -> None:
-    from aiprod.training.finetune.report import report_in
+    from aiprod.training.finetune.report import report_path
     from aiprod.training.model_upload import MODEL_CARD_FILE
 
     if not missing:
-        err.say(f"{run.output} is ready; {report_in(run.folder)} shows its figures and videos")
+        err.say(f"{run.output} is ready; {report_path(run.folder)} shows its figures and videos")
         err.say(f"serve it with: aiprod serve {shlex.quote(str(run.output))}")
         return
     lacking = f"{run.output} stays as it was, since its successor" if (run.output / MODEL_CARD_FILE).is_file() else run.output

@@ -15,7 +15,7 @@ from aiprod.cli.videos.outputs import refuse_stdout
 from aiprod_components.errors import InvalidRequestError
 
 if TYPE_CHECKING:
-    from aiprod.training.data.split import Outcome
+    from aiprod.training.data.split import SplitSummary
 
 MAX_TIMES = 12  # the most timestamps of skipped scenes that one warning lists
 
@@ -31,34 +31,38 @@ def split(
     """Split long videos at their scene cuts into clips, each with its audio. Repeat an interrupted command to resume it."""
     refuse_stdout(output)
     with err.status("loading"):
-        from aiprod.training.data.archive import Split, list_films, split_films
-        from aiprod.training.data.files import readable
-        from aiprod.training.data.split import SHORTEST
+        from aiprod.training.data.archive import SplitResult, list_source_videos, split_videos
+        from aiprod.training.data.files import printable_name
+        from aiprod.training.data.split import MIN_CLIP_SECONDS
         from aiprod.training.engine.disk import full_disk_errors
-        from aiprod.training.finetune.estimate import duration
-    films = list_films(film, output)
+        from aiprod.training.finetune.estimate import format_duration
+    films = list_source_videos(film, output)
     root = film if film.is_dir() else film.parent  # messages give paths relative to this folder
-    results = list[Split]()
+    results = list[SplitResult]()
     ray_workers = None if workers is None else data_workers(workers, runs_model=False)
     with interruptible(), full_disk_errors(output), err.status("dividing") as status:
 
         def watch(seconds: float) -> None:
-            status.update(f"dividing: {len(results)} of {len(films)} videos, {duration(seconds)} read")
+            status.update(f"dividing: {len(results)} of {len(films)} videos, {format_duration(seconds)} read")
 
-        with closing(split_films(films, output, below=root, longest=longest, side=side, watch=watch, workers=ray_workers)) as split_results:
+        with closing(
+            split_videos(films, output, below=root, longest=longest, side=side, watch=watch, workers=ray_workers)
+        ) as split_results:
             for result in split_results:
                 if result.error is not None and not film.is_dir():
                     raise result.error
                 results.append(result)
                 status.update(f"dividing: {len(results)} of {len(films)} videos")
                 # `was_done` means that an earlier run split this video, and has printed its remarks.
-                remarks = [] if result.outcome is None or result.was_done else _remarks_on(result.outcome, shortest=SHORTEST)
+                remarks = [] if result.outcome is None or result.was_done else _remarks_on(result.outcome, shortest=MIN_CLIP_SECONDS)
                 for remark in [result.error.message] if result.error is not None else remarks:
-                    warn(readable(f"{result.film.relative_to(root)}: {remark}") if film.is_dir() else remark)
+                    warn(printable_name(f"{result.film.relative_to(root)}: {remark}") if film.is_dir() else remark)
     clips = [clip for result in sorted(results, key=lambda result: result.film) for clip in result.clips]
-    errors = {readable(result.film): readable(result.error.message) for result in results if result.error is not None}
+    errors = {printable_name(result.film): printable_name(result.error.message) for result in results if result.error is not None}
     if not clips:
-        raise InvalidRequestError(f"{film} has no part of {SHORTEST:g} s or more that shows something; name another video", field="film")
+        raise InvalidRequestError(
+            f"{film} has no part of {MIN_CLIP_SECONDS:g} s or more that shows something; name another video", field="film"
+        )
     scenes = sum(result.outcome.scenes for result in results if result.outcome is not None)
     earlier_clips = sum(len(result.clips) for result in results if result.was_done)
     clip_noun = "clips" if len(clips) > 1 else "clip"
@@ -71,7 +75,7 @@ def split(
         raise typer.Exit(FAILED)
 
 
-def _remarks_on(outcome: "Outcome", *, shortest: float) -> Iterator[str]:
+def _remarks_on(outcome: "SplitSummary", *, shortest: float) -> Iterator[str]:
     yield from outcome.troubles
     if outcome.short:
         yield f"left out, as shorter than {shortest:g} s: {_scenes_at(outcome.short)}"

@@ -160,18 +160,18 @@ def train(
 def _move_name(source: Path) -> dict[str, Any] | None:
     """Serve a finished run's LoRA under its name, which needs no clips. Return the run's record, or None if there is no such run."""
     from aiprod.training.engine.starts import is_run
-    from aiprod.training.finetune.recipe import has_ended, lora_files, open_family, read_tuning
-    from aiprod.training.finetune.served_names import offer
+    from aiprod.training.finetune.recipe import has_ended, lora_files, open_family, read_tuning_recipe
+    from aiprod.training.finetune.served_names import register_loras
 
     if not is_run(source):
         return None
-    recipe = read_tuning(source)
+    recipe = read_tuning_recipe(source)
     if recipe.kind == "full":
         raise InvalidRequestError(f"{source} trains no LoRA that could take a name; leave --take-name out", field="take_name")
     family = open_family(recipe)
     if not has_ended(recipe, family, folder=source):
         return None
-    offer(recipe, family, folder=source, takes_name=True)
+    register_loras(recipe, family, folder=source, takes_name=True)
     err.say(f"servers now answer {recipe.name} with the LoRA of {source}")
     results = [str(file) for file in lora_files(recipe, family, folder=source)]
     print_fields(("result", each) for each in results)
@@ -202,8 +202,8 @@ def _carry_out(
     with err.status("loading"):
         from aiprod.training.finetune.phases import plan_phases
         from aiprod.training.finetune.planner import plan_run
-        from aiprod.training.finetune.run import result_of, tuning_of
-        from aiprod.training.finetune.served_names import offer
+        from aiprod.training.finetune.run import as_training, result_path
+        from aiprod.training.finetune.served_names import register_loras
     records: list[dict[str, Any]] = []
 
     def plan_and_train(watcher: "Watcher") -> None:
@@ -213,11 +213,11 @@ def _carry_out(
             results: list[Path] = []
             is_served = False
             if not only_plan:
-                train_on(workers, tuning_of(run), watcher)
+                train_on(workers, as_training(run), watcher)
                 is_lora = run.recipe.kind != "full"
-                holder = offer(run.recipe, run.family, folder=run.folder, takes_name=take_name) if is_lora else None
+                holder = register_loras(run.recipe, run.family, folder=run.folder, takes_name=take_name) if is_lora else None
                 is_served = is_lora and holder is None
-                _print_outcome(run, result_of(run), holder=holder)
+                _print_outcome(run, result_path(run), holder=holder)
                 results = [run.folder] if run.recipe.kind == "full" else list(run.results)
                 print_fields(("result", str(each)) for each in results)
             records.append(_describe(run, results) | {"served": is_served})
@@ -246,12 +246,12 @@ def _tell_recipes_end(folder: Path, output: Path | None, *, as_json: bool) -> No
 def _print_outcome(run: "Run", result: Path, *, holder: Path | None) -> None:
     """Say how to use the result. `holder` is the other run or file that is already served under the LoRA's name, if any."""
     from aiprod.training.finetune.model_card import options_for
-    from aiprod.training.finetune.report import report_in
+    from aiprod.training.finetune.report import report_path
 
     recipe = run.recipe
     spoken = shlex.quote(run.used[0].row.caption)
     made = f"{result} is" if len(run.results) == 1 else f"{' and '.join(map(str, run.results))} are"
-    err.say(f"{made} ready; {report_in(run.folder)} shows the {'samples' if recipe.samples.count else 'loss'}")
+    err.say(f"{made} ready; {report_path(run.folder)} shows the {'samples' if recipe.samples.count else 'loss'}")
     if holder is not None:
         folder = shlex.quote(str(run.folder))
         weights = f" --weights {shlex.quote(recipe.weights)}" if recipe.weights else ""
@@ -281,7 +281,7 @@ def _add(overrides: dict[str, Any], setting: str) -> None:
 
 def _show(run: "Run") -> None:
     """Print the plan: what is trained, on which clips, and what that takes."""
-    from aiprod.training.finetune.estimate import duration
+    from aiprod.training.finetune.estimate import format_duration
 
     recipe = run.recipe
     sizes = Counter(
@@ -304,7 +304,7 @@ def _show(run: "Run") -> None:
         *(("begins with", lora) for lora in recipe.from_lora),
         ("steps", f"{recipe.steps} with {_count(of_step, 'clip')}{for_noises}, so {seen}"),
         ("memory", ", ".join([f"about {memory} on {recipe.device}", *(way for way, is_chosen in ways.items() if is_chosen)])),
-        ("time", f"about {duration(run.needs.seconds)}, samples not counted, on {run.needs.timed_on}"),
+        ("time", f"about {format_duration(run.needs.seconds)}, samples not counted, on {run.needs.timed_on}"),
         ("folder", str(run.folder)),
     ]
     facts += [("caption", caption) for clip in run.used for caption in clip.row.captions][:SHOWN_CAPTIONS]

@@ -17,11 +17,11 @@ from itertools import count, takewhile
 from pathlib import Path
 from typing import Any
 
-from aiprod.training.data.files import is_side_file, list_files, readable
-from aiprod.training.data.layout import OTHER_ENDINGS, TABLE_ENDINGS
+from aiprod.training.data.files import is_side_file, list_files, printable_name
+from aiprod.training.data.layout import NON_CLIP_ENDINGS, TABLE_ENDINGS
 from aiprod.training.data.rows import TEXT_TABLES, VIDEO_LISTS
 from aiprod.training.data.shards import MapShards
-from aiprod.training.data.split import Outcome, split_film
+from aiprod.training.data.split import SplitSummary, split_video
 from aiprod_components.devices.cores import usable_cores
 from aiprod_components.errors import CancelledError, InvalidMediaError, InvalidRequestError
 from aiprod_components.families.fingerprint import sample_of_file
@@ -30,7 +30,7 @@ from aiprod_components.files.written_values import Strict
 from aiprod_components.media.films import is_image
 from aiprod_components.media.readers.film_formats import FILM_ENDINGS
 
-RECORDS = ".aiprod-split"  # the subfolder of the output that has one `Record` file per film
+RECORDS_FOLDER = ".aiprod-split"  # the subfolder of the output that has one `Record` file per film
 
 
 class Record(Strict):
@@ -42,21 +42,21 @@ class Record(Strict):
     earlier: tuple[str, ...] = ()
     longest: float  # max duration of a clip, in seconds
     side: int  # max length of a clip's shorter side, in pixels
-    outcome: dict[str, Any] | None = None  # an `Outcome` as a dict; None until the whole film is split
+    outcome: dict[str, Any] | None = None  # an `SplitSummary` as a dict; None until the whole film is split
 
 
 @dataclass(frozen=True)
-class Split:
+class SplitResult:
     """Holds one film's clips, and the error that stopped the splitting, if any."""
 
     film: Path
     clips: Sequence[Path] = ()
-    outcome: Outcome | None = None
+    outcome: SplitSummary | None = None
     error: InvalidMediaError | None = None
     was_done: bool = False  # an earlier command made the clips
 
 
-def list_films(source: Path, output: Path) -> list[Path]:
+def list_source_videos(source: Path, output: Path) -> list[Path]:
     """Return the films below the folder `source`, or `source` itself if it is a file.
 
     Raises InvalidRequestError if the folder has no films, or is also the output folder.
@@ -68,19 +68,19 @@ def list_films(source: Path, output: Path) -> list[Path]:
         raise InvalidRequestError(f"the clips would lie among the films of {source}; name another folder with -o", field="output")
     files = [file for file in list_files(source) if not file.resolve().is_relative_to(own) or source.resolve().is_relative_to(own)]
     stems = {file.with_suffix("") for file in files if file.suffix.lower() in FILM_ENDINGS}
-    films = sorted(file for file in files if file.suffix.lower() in FILM_ENDINGS or _may_be_film(file, stems))
+    films = sorted(file for file in files if file.suffix.lower() in FILM_ENDINGS or _may_be_video(file, stems))
     if not films:
         raise InvalidRequestError(f"{source} has no films; name a video, or a folder of them", field="film")
     return films
 
 
-def _may_be_film(file: Path, stems: set[Path]) -> bool:
+def _may_be_video(file: Path, stems: set[Path]) -> bool:
     """Return whether a file of an unknown ending is tried, so that one in a format which is not read is reported."""
-    is_other = file.suffix.lower() in OTHER_ENDINGS or is_image(file)
+    is_other = file.suffix.lower() in NON_CLIP_ENDINGS or is_image(file)
     return not is_other and not is_side_file(file, has_namesake=file.with_suffix("") in stems)
 
 
-def split_films(
+def split_videos(
     films: Sequence[Path],
     output: Path,
     *,
@@ -89,14 +89,14 @@ def split_films(
     side: int,
     watch: Callable[[float], None],
     workers: MapShards | None = None,
-) -> Generator[Split]:
+) -> Generator[SplitResult]:
     """Divide films on all cores, or by `workers`, and yield each. Their subfolders `below` a folder are repeated in the output.
 
     `watch` is told the seconds of film that were read here. Raises InvalidRequestError before it would overwrite or mix clips.
     """
     records = _Records(output, longest=longest, side=side)
     plans = [records.plan(film, film.relative_to(below).with_suffix("")) for film in films]
-    yield from (plan for plan in plans if isinstance(plan, Split))
+    yield from (plan for plan in plans if isinstance(plan, SplitResult))
     orders = [plan for plan in plans if isinstance(plan, _SplitTask)]
     if workers is None:
         yield from _split_here(orders, watch)
@@ -114,7 +114,7 @@ class _SplitTask:
     file: Path
     record: Record
 
-    def split(self, *, watch: Callable[[float], None]) -> Split:
+    def split(self, *, watch: Callable[[float], None]) -> SplitResult:
         record = self.record
         name_clip = partial(_clip_file, self.output, record.prefix)
         for folder in (name_clip(1).parent, self.file.parent):
@@ -124,17 +124,17 @@ class _SplitTask:
         for left in name_clip(1).parent.glob(f".{glob.escape(Path(record.prefix).name)}-[0-9][0-9][0-9][0-9].mp4.*.partial"):
             left.unlink(missing_ok=True)
         try:
-            outcome = split_film(self.film, name_clip, longest=record.longest, side=record.side, watch=watch)
+            outcome = split_video(self.film, name_clip, longest=record.longest, side=record.side, watch=watch)
         except InvalidMediaError as error:
             clips = list(takewhile(Path.exists, map(name_clip, count(1))))
             if not clips:
                 self.file.unlink()
-            return Split(self.film, clips, error=error)
+            return SplitResult(self.film, clips, error=error)
         write_file(self.file, record.model_copy(update={"outcome": asdict(outcome)}).model_dump_json())
-        return Split(self.film, [name_clip(number) for number in range(1, outcome.clips + 1)], outcome)
+        return SplitResult(self.film, [name_clip(number) for number in range(1, outcome.clips + 1)], outcome)
 
 
-def _split_here(orders: Sequence[_SplitTask], watch: Callable[[float], None]) -> Generator[Split]:
+def _split_here(orders: Sequence[_SplitTask], watch: Callable[[float], None]) -> Generator[SplitResult]:
     seconds: dict[Path, float] = {}
     is_over = threading.Event()
 
@@ -167,29 +167,29 @@ class _Records:
         self._output = output
         self._longest = longest
         self._side = side
-        self._known = {file: Record.model_validate_json(file.read_bytes()) for file in (output / RECORDS).glob("*.json")}
+        self._known = {file: Record.model_validate_json(file.read_bytes()) for file in (output / RECORDS_FOLDER).glob("*.json")}
         # Some file systems ignore case.
         self._prefixes = {prefix.casefold() for record in self._known.values() for prefix in (record.prefix, *record.earlier)}
         self._files = list(list_files(output)) if output.is_dir() else []
         self._clips = defaultdict[str, list[Path]](list)  # by their prefixes
         for file in self._files:
-            if found := re.fullmatch(r"(.+)-\d{4,}\.mp4", readable(file.relative_to(output)), re.DOTALL):
+            if found := re.fullmatch(r"(.+)-\d{4,}\.mp4", printable_name(file.relative_to(output)), re.DOTALL):
                 self._clips[found[1].casefold()].append(file)
         self._planned: dict[Path, Path] = {}
 
-    def plan(self, film: Path, name: Path) -> Split | _SplitTask:
+    def plan(self, film: Path, name: Path) -> SplitResult | _SplitTask:
         """Return a film's result if it needs no work."""
         try:
-            file = self._output / RECORDS / f"{sample_of_file(film)[:32]}.json"
+            file = self._output / RECORDS_FOLDER / f"{sample_of_file(film)[:32]}.json"
         except OSError as error:
-            return Split(film, error=InvalidMediaError.about(film.name, f"cannot be opened: {error.strerror}"))
+            return SplitResult(film, error=InvalidMediaError.about(film.name, f"cannot be opened: {error.strerror}"))
         if (first := self._planned.setdefault(file, film)) != film:
-            return Split(film, outcome=Outcome(troubles=[f"left out, as it is the same as {readable(first)}"]))
+            return SplitResult(film, outcome=SplitSummary(troubles=[f"left out, as it is the same as {printable_name(first)}"]))
         known = self._known.get(file)
         order = partial(_SplitTask, film, self._output, file)
         if known is None:
-            return order(Record(prefix=self._new_prefix(readable(name)), longest=self._longest, side=self._side))
-        outcome = Outcome(**known.outcome or {})
+            return order(Record(prefix=self._new_prefix(printable_name(name)), longest=self._longest, side=self._side))
+        outcome = SplitSummary(**known.outcome or {})
         clips = sorted(self._clips.get(known.prefix.casefold(), ()))
         if known.outcome is not None:  # a later number is the user's
             numbered = (_clip_file(self._output, known.prefix, number) for number in range(1, outcome.clips + 1))
@@ -198,13 +198,13 @@ class _Records:
         if not clips:  # they were deleted, or it had none. Other clips must not get their names, and so their captions
             had_none = known.outcome is not None and not outcome.clips
             keeps_prefix = is_same or had_none
-            prefix = known.prefix if keeps_prefix else self._new_prefix(readable(name))
+            prefix = known.prefix if keeps_prefix else self._new_prefix(printable_name(name))
             earlier = known.earlier if keeps_prefix else (*known.earlier, known.prefix)
             return order(Record(prefix=prefix, earlier=earlier, longest=self._longest, side=self._side))
         if not is_same:
             settings = f"--longest {known.longest:g} --side {known.side}"
             raise InvalidRequestError(f"{clips[0]} exists already, made with {settings}; name another folder with -o", field="output")
-        return order(known) if known.outcome is None else Split(film, clips, outcome, was_done=True)
+        return order(known) if known.outcome is None else SplitResult(film, clips, outcome, was_done=True)
 
     def _new_prefix(self, name: str) -> str:
         """Return a prefix that no film has had, and no caption, mask or table in the output has."""
@@ -224,7 +224,7 @@ class _Records:
         strays = [file for file in self._files if file.with_name(re.sub(r"(-\d{4,})\..*", r"\1", file.name)) not in clips]
         tables = [file for file in strays if file.suffix.lower() in TABLE_ENDINGS or file.name.lower() in (*VIDEO_LISTS, *TEXT_TABLES)]
         texts = [
-            *(readable(file.name) for file in strays),
+            *(printable_name(file.name) for file in strays),
             *(file.read_bytes().decode(errors="replace") for file in tables if file.is_file()),
         ]
         return {prefix for text in texts for prefix in _prefixes_in(text)}

@@ -14,8 +14,8 @@ from aiprod_components.media.films import VideoFileInfo
 from aiprod_components.pipelines import parse_request
 from aiprod_components.values import VideoShape, exact_rate
 
-ASPECTS = (21 / 9, 16 / 9, 3 / 2, 4 / 3, 1.0, 3 / 4, 2 / 3, 9 / 16)  # width / height of the buckets
-AREAS = (1.0, 0.5, 0.25)  # bucket areas, as fractions of the model's native area, for smaller clips
+ASPECT_RATIOS = (21 / 9, 16 / 9, 3 / 2, 4 / 3, 1.0, 3 / 4, 2 / 3, 9 / 16)  # width / height of the buckets
+AREA_FRACTIONS = (1.0, 0.5, 0.25)  # bucket areas, as fractions of the model's native area, for smaller clips
 LENGTH_RATIO = 0.75  # each bucket length is this fraction of the next longer one, so at most a quarter of a clip is dropped
 MIN_LATENT_FRAMES = 3  # length of the shortest video bucket
 ASPECT_TOLERANCE = 0.05  # aspect ratios that differ from a clip's by less than this fraction count as equally near
@@ -23,7 +23,7 @@ MAX_UPSCALING = 1.25  # max factor by which a clip is upscaled; more would teach
 
 
 @dataclass(frozen=True)
-class Misfit:
+class NoBucket:
     """Says why a clip fits into no bucket."""
 
     reason: str
@@ -50,9 +50,9 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
         lengths.append(1)  # a bucket for still images
     # Each bucket's (width, height): every area with every aspect ratio, rounded to the latent grid, without duplicates.
     sizes = dict.fromkeys(
-        (_multiple(math.sqrt(area * aspect), grid.space), _multiple(math.sqrt(area / aspect), grid.space))
-        for area in (fraction * shape.height * shape.width for fraction in AREAS)
-        for aspect in (shape.width / shape.height, *ASPECTS)
+        (_round_to_multiple(math.sqrt(area * aspect), grid.space), _round_to_multiple(math.sqrt(area / aspect), grid.space))
+        for area in (fraction * shape.height * shape.width for fraction in AREA_FRACTIONS)
+        for aspect in (shape.width / shape.height, *ASPECT_RATIOS)
     )
     buckets = (
         replace(shape, width=width, height=height, num_frames=grid.frames_in(length)) for width, height in sizes for length in lengths
@@ -60,22 +60,22 @@ def make_buckets(family: Family, *, largest: VideoShape | None = None) -> tuple[
     return tuple(bucket for bucket in buckets if family.limits.takes_size(bucket))
 
 
-def choose_bucket(film: VideoFileInfo, buckets: Iterable[VideoShape]) -> VideoShape | Misfit:
+def choose_bucket(film: VideoFileInfo, buckets: Iterable[VideoShape]) -> VideoShape | NoBucket:
     """Return the bucket that a clip is trained in. Images have their own."""
     buckets = tuple(buckets)
     if film.num_frames == 1 and buckets and all(bucket.num_frames > 1 for bucket in buckets):
-        return Misfit("is a picture, and this model learns only what follows one; train its twin for text, whose LoRAs it takes")
+        return NoBucket("is a picture, and this model learns only what follows one; train its twin for text, whose LoRAs it takes")
     buckets = tuple(bucket for bucket in buckets if (bucket.num_frames == 1) == (film.num_frames == 1))
     if not buckets:
-        return Misfit("fits none of the trained sizes; raise size.num_frames, or choose another size.width and size.height")
-    long_enough = [bucket for bucket in buckets if bucket.num_frames <= frames_at(film, bucket.frame_rate)]
+        return NoBucket("fits none of the trained sizes; raise size.num_frames, or choose another size.width and size.height")
+    long_enough = [bucket for bucket in buckets if bucket.num_frames <= count_frames_at_rate(film, bucket.frame_rate)]
     if not long_enough:
         shortest = min(buckets, key=lambda bucket: bucket.num_frames)
-        return Misfit(f"is too short: {film.seconds:.2f} s, and {shortest.num_frames / shortest.frame_rate:.2f} s are the least")
-    large_enough = [bucket for bucket in long_enough if enlargement(film, bucket) <= MAX_UPSCALING]
+        return NoBucket(f"is too short: {film.seconds:.2f} s, and {shortest.num_frames / shortest.frame_rate:.2f} s are the least")
+    large_enough = [bucket for bucket in long_enough if upscaling_factor(film, bucket) <= MAX_UPSCALING]
     if not large_enough:
         smallest = min(buckets, key=lambda bucket: bucket.width * bucket.height)
-        return Misfit(f"is too small: {film.width}x{film.height}, and {smallest.width}x{smallest.height} is the least")
+        return NoBucket(f"is too small: {film.width}x{film.height}, and {smallest.width}x{smallest.height} is the least")
     aspect = math.log(film.width / film.height)
 
     def rank(bucket: VideoShape) -> tuple[int, int, int]:
@@ -85,15 +85,15 @@ def choose_bucket(film: VideoFileInfo, buckets: Iterable[VideoShape]) -> VideoSh
     return min(large_enough, key=rank)
 
 
-def frames_at(film: VideoFileInfo, frame_rate: float) -> int:
+def count_frames_at_rate(film: VideoFileInfo, frame_rate: float) -> int:
     """Return how many frames a clip covers at this rate; one frame period may be missing."""
     return int(film.seconds * exact_rate(frame_rate) + 1e-6) + 1
 
 
-def enlargement(film: VideoFileInfo, bucket: VideoShape) -> float:
+def upscaling_factor(film: VideoFileInfo, bucket: VideoShape) -> float:
     """Return by how much a clip is enlarged to cover a bucket; below 1 it shrinks."""
     return max(bucket.width / film.width, bucket.height / film.height)
 
 
-def _multiple(side: float, of: int) -> int:
+def _round_to_multiple(side: float, of: int) -> int:
     return max(round(side / of), 1) * of

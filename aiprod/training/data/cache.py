@@ -20,9 +20,9 @@ from safetensors import safe_open
 from torch import Tensor
 
 from aiprod.training.data.check import Clip
-from aiprod.training.data.entries import are_finite, is_cached, read_entry, save_whole
-from aiprod.training.data.files import free_output, mark_as_output
-from aiprod.training.data.inspection import checked_again_on_failure
+from aiprod.training.data.entries import are_finite, is_cached, read_cache_entry, save_atomically
+from aiprod.training.data.files import mark_as_output, safe_output_path
+from aiprod.training.data.inspection import drop_inspection_on_failure
 from aiprod.training.data.prefetcher import prefetching
 from aiprod.training.hooks import hooks_of
 from aiprod_components.calls import DecodeAudio, DecodeVideo, EncodeAudio, EncodeFrames, EncodePrompt
@@ -40,9 +40,9 @@ from aiprod_components.values import InputAudio, LatentGrid, VideoShape
 
 logger = logging.getLogger(__name__)
 
-DECODED_AHEAD = 4  # max clips decoded ahead of the encoder; one of 1280x704x121 takes 330 MB
+MAX_CLIPS_DECODED_AHEAD = 4  # max clips decoded ahead of the encoder; one of 1280x704x121 takes 330 MB
 
-Watch = Callable[[int], None]  # a progress callback, which gets the number of items that are done
+ProgressCallback = Callable[[int], None]  # a progress callback, which gets the number of items that are done
 
 
 def default_cache() -> Path:
@@ -50,7 +50,7 @@ def default_cache() -> Path:
     return Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "aiprod" / "training"
 
 
-def default_facts() -> Path:
+def default_inspection_cache() -> Path:
     """Return the folder that caches the "facts" of each clip: its size, length, cuts and defects."""
     return default_cache() / "facts"
 
@@ -88,7 +88,7 @@ class _View(NamedTuple):
     control: str | None = None
 
     def read(self) -> UInt8[Tensor, "1 T H W 3"]:
-        with checked_again_on_failure(self.digest, default_facts()):
+        with drop_inspection_on_failure(self.digest, default_inspection_cache()):
             pixels = torch.from_numpy(read_film(self.path, self.shape))[None]
         return pixels if self.control is None else CONTROLS[self.control](pixels)
 
@@ -101,15 +101,15 @@ def _views_of(clip: Clip, control: Control | None) -> tuple[_View, _View | None]
     if control is None:
         return own, None
     smaller = VideoShape(video.num_frames, video.height // control.downscale, video.width // control.downscale, video.frame_rate)
-    return own, _View(row.reference or row.video, clip.beside.get("reference", clip.digest), smaller, control.name)
+    return own, _View(row.reference or row.video, clip.companion_digests.get("reference", clip.digest), smaller, control.name)
 
 
 def read_latents(file: Path, *, name: str) -> Float[Tensor, "1 ..."]:
     """Read what was cached. Raises DamagedCacheError, naming the clip."""
-    return read_entry(file, name=name)[LATENTS]
+    return read_cache_entry(file, name=name)[LATENTS]
 
 
-def read_given(file: Path) -> dict[str, Tensor]:
+def read_conditioning(file: Path) -> dict[str, Tensor]:
     """Read what was cached of a clip beside its latents."""
     with safe_open(file, "pt") as tensors:
         return {name: tensors.get_tensor(name) for name in tensors.keys() if name != LATENTS}  # noqa: SIM118
@@ -143,12 +143,12 @@ class Cache:
         stages, own = LocalStages(self._family, device=self._device), hooks_of(self._family).codec
         return stages, StageCodec(stages) if own is None else own(self._family, self._device)
 
-    def encode_clips(self, clips: Sequence[Clip], *, control: Control | None = None, watch: Watch) -> list[Example]:
+    def encode_clips(self, clips: Sequence[Clip], *, control: Control | None = None, watch: ProgressCallback) -> list[Example]:
         """Encode what is not there yet, and return the clips that are used. Raises InvalidRequestError naming a clip that overflows."""
         examples = list[Example]()
         stages, codec = self._open()
         used = (clip for clip in clips if clip.bucket is not None)
-        threads = min(torch.get_num_threads(), DECODED_AHEAD)
+        threads = min(torch.get_num_threads(), MAX_CLIPS_DECODED_AHEAD)
         with prefetching(partial(self._read_missing, control=control), used, threads=threads) as coming:
             for clip, missing in coming:
                 for view, pixels in missing.result().items():
@@ -164,14 +164,14 @@ class Cache:
         encoded = codec.encode_clip(pixels, view.shape)
         if not are_finite(encoded):
             raise InvalidRequestError(f"the latents of {name} are not finite; leave the clip out", field="data")
-        save_whole({key: tensor.contiguous() for key, tensor in encoded.items()}, self._latents(view))
+        save_atomically({key: tensor.contiguous() for key, tensor in encoded.items()}, self._latents(view))
 
     def _example(self, clip: Clip, control: Control | None, stages: LocalStages) -> Example:
         """Encode a clip's mask and audio, and name all its files."""
         row = clip.row
         own, followed = _views_of(clip, control)
         reference, follows = (None, None) if followed is None else (self._latents(followed), followed.path)
-        mask = None if row.mask is None else self._mask(row.mask, clip.beside["mask"], own.shape)
+        mask = None if row.mask is None else self._mask(row.mask, clip.companion_digests["mask"], own.shape)
         audio = self._audio(clip, own.shape, stages) if clip.with_audio else None
         return Example(row.name, row.caption, own.shape, self._latents(own), reference, mask, follows, audio, row.video, row.other_captions)
 
@@ -190,7 +190,7 @@ class Cache:
             tokens = self._audio_tokens.of_latents(self._family, latents)
             if not tokens.isfinite().all():
                 raise InvalidRequestError(f"the latents of the sound of {clip.row.name} are not finite; leave the clip out", field="data")
-            save_whole({LATENTS: tokens.contiguous()}, file)
+            save_atomically({LATENTS: tokens.contiguous()}, file)
         return file
 
     def _mask(self, path: Path, digest: str, video: VideoShape) -> Path:
@@ -201,21 +201,21 @@ class Cache:
             for warning in mask.warnings:
                 logger.warning("the mask %s", warning)
             light = torch.stack([torch.from_numpy(frame) for frame in mask.frames])[None].float() / 255
-            save_whole({"weights": latent_means(light, grid=self._family.grid)}, file)
+            save_atomically({"weights": latent_means(light, grid=self._family.grid)}, file)
         return file
 
-    def encode_texts(self, texts: Iterable[str], *, watch: Watch) -> dict[str, Path]:
+    def encode_texts(self, texts: Iterable[str], *, watch: ProgressCallback) -> dict[str, Path]:
         """Encode prompts that are not there yet, and return the file of each."""
         _, codec = self._open()
         files = {text: self._file("prompts", [text, self._fingerprints["text_encoder"]]) for text in texts}
         for done, (text, file) in enumerate(files.items(), 1):
             if not is_cached(file):
                 embeds = codec.encode_prompt(text)
-                save_whole({name: part.contiguous() for name, part in vars(embeds).items() if part is not None}, file)
+                save_atomically({name: part.contiguous() for name, part in vars(embeds).items() if part is not None}, file)
             watch(done)
         return files
 
-    def decode(self, examples: Sequence[Example], folder: Path, *, watch: Watch) -> None:
+    def decode(self, examples: Sequence[Example], folder: Path, *, watch: ProgressCallback) -> None:
         """Write cached clips as videos, as the model will know them."""
         stages, codec = self._open()
         folder.mkdir(parents=True, exist_ok=True)
@@ -227,7 +227,7 @@ class Cache:
                 latents = Latents(latents.video, self._audio_tokens.to_latents(self._family, tokens))
                 audio = stages["audio_decoder"].run(DecodeAudio((latents,), example.video), NoProgress())
             video = stages["vae_decoder"].run(DecodeVideo((latents,), example.video, sound=audio), NoProgress())
-            write_file(file := free_output(folder / f"{done:04}-{Path(example.name).stem}.mp4"), video.data)
+            write_file(file := safe_output_path(folder / f"{done:04}-{Path(example.name).stem}.mp4"), video.data)
             mark_as_output([file], folder)
             watch(done)
 
@@ -242,7 +242,7 @@ class Cache:
 
 def read_embeds(file: Path) -> PromptEmbeds:
     """Read an encoded prompt."""
-    return PromptEmbeds(**read_entry(file, name="a caption"))
+    return PromptEmbeds(**read_cache_entry(file, name="a caption"))
 
 
 def latent_means(values: Float[Tensor, "1 T H W"], *, grid: LatentGrid) -> Float[Tensor, "1 1 t h w"]:

@@ -12,8 +12,8 @@ import torch
 from jaxtyping import UInt8
 from PIL import Image
 
-from aiprod.training.data.files import MEDIA_ENDINGS, Folders, readable
-from aiprod.training.data.hints import unheeded, with_names
+from aiprod.training.data.files import MEDIA_ENDINGS, FileFinder, printable_name
+from aiprod.training.data.hints import describe_ignored_hint, insert_names
 from aiprod.training.data.prefetcher import prefetching
 from aiprod.training.data.rows import Row
 from aiprod_components.devices.cores import usable_cores
@@ -24,38 +24,40 @@ from aiprod_components.media.films import scan_video_file
 from aiprod_components.models.pretrained import first_sentence, load_unmapped
 from aiprod_components.models.text.tokenizer_files import check_vocabulary
 
-IMAGES = 8  # evenly spaced frames that the model sees of each clip
-SIDE = 448  # longer side of those frames, in pixels
+FRAMES_PER_CLIP = 8  # evenly spaced frames that the model sees of each clip
+FRAME_SIDE = 448  # longer side of those frames, in pixels
 MAX_TOKENS, MAX_SENTENCES = 300, 5  # limits of a caption
 MAX_TRANSLATED_TOKENS = 1200  # other scripts take several times as many tokens as English
 # Image processor options that split an image into enlarged tiles. They are turned off: eight tiled frames would fill the context.
 TILING_OPTIONS = ("do_image_splitting", "crop_to_patches", "split_image")
 # The default models. Both are under Apache-2.0. The first is made for sequences of frames and follows instructions, but takes
 # minutes for a clip on a CPU.
-LARGE, SMALL = "Qwen/Qwen3-VL-4B-Instruct", "HuggingFaceTB/SmolVLM-256M-Instruct"
-LARGE_WEIGHT_BYTES = 9e9  # size of LARGE's weights in bfloat16
+LARGE_MODEL, SMALL_MODEL = "Qwen/Qwen3-VL-4B-Instruct", "HuggingFaceTB/SmolVLM-256M-Instruct"
+LARGE_WEIGHT_BYTES = 9e9  # size of LARGE_MODEL's weights in bfloat16
 INFERENCE_BYTES = 2e9  # bytes of GPU memory that inference needs beside the weights
-WAY_OUT = f"name another one, such as {SMALL}"  # ends the error messages about an unusable model
+OTHER_MODEL_HINT = f"name another one, such as {SMALL_MODEL}"  # ends the error messages about an unusable model
 # The instruction is short, because small models answer a long checklist with one word, or with the list itself.
 INSTRUCTION = (
     "Describe in detail what {happens} in this {medium}, in three to five sentences. Say only what can be seen, such as the place, the "
     "light and the camera. Do not mention the {medium} itself."
 )
 # The instructions for a video, and for a single image.
-VIDEO = f"These are frames of one video, in their order. {INSTRUCTION.format(happens='happens', medium='video')}"
+VIDEO_INSTRUCTION = f"These are frames of one video, in their order. {INSTRUCTION.format(happens='happens', medium='video')}"
 IMAGE_INSTRUCTION = INSTRUCTION.format(happens="is seen", medium="picture")
 # Parts of the pattern PREAMBLES: words for the clip itself, and verbs such as "shows".
-MEDIUM = r"(short |brief )?(video|clip|footage|film|scene|image|picture|frame|sequence)s?( clip| sequence| in (this|the) (image|video))?"
-SHOWS = r"((showcase|show|depict|capture|feature|present|display|portray|illustrate)s?|(begin|open|start)s? with|is of|is about)\b"
+MEDIUM_WORDS = (
+    r"(short |brief )?(video|clip|footage|film|scene|image|picture|frame|sequence)s?( clip| sequence| in (this|the) (image|video))?"
+)
+SHOW_VERBS = r"((showcase|show|depict|capture|feature|present|display|portray|illustrate)s?|(begin|open|start)s? with|is of|is about)\b"
 # Openings such as "This video shows". They are removed; otherwise every prompt would have to include them.
 PREAMBLES = re.compile(
     "|".join(
         (
             r"(sure|certainly|of course)[,!.]",
-            rf"(in|throughout) (this|the|these) {MEDIUM}(,|(?= (an?|the|some|two|three|we|i|you|one|there|it)\b))",
-            rf"(this|the|these) {MEDIUM} {SHOWS}",
-            rf"an? {MEDIUM}( of\b| showing| depicting|\.)",
-            rf"it {SHOWS}",
+            rf"(in|throughout) (this|the|these) {MEDIUM_WORDS}(,|(?= (an?|the|some|two|three|we|i|you|one|there|it)\b))",
+            rf"(this|the|these) {MEDIUM_WORDS} {SHOW_VERBS}",
+            rf"an? {MEDIUM_WORDS}( of\b| showing| depicting|\.)",
+            rf"it {SHOW_VERBS}",
             r"(we|i|you|one) can see( that)?\b",
             r"there (is|are)\b",
         )
@@ -66,7 +68,7 @@ PREAMBLES = re.compile(
 ASIDES = re.compile(r"\bhere(['’]s| is| are)\b[^:.]*(\.\.\.)?:|^\s*(\d+[.)]|[-•])(?=\s|$)|(?<=: )1\.(?=\s|$)", re.IGNORECASE | re.MULTILINE)
 # The beginning of an answer in which the model declines to describe the clip.
 REFUSAL = re.compile(r"((i['’]m|i am) )?(sorry|unable)\b|i (can['’]?t|cannot|can not|won['’]t|apologi[sz]e)\b|as an ai\b", re.IGNORECASE)
-THINKING, THOUGHT = "<think>", "</think>"  # the tags around a model's reasoning
+THINK_START, THINK_END = "<think>", "</think>"  # the tags around a model's reasoning
 
 
 class Captioner(Protocol):
@@ -78,7 +80,7 @@ class Captioner(Protocol):
 
 
 @dataclass(frozen=True)
-class Remarks:
+class CaptionProblems:
     """Holds the problems of a captioning run, by clip name."""
 
     errors: dict[str, str] = field(default_factory=dict[str, str])  # why the clip got no caption
@@ -88,22 +90,22 @@ class Remarks:
 def default_model(device: torch.device) -> str:
     """Return the best model that describes a clip within about a minute on this device."""
     if device.type != "cuda":
-        return SMALL
+        return SMALL_MODEL
     weights = 2 * LARGE_WEIGHT_BYTES if lacks_bfloat16(device) else LARGE_WEIGHT_BYTES
-    return LARGE if torch.cuda.mem_get_info(device)[0] >= weights + INFERENCE_BYTES else SMALL
+    return LARGE_MODEL if torch.cuda.mem_get_info(device)[0] >= weights + INFERENCE_BYTES else SMALL_MODEL
 
 
-def write_captions(rows: Sequence[Row], captioner: Captioner, *, hint: str = "", watch: Callable[[int], None]) -> Remarks:
+def write_captions(rows: Sequence[Row], captioner: Captioner, *, hint: str = "", watch: Callable[[int], None]) -> CaptionProblems:
     """Write a caption beside each of these clips.
 
     `hint` tells the model what it cannot see, such as a name. `watch` is told how many clips are done.
     """
-    return caption_into(with_caption_files(rows), captioner, hint=hint, watch=watch)
+    return write_caption_files(with_caption_files(rows), captioner, hint=hint, watch=watch)
 
 
 def with_caption_files(rows: Sequence[Row]) -> list[tuple[Row, Path]]:
     """Give each clip NAME.txt, or NAME.mp4.txt where the first is taken, or another clip would read it too."""
-    folders = Folders()
+    folders = FileFinder()
 
     def file_of(video: Path) -> Path:
         file = video.with_suffix(".txt")
@@ -114,9 +116,11 @@ def with_caption_files(rows: Sequence[Row]) -> list[tuple[Row, Path]]:
     return [(row, file_of(row.video)) for row in rows]
 
 
-def caption_into(targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, hint: str, watch: Callable[[int], None]) -> Remarks:
+def write_caption_files(
+    targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, hint: str, watch: Callable[[int], None]
+) -> CaptionProblems:
     """Write each clip's caption into its file, unless that has one. Other cores decode the next clips while the model answers."""
-    remarks = Remarks()
+    remarks = CaptionProblems()
 
     def write(decoded: tuple[tuple[Row, Path], Future[list[Image.Image]]]) -> None:
         (row, file), frames = decoded
@@ -124,23 +128,23 @@ def caption_into(targets: Sequence[tuple[Row, Path]], captioner: Captioner, *, h
             return
         try:
             images = frames.result()
-            instruction = VIDEO if len(images) > 1 else IMAGE_INSTRUCTION
+            instruction = VIDEO_INSTRUCTION if len(images) > 1 else IMAGE_INSTRUCTION
             description = clean_caption(captioner.describe(images, f"{instruction} {hint}".strip()))
             if not description or REFUSAL.match(description):
                 remarks.errors[row.name] = (
                     f"the model gave no description: {shown(description)}" if description else "the model said nothing"
                 )
                 return
-            caption = with_names(description, hint)
+            caption = insert_names(description, hint)
             if not _has_text(file):
                 write_file(file, f"{caption}\n")
-            if lacking := unheeded(caption, hint):
+            if lacking := describe_ignored_hint(caption, hint):
                 remarks.unheeded[row.name] = lacking
         except (AiprodError, OSError) as error:
-            remarks.errors[row.name] = readable(str(error))
+            remarks.errors[row.name] = printable_name(str(error))
 
     with (
-        prefetching(lambda target: images_of(target[0].video), targets, threads=usable_cores()) as decoded,
+        prefetching(lambda target: sample_frames(target[0].video), targets, threads=usable_cores()) as decoded,
         prefetching(write, decoded, threads=captioner.at_once) as coming,
     ):
         for done, (_, written) in enumerate(coming, 1):
@@ -161,7 +165,7 @@ def clean_caption(text: str) -> str:
 
     Its reasoning is left out. Chat templates open that block by themselves, so only its end is marked.
     """
-    text = text.rpartition(THOUGHT)[2].partition(THINKING)[0]
+    text = text.rpartition(THINK_END)[2].partition(THINK_START)[0]
     text = re.sub(r"\s+", " ", ASIDES.sub("", re.sub(r"[*#`]+", "", text))).strip().strip('"“”').strip()
     while found := PREAMBLES.match(text):
         text = text[found.end() :].strip()
@@ -169,7 +173,7 @@ def clean_caption(text: str) -> str:
     return " ".join(sentences[:MAX_SENTENCES])
 
 
-def images_of(video: Path) -> list[Image.Image]:
+def sample_frames(video: Path) -> list[Image.Image]:
     """Return evenly spaced frames of a clip, however long it is."""
     frames, every, number = list[UInt8[np.ndarray, "h w 3"]](), 1, 0
 
@@ -177,13 +181,13 @@ def images_of(video: Path) -> list[Image.Image]:
         nonlocal every, number
         if number % every == 0:
             frames.append(image)
-        if len(frames) > 8 * IMAGES:
+        if len(frames) > 8 * FRAMES_PER_CLIP:
             del frames[1::2]
             every *= 2
         number += 1
 
-    scan_video_file(video, side=SIDE, on_frame=see)
-    chosen = dict.fromkeys(np.linspace(0, len(frames) - 1, IMAGES).round().astype(int).tolist())
+    scan_video_file(video, side=FRAME_SIDE, on_frame=see)
+    chosen = dict.fromkeys(np.linspace(0, len(frames) - 1, FRAMES_PER_CLIP).round().astype(int).tolist())
     return [Image.fromarray(frames[index]) for index in chosen]
 
 
@@ -224,9 +228,9 @@ class LocalCaptioner:
             raise ConfigError(f"{folder} needs a package that is not installed: {first_sentence(error)}") from error
         except Exception as error:  # transformers raises anything for a folder that it does not understand
             reason = first_sentence(error)
-            raise CheckpointError(f"{folder} is no vision-language model with its processor ({reason}); {WAY_OUT}") from error
+            raise CheckpointError(f"{folder} is no vision-language model with its processor ({reason}); {OTHER_MODEL_HINT}") from error
         if getattr(self._processor, "chat_template", None) is None:
-            raise CheckpointError(f"{folder} has no chat template, so it cannot be asked; {WAY_OUT}")
+            raise CheckpointError(f"{folder} has no chat template, so it cannot be asked; {OTHER_MODEL_HINT}")
         images = getattr(self._processor, "image_processor", None)
         for option in TILING_OPTIONS:
             if hasattr(images, option):
@@ -244,7 +248,7 @@ class LocalCaptioner:
             answer = self._model.generate(**inputs, max_new_tokens=maximum, do_sample=False, repetition_penalty=1.1)
         ids = answer[0, inputs["input_ids"].shape[1] :]
         text = self._processor.decode(ids, skip_special_tokens=True)
-        is_thinking = self._processor.decode(inputs["input_ids"][0, -4:]).rstrip().endswith(THINKING)
-        if is_thinking and THOUGHT not in text:
+        is_thinking = self._processor.decode(inputs["input_ids"][0, -4:]).rstrip().endswith(THINK_START)
+        if is_thinking and THINK_END not in text:
             return ""
         return text if len(ids) < maximum else text[: text.rfind(".") + 1] or text  # without the sentence that was cut off

@@ -8,7 +8,7 @@ from contextlib import suppress
 from math import isnan
 
 # Placeholders for an empty cell, and Excel's formula errors in several languages.
-MISSING = {
+MISSING_VALUES = {
     *("NA", "N/A", "n/a", "<NA>", "NaN", "nan", "NULL", "null", "None", "\\N"),
     *("#N/A", "#NV", "#N/D", "#N/B", "#REF!", "#BEZUG!", "#VALUE!", "#WERT!", "#VALEUR!", "#NAME?", "#DIV/0!", "#NUM!", "#SPILL!"),
 }
@@ -18,36 +18,36 @@ QUOTED = r"""(?:'(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+")"""
 ELEMENT = re.compile(rf"b?{QUOTED}|None|null|nan|<NA>", re.DOTALL)
 ELEMENTS = rf"\s*(?:(?:{ELEMENT.pattern}|np\.str_\({QUOTED}\))[\s,]*)*+"
 # Python's repr of a list, an array, a tuple or bytes
-PRINTED = re.compile(rf"\[{ELEMENTS}\]|\({QUOTED},{ELEMENTS}\)|b{QUOTED}", re.DOTALL)
+PYTHON_REPR = re.compile(rf"\[{ELEMENTS}\]|\({QUOTED},{ELEMENTS}\)|b{QUOTED}", re.DOTALL)
 
 
-def name_in(cell: object) -> str:
+def parse_file_name(cell: object) -> str:
     """Return the file name in a cell, without characters that no name can have, such as the NUL bytes that a crash leaves."""
     return re.sub(r"[\0\ud800-\udc7f\udd00-\udfff]", "", str(cell)).strip()
 
 
-def texts_in(cell: object) -> list[object]:
+def parse_captions(cell: object) -> list[object]:
     """Return the captions in a cell. pandas writes a list or an array into CSV as Python prints it."""
     if isinstance(cell, str):
         with suppress(ValueError, SyntaxError, TypeError, RecursionError), warnings.catch_warnings(action="ignore"):
-            cell = _parse_printed(cell)
+            cell = _parse_repr(cell)
     values: list[object] = cell if isinstance(cell, list) else [cell]
     return [str(value) if type(value) in (int, float) else value for value in values if not is_missing(value)]
 
 
-def _parse_printed(cell: str) -> object:
+def _parse_repr(cell: str) -> object:
     """Parse a cell that is a printed list, array, tuple or bytes. Return any other cell unchanged."""
     if cell.startswith("[{'"):  # a captioner's whole response, which must not be taken for a caption
         return ast.literal_eval(cell)
-    if not PRINTED.fullmatch(cell):
+    if not PYTHON_REPR.fullmatch(cell):
         return cell
     with suppress(ValueError):
         return json.loads(cell)  # JSON first: Python's parser would leave an escaped emoji as two surrogates
     # Parse each item alone: NumPy prints no commas, and Python would concatenate adjacent strings.
-    values = [ast.literal_eval(element) for element in ELEMENT.findall(cell) if element not in MISSING]
+    values = [ast.literal_eval(element) for element in ELEMENT.findall(cell) if element not in MISSING_VALUES]
     return [value.decode() if isinstance(value, bytes) else value for value in values]
 
 
 def is_missing(cell: object) -> bool:
     """Return whether a cell stands for no value."""
-    return cell is None or (isinstance(cell, float) and isnan(cell)) or (isinstance(cell, str) and cell.strip() in MISSING)
+    return cell is None or (isinstance(cell, float) and isnan(cell)) or (isinstance(cell, str) and cell.strip() in MISSING_VALUES)

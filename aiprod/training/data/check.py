@@ -5,10 +5,10 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from aiprod.training.data.buckets import Misfit, choose_bucket, enlargement, frames_at
-from aiprod.training.data.files import readable
+from aiprod.training.data.buckets import NoBucket, choose_bucket, count_frames_at_rate, upscaling_factor
+from aiprod.training.data.files import printable_name
 from aiprod.training.data.inspection import Inspection, Pixels, inspect_files
-from aiprod.training.data.parts import columns_of_part
+from aiprod.training.data.parts import columns_selecting_part
 from aiprod.training.data.rows import Row
 from aiprod.training.hooks import hooks_of
 from aiprod_components.errors import InvalidMediaError, with_hint
@@ -16,21 +16,21 @@ from aiprod_components.families.base import Family
 from aiprod_components.media.films import VideoFileInfo, measure_peaks
 from aiprod_components.values import VideoShape
 
-SAME_RATE = 0.01  # relative difference up to which a clip's frame rate counts as the bucket's
-AUDIBLE = 1e-3  # peak amplitude (-60 dB) below which an audio track counts as muted
+FRAME_RATE_TOLERANCE = 0.01  # relative difference up to which a clip's frame rate counts as the bucket's
+MIN_AUDIBLE_PEAK = 1e-3  # peak amplitude (-60 dB) below which an audio track counts as muted
 # A checked clip has notes: sentences about what is unusual in it. These are the first words of the notes that report defects.
-CUT, BARS, INTERLACED, BLANK = "has a cut", "has black bars", "is interlaced", "shows nothing but one colour"
-ANIMATED = "is animated, and only its first frame is trained"
+CUT_NOTE, BARS_NOTE, INTERLACED_NOTE, BLANK_NOTE = "has a cut", "has black bars", "is interlaced", "shows nothing but one colour"
+ANIMATED_NOTE = "is animated, and only its first frame is trained"
 # For each such note, the warning in the training plan. The text continues "3 of 20 clips, such as NAME, ...".
-DEFECTS = {
-    CUT: "have a cut inside, which the model would learn; divide them with `aiprod data split`",
-    BARS: "have black bars, which the model would learn; crop them, as `aiprod data split` does",
-    INTERLACED: "are interlaced, and the model would learn their combs; deinterlace them with `aiprod data split`",
-    BLANK: "show nothing but one colour; take them away",
-    ANIMATED: "are animated pictures, of which only the first frame is trained; save them as mp4",
+DEFECT_WARNINGS = {
+    CUT_NOTE: "have a cut inside, which the model would learn; divide them with `aiprod data split`",
+    BARS_NOTE: "have black bars, which the model would learn; crop them, as `aiprod data split` does",
+    INTERLACED_NOTE: "are interlaced, and the model would learn their combs; deinterlace them with `aiprod data split`",
+    BLANK_NOTE: "show nothing but one colour; take them away",
+    ANIMATED_NOTE: "are animated pictures, of which only the first frame is trained; save them as mp4",
 }
 
-Seen = Mapping[Path, Inspection | InvalidMediaError]  # for each file, what decoding found, or why decoding failed
+Inspections = Mapping[Path, Inspection | InvalidMediaError]  # for each file, what decoding found, or why decoding failed
 
 
 @dataclass(frozen=True)
@@ -44,7 +44,7 @@ class Clip:
     reason: str = ""  # why the clip is left out
     notes: tuple[str, ...] = ()  # what is unusual about a clip that is used
     images: tuple[Pixels, ...] = field(default=(), repr=False, compare=False)  # thumbnails of the trained frames
-    beside: Mapping[str, str] = field(default_factory=dict[str, str])  # digests of the "reference" and "mask" files
+    companion_digests: Mapping[str, str] = field(default_factory=dict[str, str])  # digests of the "reference" and "mask" files
     with_audio: bool = False  # the clip's audio is trained too
 
     @property
@@ -56,13 +56,13 @@ class Clip:
         return replace(self, bucket=None, reason=reason, notes=(), images=(), with_audio=False)
 
 
-def warn_of(clips: Sequence[Clip], losses: Mapping[str, Callable[[Clip], bool]]) -> list[str]:
+def defect_warnings(clips: Sequence[Clip], losses: Mapping[str, Callable[[Clip], bool]]) -> list[str]:
     """Return a warning for each defect that some of the used clips have.
 
     `losses` adds a trainer's own warnings, each with a test for the clips that it applies to. These are not loss
     functions.
     """
-    tests = {**losses, **{warning: partial(has_note, beginning=note) for note, warning in DEFECTS.items()}}
+    tests = {**losses, **{warning: partial(has_note, beginning=note) for note, warning in DEFECT_WARNINGS.items()}}
     used = [clip for clip in clips if clip.bucket is not None]
     found = {warning: [clip.row.name for clip in used if applies(clip)] for warning, applies in tests.items()}
     return [f"{len(names)} of {len(used)} clips, such as {names[0]}, {warning}" for warning, names in found.items() if names]
@@ -84,7 +84,7 @@ def check_clips(
     rows: Sequence[Row],
     buckets: Sequence[VideoShape],
     *,
-    facts: Path | None = None,
+    inspection_cache: Path | None = None,
     needs_reference: bool = False,
     audio: bool = False,
     with_images: bool = True,
@@ -92,22 +92,24 @@ def check_clips(
 ) -> list[Clip]:
     """Check all rows, and call `watch` with the number that are done.
 
-    The folder `facts` caches the results of earlier checks, by content. Clips that are found there are not decoded, and have no
+    The folder `inspection_cache` caches the results of earlier checks, by content. Clips that are found there are not decoded, and have no
     images. With `audio`, each clip's audio is checked too. The images are for a contact sheet, and take 170 kB of memory per
     clip.
     """
 
     videos = [row.video for row in rows if not row.error]
-    beside = [file for row in rows if not row.error for file in (row.reference, row.mask) if file is not None]
+    companions = [file for row in rows if not row.error for file in (row.reference, row.mask) if file is not None]
     if not with_images:
-        videos, beside = [], [*videos, *beside]
-    seen = inspect_files(videos, beside, buckets=buckets, facts=facts, watch=lambda fraction: watch(int(fraction * len(rows))))
+        videos, companions = [], [*videos, *companions]
+    seen = inspect_files(
+        videos, companions, buckets=buckets, inspection_cache=inspection_cache, watch=lambda fraction: watch(int(fraction * len(rows)))
+    )
     clips = [_check(row, seen, buckets, needs_reference=needs_reference) for row in rows]
     watch(len(rows))
-    return list(_without_doubles(_check_audio(clips, facts=facts) if audio else clips))
+    return list(_without_doubles(_check_audio(clips, inspection_cache=inspection_cache) if audio else clips))
 
 
-def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_reference: bool) -> Clip:
+def _check(row: Row, seen: Inspections, buckets: Sequence[VideoShape], *, needs_reference: bool) -> Clip:
     if row.error:
         return Clip(row, reason=row.error)
     if isinstance(inspection := seen[row.video], InvalidMediaError):
@@ -115,11 +117,11 @@ def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_referen
     clip = Clip(row, inspection.digest, inspection.film)
     if not row.caption:
         return replace(clip, reason="; ".join(("has no caption", *row.notes, *_name_mask(row))))
-    if columns := columns_of_part(dict(row.part), inspection.film):
+    if columns := columns_selecting_part(dict(row.part), inspection.film):
         way_out = "save that part as a file of its own, or remove the column if the file is that part already"
         return replace(clip, reason=f"means a part of its file by the column {', '.join(columns)}, and files are not cut; {way_out}")
     bucket = choose_bucket(inspection.film, buckets)
-    if isinstance(bucket, Misfit):
+    if isinstance(bucket, NoBucket):
         return replace(clip, reason=bucket.reason)
     if needs_reference and row.reference is None:
         return replace(clip, reason="has no reference; put one of the same name into the folder reference")
@@ -128,20 +130,20 @@ def _check(row: Row, seen: Seen, buckets: Sequence[VideoShape], *, needs_referen
         if file is None:
             continue
         if isinstance(other := seen[file], InvalidMediaError):
-            return replace(clip, reason=f"its {kind} {readable(file)} {_for_a_person(other)}")
-        if other.film.num_frames > 1 and frames_at(other.film, bucket.frame_rate) < bucket.num_frames:
+            return replace(clip, reason=f"its {kind} {printable_name(file)} {_for_a_person(other)}")
+        if other.film.num_frames > 1 and count_frames_at_rate(other.film, bucket.frame_rate) < bucket.num_frames:
             return replace(clip, reason=f"has a {kind} that is too short: {other.film.seconds:.2f} s")
         digests[kind] = other.digest
-    clip = replace(clip, bucket=bucket, beside=digests, images=inspection.images)
+    clip = replace(clip, bucket=bucket, companion_digests=digests, images=inspection.images)
     return replace(clip, notes=(*row.notes, *_name_mask(row), *_notes(inspection, clip)))
 
 
-def _check_audio(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
+def _check_audio(clips: Sequence[Clip], *, inspection_cache: Path | None) -> list[Clip]:
     """Mark the clips whose span has audio, and note of the others why their video is trained alone."""
 
     def mark_of(clip: Clip) -> Path | None:
         """Return the marker file which says that an earlier check found the clip audible."""
-        return None if facts is None else facts / f"{clip.digest}-{clip.seconds:.3f}.audible"
+        return None if inspection_cache is None else inspection_cache / f"{clip.digest}-{clip.seconds:.3f}.audible"
 
     tracked = [clip for clip in clips if clip.bucket is not None and clip.film is not None and clip.film.has_sound]
     unchecked = [(clip.row.video, clip.seconds) for clip in tracked if (mark := mark_of(clip)) is None or not mark.is_file()]
@@ -154,7 +156,7 @@ def _check_audio(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
             reason = "is silent: it has no sound track"
         elif isinstance(peak := peaks.get((clip.row.video, clip.seconds), 1.0), InvalidMediaError):
             reason = _for_a_person(peak)
-        elif peak <= AUDIBLE:
+        elif peak <= MIN_AUDIBLE_PEAK:
             reason = "is silent"
         else:
             if (mark := mark_of(clip)) is not None:
@@ -166,7 +168,7 @@ def _check_audio(clips: Sequence[Clip], *, facts: Path | None) -> list[Clip]:
 
 
 def _name_mask(row: Row) -> list[str]:
-    return [f"masked by {readable(Path(*row.mask.parts[-2:]))}"] if row.mask else []
+    return [f"masked by {printable_name(Path(*row.mask.parts[-2:]))}"] if row.mask else []
 
 
 def _notes(inspection: Inspection, clip: Clip) -> Iterator[str]:
@@ -174,29 +176,29 @@ def _notes(inspection: Inspection, clip: Clip) -> Iterator[str]:
     film, bucket = inspection.film, clip.bucket
     assert bucket is not None
     if inspection.is_blank:
-        yield BLANK
+        yield BLANK_NOTE
     if inspection.has_bars:
-        yield BARS if film.num_frames == 1 else f"{BARS}; `aiprod data split` crops them"
+        yield BARS_NOTE if film.num_frames == 1 else f"{BARS_NOTE}; `aiprod data split` crops them"
     if film.is_animated:
-        yield f"{ANIMATED}; save it as mp4"
+        yield f"{ANIMATED_NOTE}; save it as mp4"
     if film.num_frames == 1:
         return
     if film.is_interlaced:
-        yield f"{INTERLACED}; `aiprod data split` deinterlaces it"
+        yield f"{INTERLACED_NOTE}; `aiprod data split` deinterlaces it"
     if film.misstated_seconds is not None:
         yield f"its header states {film.misstated_seconds:.2f} s; its frames last {film.seconds:.2f} s, and they count"
     if not film.has_even_rate:
         yield f"its frames come at uneven times; {bucket.frame_rate:g} a second are taken"
-    elif abs(film.rate / bucket.frame_rate - 1) > SAME_RATE:
+    elif abs(film.rate / bucket.frame_rate - 1) > FRAME_RATE_TOLERANCE:
         yield f"has {film.rate:.3g} frames a second"
     if film.is_turned:
         yield "turned upright"
     if film.is_hdr:
         yield "HDR, converted to sRGB"
-    if enlargement(film, bucket) > 1:
+    if upscaling_factor(film, bucket) > 1:
         yield f"enlarged from {film.width}x{film.height}"
     if inside := [f"{at:.2f}" for at in inspection.cuts if at < clip.seconds]:
-        yield f"{CUT} at {', '.join(inside)} s; `aiprod data split` divides it there"
+        yield f"{CUT_NOTE} at {', '.join(inside)} s; `aiprod data split` divides it there"
 
 
 def _without_doubles(clips: Sequence[Clip]) -> Iterator[Clip]:
@@ -206,10 +208,10 @@ def _without_doubles(clips: Sequence[Clip]) -> Iterator[Clip]:
         if clip.bucket is None:
             yield clip
             continue
-        same = first.setdefault((clip.digest, *clip.row.captions, *map(str, clip.beside.items())), clip)
+        same = first.setdefault((clip.digest, *clip.row.captions, *map(str, clip.companion_digests.items())), clip)
         yield clip if same is clip else clip.left_out(f"is the same as {same.row.name}")
 
 
 def _for_a_person(error: InvalidMediaError) -> str:
     """Return an error about a file as it reads beside the file's name."""
-    return readable(with_hint(error.predicate, error.hint))
+    return printable_name(with_hint(error.predicate, error.hint))

@@ -28,7 +28,7 @@ class CutFinder:
         self._times = list[float]()  # timestamp of each frame after the first, in seconds
         self._changes = list[float]()  # for each of `_times`, the mean difference from the frame before
 
-    def see(self, at: float, image: UInt8[np.ndarray, "h w 3"]) -> None:
+    def add_frame(self, at: float, image: UInt8[np.ndarray, "h w 3"]) -> None:
         """Add the frame at `at` seconds, and measure how much it differs from the previous frame."""
         seen = np.asarray(Image.fromarray(image).resize((WIDTH, HEIGHT), Image.Resampling.BOX), np.int16)
         if self._last is not None:

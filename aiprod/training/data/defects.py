@@ -6,13 +6,13 @@ import numpy as np
 from jaxtyping import UInt8
 
 # A "line" is a row or a column of pixels. A pixel is "lit" if it is brighter than a black bar in at least one frame.
-BLACK = 18  # max brightness of a bar above black, in 8-bit levels; noise and compression lift it
-BAR_FRACTION = 0.98  # min fraction of a line's pixels that are black in every frame, for it to be part of a bar
+MAX_BAR_BRIGHTNESS = 18  # max brightness of a bar above black, in 8-bit levels; noise and compression lift it
+MIN_BLACK_FRACTION = 0.98  # min fraction of a line's pixels that are black in every frame, for it to be part of a bar
 # Min fraction of lit pixels along the picture's edge beside a bar; a subject on a black background has less.
-EDGE_FRACTION = 0.5
+MIN_LIT_EDGE_FRACTION = 0.5
 MIN_BARS_FRACTION = 0.02  # min thickness of two opposite bars together, as a fraction of the frame's height or width
-MIN_PICTURE_FRACTION = 0.3  # min fraction of the height or width between the bars; a portrait video in a wide frame fills 0.32
-BLANK = 12  # max difference between the darkest and the brightest pixel of a blank frame
+MIN_CONTENT_FRACTION = 0.3  # min fraction of the height or width between the bars; a portrait video in a wide frame fills 0.32
+MAX_BLANK_CONTRAST = 12  # max difference between the darkest and the brightest pixel of a blank frame
 
 
 class Bars(NamedTuple):
@@ -31,7 +31,7 @@ class DefectFinder:
         self.is_blank = True
         self._brightest: np.ndarray | None = None  # each pixel's max over the frames so far
 
-    def see(self, image: UInt8[np.ndarray, "h w 3"]) -> None:
+    def add_frame(self, image: UInt8[np.ndarray, "h w 3"]) -> None:
         """Add the next frame."""
         self.is_blank = self.is_blank and is_blank(image)
         self._brightest = image if self._brightest is None else np.maximum(self._brightest, image)
@@ -47,7 +47,7 @@ def find_bars(brightest: UInt8[np.ndarray, "H W"], *, black: int = 0) -> Bars:
     Bars come in opposite pairs of about equal thickness, and end in a sharp edge. `black` is the brightness of pure
     black.
     """
-    is_lit = brightest > black + BLACK
+    is_lit = brightest > black + MAX_BAR_BRIGHTNESS
     top, bottom = _black_borders(is_lit)
     left, right = _black_borders(is_lit.T)
     rows = slice(top, len(is_lit) - bottom)
@@ -62,17 +62,17 @@ def find_bars(brightest: UInt8[np.ndarray, "H W"], *, black: int = 0) -> Bars:
 
 def is_blank(image: UInt8[np.ndarray, "h w 3"]) -> bool:
     """Return whether a thumbnail of a frame has one colour."""
-    return bool(np.ptp(image.reshape(-1, 3), axis=0).max() <= BLANK)
+    return bool(np.ptp(image.reshape(-1, 3), axis=0).max() <= MAX_BLANK_CONTRAST)
 
 
 def _black_borders(is_lit: np.ndarray) -> tuple[int, int]:
-    lit = np.flatnonzero(is_lit.mean(axis=1) > 1 - BAR_FRACTION)
+    lit = np.flatnonzero(is_lit.mean(axis=1) > 1 - MIN_BLACK_FRACTION)
     return (int(lit[0]), len(is_lit) - 1 - int(lit[-1])) if lit.size else (0, 0)
 
 
 def _are_bars(first: int, last: int, inside: np.ndarray) -> bool:
     side = first + len(inside) + last
     is_pair = min(first, last) > 0 and abs(first - last) <= 2 + (first + last) / 8
-    if not is_pair or first + last < MIN_BARS_FRACTION * side or len(inside) < max(MIN_PICTURE_FRACTION * side, 4) or not inside.size:
+    if not is_pair or first + last < MIN_BARS_FRACTION * side or len(inside) < max(MIN_CONTENT_FRACTION * side, 4) or not inside.size:
         return False
-    return bool(min(inside[1].mean(), inside[-2].mean()) >= EDGE_FRACTION)  # the outermost lines may be blurred into the bars
+    return bool(min(inside[1].mean(), inside[-2].mean()) >= MIN_LIT_EDGE_FRACTION)  # the outermost lines may be blurred into the bars

@@ -10,7 +10,7 @@ from torch import Tensor
 from aiprod_components.errors import DamagedCacheError
 
 
-def save_whole(tensors: dict[str, Tensor], file: Path) -> None:
+def save_atomically(tensors: dict[str, Tensor], file: Path) -> None:
     """Write tensors atomically, so that an interrupted run leaves no incomplete file. Several workers may write the same file."""
     file.parent.mkdir(parents=True, exist_ok=True)
     partial = file.with_suffix(f".{secrets.token_hex(4)}.partial")
@@ -39,7 +39,7 @@ def are_finite(tensors: dict[str, Tensor]) -> bool:
     return all(extreme.isfinite() for tensor in floating for extreme in tensor.aminmax())
 
 
-def read_entry(file: Path, *, name: str) -> dict[str, Tensor]:
+def read_cache_entry(file: Path, *, name: str) -> dict[str, Tensor]:
     """Read a cache file. `name` says in error messages what the file holds.
 
     Raises DamagedCacheError if the file is missing, truncated or not finite. A damaged file is deleted.

@@ -15,7 +15,7 @@ from aiprod_components.media.readers.film_formats import FILM_ENDINGS
 
 MEDIA_ENDINGS = (*FILM_ENDINGS, ".gif", *IMAGE_ENDINGS)
 SYSTEM_FILES = {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "system volume information", "lost+found"}
-CACHES = ("_controls",)  # folders of depth maps and masks that ai-toolkit computes
+CACHE_FOLDERS = ("_controls",)  # folders of depth maps and masks that ai-toolkit computes
 RUN_FILES = ("recipe.yaml", "data.jsonl")  # a folder with both files is a training run
 RUN_FOLDERS = ("samples", "checkpoints")  # the subfolders of a training run whose files are not training clips
 OUTPUT_LIST_FILE = ".aiprod-output"  # a file that lists the previews which AIPROD wrote into its folder
@@ -47,7 +47,7 @@ def list_files(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[P
     is_run = all(name in entries for name in RUN_FILES)
     if is_run and above:
         return
-    own = {*CACHES, *(RUN_FOLDERS if is_run else ()), *_own_files(folder)}
+    own = {*CACHE_FOLDERS, *(RUN_FOLDERS if is_run else ()), *_recorded_outputs(folder)}
     for name, path in entries.items():
         if not name.startswith(".") and name.lower() not in SYSTEM_FILES and name not in own:
             yield from list_files(path, above | {real}) if path.is_dir() else [path]
@@ -55,17 +55,17 @@ def list_files(folder: Path, above: frozenset[Path] = frozenset()) -> Iterator[P
 
 def mark_as_output(files: Iterable[Path], folder: Path) -> None:
     """Record that AIPROD wrote these files into the folder, so that `list_files` skips them."""
-    names = {*_own_files(folder), *(file.name for file in files)}
+    names = {*_recorded_outputs(folder), *(file.name for file in files)}
     write_file(folder / OUTPUT_LIST_FILE, os.fsencode("\n".join(sorted(names))))
 
 
-def free_output(file: Path) -> Path:
+def safe_output_path(file: Path) -> Path:
     """Return a path that overwrites none of the user's files: `file`, or else `file` with a number added."""
-    own = _own_files(file.parent)
+    own = _recorded_outputs(file.parent)
     return next(each for each in numbered(file) if each.name in own or not os.path.lexists(each))
 
 
-def _own_files(folder: Path) -> list[str]:
+def _recorded_outputs(folder: Path) -> list[str]:
     try:
         return os.fsdecode((folder / OUTPUT_LIST_FILE).read_bytes()).split("\n")
     except OSError:
@@ -97,7 +97,7 @@ def has_sheet_mark(file: Path) -> bool:
         return False
 
 
-def readable(name: str | Path) -> str:
+def printable_name(name: str | Path) -> str:
     """Return a name that can be printed and written, also where its bytes are not UTF-8."""
     return str(name).encode(errors="surrogateescape").decode(errors="backslashreplace")
 
@@ -110,7 +110,7 @@ class _Listing:
     by_stem: dict[str, list[Path]]
 
 
-class Folders:
+class FileFinder:
     """Finds files by name, however their accents, capitals and code page were saved. Lists each folder once.
 
     `encoding` is that of the captions and tables in these folders which are not UTF-8.
@@ -163,4 +163,4 @@ def _zipped_names(name: str) -> Iterator[str]:
 
 
 def _folded(name: str) -> str:
-    return unicodedata.normalize("NFC", readable(name)).casefold()
+    return unicodedata.normalize("NFC", printable_name(name)).casefold()

@@ -12,7 +12,7 @@ from aiprod_components.words import words_in
 # Matches a name after an optional article: quoted text, or one word and any capitalized words that follow it.
 NAME = r"""(?:(?:an?|the) )?(?P<name>["“'][^"”']+["”']|[^\s,;!?]+(?: (?-i:[A-Z])[^\s,;!?]*)*)"""
 # Patterns that find a name in a hint. The last word of the group `thing` is the noun to look for in the caption.
-NAMINGS = (
+NAMING_PATTERNS = (
     re.compile(rf"(?:(?P<thing>[^,;]*?),? )?(?<![\w-])(?:called|named) {NAME}", re.IGNORECASE),
     re.compile(rf"(?P<thing>[^,;]*?)(?:['’]s)? name is {NAME}", re.IGNORECASE),
     re.compile(rf"\bcall (?P<thing>[^,;]*?) {NAME}$", re.IGNORECASE),
@@ -33,28 +33,28 @@ class Naming:
     noun: str
 
 
-def namings_in(hint: str) -> list[Naming]:
+def find_namings(hint: str) -> list[Naming]:
     """Return the names that a hint in English gives."""
     found = list[Naming]()
     for clause in re.split(r"[.;!](?:\s+|$)|,? and (?=the |an? )", hint):
-        if said := next(filter(None, (naming.search(clause) for naming in NAMINGS)), None):
+        if said := next(filter(None, (naming.search(clause) for naming in NAMING_PATTERNS)), None):
             noun = (words_in(AFTER_NOUN.sub("", said["thing"] or "")) or [""])[-1]
             found.append(Naming(said["name"].strip("\"“”'"), "" if noun.lower() in PRONOUNS else noun))
     return found
 
 
-def with_names(caption: str, hint: str) -> str:
+def insert_names(caption: str, hint: str) -> str:
     """Insert "called NAME" after the noun's first mention, for each name that the caption lacks. Small models ignore hints."""
-    for naming in namings_in(hint):
+    for naming in find_namings(hint):
         if naming.noun and not has_word(caption, naming.name):
             named = r"\g<0> called " + naming.name.replace("\\", r"\\")
             caption = re.sub(rf"(?<![\w-]){re.escape(naming.noun)}(?![\w'’-])", named, caption, count=1, flags=re.IGNORECASE)
     return caption
 
 
-def unheeded(caption: str, hint: str) -> str:
+def describe_ignored_hint(caption: str, hint: str) -> str:
     """Return a message that says what the caption lacks of the hint, or "" if it follows the hint."""
-    if namings := namings_in(hint):
+    if namings := find_namings(hint):
         missing = [naming.name for naming in namings if not has_word(caption, naming.name)]
         way_out = "write it into the caption where it belongs, or let `aiprod train --trigger` put it in front"
         return f"the model did not use the name {' or '.join(missing)}; {way_out}" if missing else ""

@@ -15,7 +15,7 @@ from pathlib import Path
 import numpy as np
 from jaxtyping import UInt8
 
-from aiprod.training.data.buckets import Misfit, choose_bucket
+from aiprod.training.data.buckets import NoBucket, choose_bucket
 from aiprod.training.data.cuts import CutFinder
 from aiprod.training.data.defects import DefectFinder
 from aiprod_components.devices.cores import usable_cores
@@ -24,7 +24,7 @@ from aiprod_components.files.digests import Digests
 from aiprod_components.media.films import FrameCallback, VideoFileInfo, scan_video_files
 from aiprod_components.values import VideoShape
 
-SIDE = 160  # size of the thumbnails that are analysed, in pixels
+THUMBNAIL_SIDE = 160  # size of the thumbnails that are analysed, in pixels
 SHEET_IMAGES = 4  # thumbnails per clip on the contact sheet
 
 Pixels = UInt8[np.ndarray, "h w 3"]
@@ -43,21 +43,26 @@ class Inspection:
 
 
 def inspect_files(
-    videos: Sequence[Path], beside: Sequence[Path], *, buckets: Sequence[VideoShape], facts: Path | None, watch: Callable[[float], None]
+    videos: Sequence[Path],
+    companions: Sequence[Path],
+    *,
+    buckets: Sequence[VideoShape],
+    inspection_cache: Path | None,
+    watch: Callable[[float], None],
 ) -> dict[Path, Inspection | InvalidMediaError]:
     """Inspect each file, and return the result or why the file cannot be read.
 
-    Thumbnails are taken of `videos`, but not of the files in `beside`, such as references and masks. The folder
-    `facts` caches the results by content, without thumbnails. `watch` gets the fraction of the work that is done.
+    Thumbnails are taken of `videos`, but not of the files in `companions`, such as references and masks. The folder
+    `inspection_cache` caches the results by content, without thumbnails. `watch` gets the fraction of the work that is done.
     """
-    longest = max(map(_seconds, buckets))
-    files = list(dict.fromkeys((*videos, *beside)))
+    longest = max(map(_bucket_seconds, buckets))
+    files = list(dict.fromkeys((*videos, *companions)))
     with ThreadPoolExecutor(usable_cores()) as threads:
-        digests = dict(zip(files, threads.map(partial(_digest_of, Digests(facts)), files), strict=True))
+        digests = dict(zip(files, threads.map(partial(_digest_of, Digests(inspection_cache)), files), strict=True))
     # Files with equal content are decoded once. The first of them stands for all, so a file of `videos` is preferred.
     file_by_digest = {digest: file for file, digest in reversed(digests.items()) if isinstance(digest, str)}
     seen: dict[str, Inspection | InvalidMediaError] = {
-        digest: known for digest in file_by_digest if (known := _recall(digest, facts)) is not None
+        digest: known for digest in file_by_digest if (known := _read_cached_inspection(digest, inspection_cache)) is not None
     }
     uncached, with_thumbnails, done = {file: digest for digest, file in file_by_digest.items() if digest not in seen}, set(videos), count(1)
 
@@ -65,41 +70,45 @@ def inspect_files(
         finder, frames, defects = CutFinder(), list[tuple[float, Pixels]](), DefectFinder()
 
         def see(at: float, image: Pixels) -> None:
-            finder.see(at, image)
+            finder.add_frame(at, image)
             if at <= longest:
-                defects.see(image)
+                defects.add_frame(image)
             if file in with_thumbnails and at <= longest:
                 frames.append((at, image))
 
         film = decode(see)
-        span = _seconds(choose_bucket(film, buckets)) if frames else 0.0
+        span = _bucket_seconds(choose_bucket(film, buckets)) if frames else 0.0
         found = {"has_bars": defects.has_bars, "is_blank": defects.is_blank}
-        inspection = Inspection(uncached[file], film, tuple(finder.cuts), _evenly([image for at, image in frames if at <= span]), **found)
-        if facts is not None:
-            facts.mkdir(parents=True, exist_ok=True)
-            (facts / f"{inspection.digest}.json").write_text(json.dumps({"film": asdict(film), "cuts": inspection.cuts, "defects": found}))
+        inspection = Inspection(
+            uncached[file], film, tuple(finder.cuts), _pick_evenly([image for at, image in frames if at <= span]), **found
+        )
+        if inspection_cache is not None:
+            inspection_cache.mkdir(parents=True, exist_ok=True)
+            (inspection_cache / f"{inspection.digest}.json").write_text(
+                json.dumps({"film": asdict(film), "cuts": inspection.cuts, "defects": found})
+            )
         return inspection
 
     seen |= zip(
         uncached.values(),
-        scan_video_files(list(uncached), side=SIDE, inspect=look, watch=lambda: watch(next(done) / len(uncached))),
+        scan_video_files(list(uncached), side=THUMBNAIL_SIDE, inspect=look, watch=lambda: watch(next(done) / len(uncached))),
         strict=True,
     )
     return {file: seen[digest] if isinstance(digest, str) else digest for file, digest in digests.items()}
 
 
 @contextmanager
-def checked_again_on_failure(digest: str, facts: Path) -> Iterator[None]:
+def drop_inspection_on_failure(digest: str, inspection_cache: Path) -> Iterator[None]:
     """Forget what was seen of a content if the block cannot read it, as after a bad sector. The next check then decodes it."""
     try:
         yield
     except InvalidMediaError:
-        (facts / f"{digest}.json").unlink(missing_ok=True)
+        (inspection_cache / f"{digest}.json").unlink(missing_ok=True)
         raise
 
 
-def _seconds(bucket: VideoShape | Misfit) -> float:
-    return 0.0 if isinstance(bucket, Misfit) else bucket.num_frames / bucket.frame_rate
+def _bucket_seconds(bucket: VideoShape | NoBucket) -> float:
+    return 0.0 if isinstance(bucket, NoBucket) else bucket.num_frames / bucket.frame_rate
 
 
 def _digest_of(digests: Digests, file: Path) -> str | InvalidMediaError:
@@ -112,16 +121,16 @@ def _digest_of(digests: Digests, file: Path) -> str | InvalidMediaError:
     return InvalidMediaError.about(file.name, problem)
 
 
-def _recall(digest: str, facts: Path | None) -> Inspection | None:
-    if facts is None:
+def _read_cached_inspection(digest: str, inspection_cache: Path | None) -> Inspection | None:
+    if inspection_cache is None:
         return None
     try:
-        record = json.loads((facts / f"{digest}.json").read_text())
+        record = json.loads((inspection_cache / f"{digest}.json").read_text())
     except (OSError, ValueError):  # also one that a killed command left incomplete
         return None
     return Inspection(digest, VideoFileInfo(**record["film"]), tuple(record["cuts"]), **record.get("defects", {}))
 
 
-def _evenly(images: Sequence[Pixels]) -> tuple[Pixels, ...]:
+def _pick_evenly(images: Sequence[Pixels]) -> tuple[Pixels, ...]:
     chosen = dict.fromkeys(np.linspace(0, len(images) - 1, SHEET_IMAGES).round().astype(int).tolist()) if images else ()
     return tuple(images[index] for index in chosen)

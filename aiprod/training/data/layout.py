@@ -10,24 +10,24 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass
 from pathlib import Path, PureWindowsPath
 
-from aiprod.training.data.files import MEDIA_ENDINGS, Folders
+from aiprod.training.data.files import MEDIA_ENDINGS, FileFinder
 from aiprod_components.media.films import is_image
 
 CAPTION_ENDINGS = (".txt", ".caption")
 TABLE_ENDINGS = (".csv", ".tsv", ".jsonl", ".json")
-UNREAD_TABLES = (".xlsx", ".xls", ".ods", ".parquet")  # table formats that are not supported
+UNSUPPORTED_TABLE_ENDINGS = (".xlsx", ".xls", ".ods", ".parquet")  # table formats that are not supported
 CONFIG_ENDINGS = (".yaml", ".yml", ".toml")
 CACHE_ENDINGS = (".safetensors", ".npz", ".pt", ".arrow")  # latents and embeddings that other trainers have cached
 # Endings of files that are never clips, and are skipped silently: texts, tables, configs, and other trainers' caches.
-OTHER_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, *UNREAD_TABLES, *CONFIG_ENDINGS, ".md", ".html", ".log", *CACHE_ENDINGS)
+NON_CLIP_ENDINGS = (*CAPTION_ENDINGS, *TABLE_ENDINGS, *UNSUPPORTED_TABLE_ENDINGS, *CONFIG_ENDINGS, ".md", ".html", ".log", *CACHE_ENDINGS)
 CLIP_FOLDERS = ("videos", "video", "clips", "images")
 CAPTION_FOLDERS = ("captions", "caption", "prompts")
 REPEAT_FOLDER = re.compile(r"\d+_.+")  # kohya's folder names with a repeat count, such as 10_zorb woman
-CLASS_FOLDER = re.compile(r"reg(ulari[sz]ation)?([ _-](images|img|data))?")  # kohya's folder of regularization ("class") images
+REGULARIZATION_FOLDER = re.compile(r"reg(ulari[sz]ation)?([ _-](images|img|data))?")  # kohya's folder of regularization ("class") images
 OTHER_SPLITS = ("test", "val", "valid", "validation", "eval")  # the splits of a Hugging Face dataset other than train
 # Two reasons for leaving a clip out. In messages they follow the clip's name.
-OF_CLASS = "is for regularisation, and would be learnt as the subject; to train on it, rename its top folder, also in tables"
-HELD_OUT = "is held out beside the folder train; to train on it, rename the folder of its split, also in tables"
+REGULARIZATION_REASON = "is for regularisation, and would be learnt as the subject; to train on it, rename its top folder, also in tables"
+HELD_OUT_REASON = "is held out beside the folder train; to train on it, rename the folder of its split, also in tables"
 
 
 @dataclass(frozen=True)
@@ -45,30 +45,30 @@ COMPANIONS = (
 )
 
 
-def find_namesake(folder: Path, stem: str, folders: Folders) -> Path | None:
+def find_namesake(folder: Path, stem: str, folders: FileFinder) -> Path | None:
     """Return the video in `folder` that is named `stem`, with any ending. Without one, return the image of that name.
 
     The video comes first, since an image of the same name may be just its thumbnail.
     """
-    files = (file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in OTHER_ENDINGS)
+    files = (file for file in folders.namesakes(folder, stem) if file.suffix.lower() not in NON_CLIP_ENDINGS)
     return min(files, key=lambda file: (file.suffix.lower() not in MEDIA_ENDINGS, is_image(file)), default=None)
 
 
-def find_set_aside(files: Iterable[Path], root: Path) -> dict[Path, str]:
+def find_excluded_files(files: Iterable[Path], root: Path) -> dict[Path, str]:
     """Return the files that must not be trained on, each with the reason: regularization images, and held-out splits."""
     places = {file: tuple(map(str.lower, file.relative_to(root).parts)) for file in files if root in file.parents}
     tops = {parts[0] for parts in places.values()}
     with_train = {parts[: parts.index("train")] for parts in places.values() if "train" in parts}
     found = dict[Path, str]()
     for file, parts in places.items():
-        if CLASS_FOLDER.fullmatch(parts[0]) and len(tops) > 1 and len(parts) > 2 and REPEAT_FOLDER.fullmatch(parts[1]):
-            found[file] = OF_CLASS
+        if REGULARIZATION_FOLDER.fullmatch(parts[0]) and len(tops) > 1 and len(parts) > 2 and REPEAT_FOLDER.fullmatch(parts[1]):
+            found[file] = REGULARIZATION_REASON
         elif any(part in OTHER_SPLITS and parts[:at] in with_train for at, part in enumerate(parts)):
-            found[file] = HELD_OUT
+            found[file] = HELD_OUT_REASON
     return found
 
 
-def find_files(folder: Path, names: Iterable[str], folders: Folders) -> dict[str, Path]:
+def find_files(folder: Path, names: Iterable[str], folders: FileFinder) -> dict[str, Path]:
     """Return the file for each name in a table that lies in `folder`.
 
     A file that is not where the table says is searched in other places. A file found that way is used only if no
@@ -80,7 +80,7 @@ def find_files(folder: Path, names: Iterable[str], folders: Folders) -> dict[str
     return {name: other if (other := moved.get(file)) and claims[other] == 1 else file for name, file in written.items()}
 
 
-def _as_written(folder: Path, written: str, folders: Folders) -> Path:
+def _as_written(folder: Path, written: str, folders: FileFinder) -> Path:
     """Return the file that a table names, by its own folder; its ending may be missing. Windows separates folders by backslashes."""
     place = folder / os.path.expanduser(written)  # noqa: PTH111 - Path.expanduser raises for a name such as ~a.mp4
     if folders.find(place.parent, place.name) is None:
@@ -89,7 +89,7 @@ def _as_written(folder: Path, written: str, folders: Folders) -> Path:
     return folders.find(place.parent, place.name) or find_namesake(place.parent, place.name, folders) or place
 
 
-def _find_moved(folder: Path, written: str, folders: Folders) -> Path | None:
+def _find_moved(folder: Path, written: str, folders: FileFinder) -> Path | None:
     """Look for a path of another machine by its longest end that exists here, and for a relative one in the usual folders."""
     if (path := PureWindowsPath(written)).root:
         names = ["/".join(path.parts[at:]) for at in range(1, len(path.parts))]
@@ -100,7 +100,7 @@ def _find_moved(folder: Path, written: str, folders: Folders) -> Path | None:
     return next(filter(os.path.isfile, (_as_written(folder, name, folders) for name in names)), None)
 
 
-def find_namesake_folders(files: Sequence[Path], root: Path, names: Sequence[str], folders: Folders) -> dict[Path, dict[Path, bool]]:
+def find_namesake_folders(files: Sequence[Path], root: Path, names: Sequence[str], folders: FileFinder) -> dict[Path, dict[Path, bool]]:
     """Return for each file the folders of these names that may have its namesake, each with whether it mirrors the file's own.
 
     videos/x/a.mp4 is mirrored by videos/x/NAME, videos/NAME/x, NAME/videos/x and NAME/x. If no other clip is called a, videos/NAME and
@@ -114,7 +114,7 @@ def find_namesake_folders(files: Sequence[Path], root: Path, names: Sequence[str
     return {file: {place: mirrors for place, mirrors in around[file.parent] if mirrors or file in unique} for file in files}
 
 
-def _folders_around(folder: Path, root: Path, names: Sequence[str], folders: Folders) -> Iterator[tuple[Path, bool]]:
+def _folders_around(folder: Path, root: Path, names: Sequence[str], folders: FileFinder) -> Iterator[tuple[Path, bool]]:
     root = root.absolute() if folder.is_absolute() else root
     for above in (folder, *(parent for parent in folder.parents if parent.is_relative_to(root))):
         parts = folder.relative_to(above).parts
@@ -123,7 +123,9 @@ def _folders_around(folder: Path, root: Path, names: Sequence[str], folders: Fol
                 yield place.joinpath(*parts[at:]), all(part.lower() in CLIP_FOLDERS for part in parts[:at])
 
 
-def find_companions(kind: Companion, files: Sequence[Path], captioned: Set[Path], root: Path, folders: Folders) -> dict[Path, list[Path]]:
+def find_companions(
+    kind: Companion, files: Sequence[Path], captioned: Set[Path], root: Path, folders: FileFinder
+) -> dict[Path, list[Path]]:
     """Return for each file its masks, or its references.
 
     A folder `masks` may hold footage of masks. It holds masks where none of its files has a caption, and most are named after a clip.

@@ -10,31 +10,33 @@ from math import inf, isclose
 
 from aiprod_components.media.films import VideoFileInfo
 
-# Columns by which other trainers' tables select a part of a file. A column of SPANS holds both the start and the end.
-STARTS = ("start", "start_time", "start_sec", "start_seconds", "start_ms", "start_frame", "frame_start")
-ENDS = ("end", "end_time", "end_sec", "end_seconds", "end_ms", "end_frame", "frame_end")
-SPANS = ("cut", "timestamp", "timestamps")
-CROP = "crop"
-PART_COLUMNS = (*SPANS, CROP, *STARTS, *ENDS)
+# Columns by which other trainers' tables select a part of a file. A column of RANGE_COLUMNS holds both the start and the end.
+START_COLUMNS = ("start", "start_time", "start_sec", "start_seconds", "start_ms", "start_frame", "frame_start")
+END_COLUMNS = ("end", "end_time", "end_sec", "end_seconds", "end_ms", "end_frame", "frame_end")
+RANGE_COLUMNS = ("cut", "timestamp", "timestamps")
+CROP_COLUMN = "crop"
+PART_COLUMNS = (*RANGE_COLUMNS, CROP_COLUMN, *START_COLUMNS, *END_COLUMNS)
 NUMBER = re.compile(r"-?\d+(?::\d+)*(?:\.\d+)?")  # also a time, such as 0:01:02.5
 DATE = re.compile(r"\d+[-/.]\d+[-/.]\d+")  # a cell with a date holds no time range
-SLACK_SECONDS = 0.25  # a range matches the file's duration within this tolerance, since a cut snaps to a frame or a keyframe
-SLACK = 0.1  # or within this fraction of the duration
+TOLERANCE_SECONDS = 0.25  # a range matches the file's duration within this tolerance, since a cut snaps to a frame or a keyframe
+TOLERANCE_FRACTION = 0.1  # or within this fraction of the duration
 MIN_MILLISECONDS = 500  # a range whose end minus start is below this number is never read as milliseconds
 
 
-def columns_of_part(cells: Mapping[str, str], film: VideoFileInfo) -> list[str]:
+def columns_selecting_part(cells: Mapping[str, str], film: VideoFileInfo) -> list[str]:
     """Return the columns that select only a part of the file `film`; none if the row means the whole file.
 
     `cells` has the row's text for each of `PART_COLUMNS` that the table has.
     """
     numbers = {column: found for column, cell in cells.items() if (found := _numbers_in(cell))}
-    columns = [CROP] if _is_area(numbers.get(CROP, []), film) else []
+    columns = [CROP_COLUMN] if _is_partial_crop(numbers.get(CROP_COLUMN, []), film) else []
     if film.num_frames == 1:
         return columns
     # The row's time ranges, as [start, end] in an unknown unit, keyed by the columns that state them.
-    spans: dict[tuple[str, ...], list[float]] = {(column,): numbers[column][:2] for column in SPANS if len(numbers.get(column, ())) > 1}
-    start, end = (next((column for column in known if column in numbers), "") for known in (STARTS, ENDS))
+    spans: dict[tuple[str, ...], list[float]] = {
+        (column,): numbers[column][:2] for column in RANGE_COLUMNS if len(numbers.get(column, ())) > 1
+    }
+    start, end = (next((column for column in known if column in numbers), "") for known in (START_COLUMNS, END_COLUMNS))
     if start or end:
         spans[tuple(filter(None, (start, end)))] = [numbers.get(start, [0.0])[0], numbers.get(end, [inf])[0]]
     for names, (begins, stated_end) in spans.items():
@@ -70,10 +72,10 @@ def _units_of(column: str, cell: str, *, length: float, film: VideoFileInfo) -> 
 def _is_whole(start: float, end: float, *, film: VideoFileInfo) -> bool:
     if start <= 0 and end == inf:
         return True
-    return isclose(end - start, film.seconds, rel_tol=SLACK, abs_tol=SLACK_SECONDS)
+    return isclose(end - start, film.seconds, rel_tol=TOLERANCE_FRACTION, abs_tol=TOLERANCE_SECONDS)
 
 
-def _is_area(numbers: list[float], film: VideoFileInfo) -> bool:
+def _is_partial_crop(numbers: list[float], film: VideoFileInfo) -> bool:
     """Return whether four numbers are a box of another size than the file's, in any of the usual orders."""
     if len(numbers) != 4 or not any(numbers):
         return False

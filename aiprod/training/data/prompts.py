@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import replace
 
-from aiprod.training.data.rows import Row, plain_caption
+from aiprod.training.data.rows import Row, normalize_caption
 from aiprod.training.data.triggers import PLACEHOLDER, with_trigger
 from aiprod_components.families.base import Family
 
@@ -14,7 +14,7 @@ def with_prompts(row: Row, family: Family, *, trigger: str | None = None, common
 
     `common` is the caption for a row that has none of its own.
     """
-    captions = row.captions or ((plain_caption(common),) if common else ())
+    captions = row.captions or ((normalize_caption(common),) if common else ())
     if not captions:
         return row
     first, *others = prompts = [as_prompt(caption, family, trigger=trigger) for caption in captions]
@@ -25,7 +25,7 @@ def with_prompts(row: Row, family: Family, *, trigger: str | None = None, common
 
 def as_prompt(caption: str, family: Family, *, trigger: str | None) -> str:
     """Return one caption as it is trained."""
-    caption, maximum = plain_caption(caption), family.limits.max_prompt_bytes
+    caption, maximum = normalize_caption(caption), family.limits.max_prompt_bytes
     if not trigger:
         return _shorten(caption, maximum)
     # Add the trigger again after shortening, since its only occurrence may have been in the part that was cut off.

@@ -13,24 +13,24 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from aiprod.training.data.cells import is_missing, name_in, texts_in
-from aiprod.training.data.files import MEDIA_ENDINGS, Folders, is_sheet, is_side_file, list_files, readable
+from aiprod.training.data.cells import is_missing, parse_captions, parse_file_name
+from aiprod.training.data.files import MEDIA_ENDINGS, FileFinder, is_sheet, is_side_file, list_files, printable_name
 from aiprod.training.data.layout import (
     CAPTION_ENDINGS,
     CAPTION_FOLDERS,
     COMPANIONS,
     CONFIG_ENDINGS,
-    HELD_OUT,
-    OF_CLASS,
-    OTHER_ENDINGS,
+    HELD_OUT_REASON,
+    NON_CLIP_ENDINGS,
+    REGULARIZATION_REASON,
     TABLE_ENDINGS,
-    UNREAD_TABLES,
+    UNSUPPORTED_TABLE_ENDINGS,
     Companion,
     find_companions,
+    find_excluded_files,
     find_files,
     find_namesake,
     find_namesake_folders,
-    find_set_aside,
 )
 from aiprod.training.data.parts import PART_COLUMNS
 from aiprod.training.data.translations import ENDING, read_translations
@@ -56,18 +56,22 @@ FILE_COLUMNS = {
     "first_frame": ("first_frame", "input_image", "reference_image", "image", "image_path", "image_file_name"),
 }
 SEVERAL_PARTS = re.compile(r"[\])]\s*,\s*[\[(]")  # matches a cell that lists several time ranges
-SHOWN_COLUMNS = 12  # max number of ignored columns that a note lists
+MAX_SHOWN_COLUMNS = 12  # max number of ignored columns that a note lists
 # Columns of further captions, such as caption_2.
 NUMBERED_CAPTION = re.compile(r"(caption|prompt|text)[ _.-]?\d+", re.IGNORECASE)
-TABLES = ("metadata", "captions", "dataset")  # a table with one of these file names lists the clips of its folder
-TEXT_TABLES = tuple(f"{name}.txt" for name in TABLES)
+TABLE_STEMS = ("metadata", "captions", "dataset")  # a table with one of these file names lists the clips of its folder
+TEXT_TABLES = tuple(f"{name}.txt" for name in TABLE_STEMS)
 VIDEO_LISTS, PROMPT_LISTS = ("videos.txt", "images.txt"), ("prompts.txt", "prompt.txt")  # text files with one line per clip
 # "reference" and "mask": subfolders whose files belong to the clip of the same name.
 COMPANION_FOLDERS = tuple(kind.name for kind in COMPANIONS)
 # A reason for leaving a clip out.
-GENERATED = "was made by `aiprod generate`; to train on it, give it a .txt, or name this file to `aiprod data caption`"
-UNTRANSLATED = "its translations are left out"  # begins the note on a clip whose translations cannot be used
-ON_PURPOSE = {GENERATED, HELD_OUT, OF_CLASS}  # reasons for leaving a clip out that are not the user's mistake
+GENERATED_REASON = "was made by `aiprod generate`; to train on it, give it a .txt, or name this file to `aiprod data caption`"
+UNTRANSLATED_NOTE = "its translations are left out"  # begins the note on a clip whose translations cannot be used
+INTENDED_REASONS = {
+    GENERATED_REASON,
+    HELD_OUT_REASON,
+    REGULARIZATION_REASON,
+}  # reasons for leaving a clip out that are not the user's mistake
 # Characters that are removed from captions: terminal colour codes, control characters, and lone surrogates.
 UNPRINTABLE = re.compile(r"\x1b\[[\d;]*m|[\x00-\x08\x0e-\x1b\x7f-\x84\x86-\x9f\ud800-\udfff]")
 
@@ -104,12 +108,12 @@ def read_rows(source: Path, *, encoding: str | None = None) -> list[Row]:
         raise InvalidRequestError(f"{source} does not exist; name a folder of clips, or a table in JSON, JSON lines or CSV", field="data")
     if source.suffix.lower() in CONFIG_ENDINGS and source.is_file():
         raise InvalidRequestError(f"{source} is a config, and lists no clips; name the folder or the table of your clips", field="data")
-    folders = Folders(encoding)
+    folders = FileFinder(encoding)
     if source.is_dir():
         rows, root = list(_in_folder(source, folders)), source
         way_out = "put mp4, mov or webm files there, each with its caption in a .txt"
     else:
-        rows = [Row(readable(source.name), source)] if source.suffix.lower() in MEDIA_ENDINGS else _in_table(source, folders)
+        rows = [Row(printable_name(source.name), source)] if source.suffix.lower() in MEDIA_ENDINGS else _in_table(source, folders)
         rows, root = _with_captions_beside(rows, folders), source.parent
         way_out = "it only names its columns, so add a row for each clip"
     rows = [_with_translations(row, folders) for row in _with_other_captions(rows, root, folders)]
@@ -117,11 +121,11 @@ def read_rows(source: Path, *, encoding: str | None = None) -> list[Row]:
         rows = _with_companions(rows, kind, root, folders)
     if not rows:
         raise InvalidRequestError(f"{source} has no clips; {way_out}", field="data")
-    aside = find_set_aside((row.video for row in rows), root) if source.is_dir() else {}
+    aside = find_excluded_files((row.video for row in rows), root) if source.is_dir() else {}
     return [replace(row, error=aside[row.video]) if row.video in aside else row for row in rows]
 
 
-def check_decoded(rows: Sequence[Row], *, noted: Sequence[Mapping[str, Any]] = ()) -> None:
+def check_text_encoding(rows: Sequence[Row], *, noted: Sequence[Mapping[str, Any]] = ()) -> None:
     """Raise EncodingError if a caption or a table cannot be decoded, unless a run has `noted` that it leaves the clip out."""
     left_out = {line["video"] for line in noted if line.get("reason") is not None}
     if failed := [row for row in rows if row.needs_encoding and row.name not in left_out]:
@@ -129,12 +133,12 @@ def check_decoded(rows: Sequence[Row], *, noted: Sequence[Mapping[str, Any]] = (
         raise EncodingError(f"{failed[0].name}{more}: {failed[0].error}", field="encoding")
 
 
-def plain_caption(text: str) -> str:
+def normalize_caption(text: str) -> str:
     """Return a caption on one line, with its accents as one character each."""
     return unicodedata.normalize("NFC", " ".join(UNPRINTABLE.sub("", text).split()))
 
 
-def _in_folder(folder: Path, folders: Folders) -> Iterator[Row]:
+def _in_folder(folder: Path, folders: FileFinder) -> Iterator[Row]:
     """Yield a row for each file, with what the folder's own tables say of it, and then the rows of these tables that have no file here."""
     files = sorted(list_files(folder), key=lambda file: file.parts)
     tables = [file for file in files if _describes_its_folder(file, folders)]
@@ -162,25 +166,25 @@ def _in_folder(folder: Path, folders: Folders) -> Iterator[Row]:
         elif real not in no_clips and not is_sheet(own.video):
             is_stray = has_footage and is_generated(own.video)
             yield (
-                replace(own, error=GENERATED)
+                replace(own, error=GENERATED_REASON)
                 if is_stray
                 else replace(own, notes=tuple(_where_else(lost.get(own.video.name), tables, others)))
             )
     yield from (row for rows in listed.values() for row in rows)
 
 
-def _as_clip(file: Path, folder: Path, folders: Folders) -> Row | None:
+def _as_clip(file: Path, folder: Path, folders: FileFinder) -> Row | None:
     """Return a file of a folder with its reference and mask. None: it is no clip."""
     place = file.relative_to(folder)
-    if file.suffix.lower() in OTHER_ENDINGS or (place.parts[0] in COMPANION_FOLDERS and len(place.parts) > 1):
+    if file.suffix.lower() in NON_CLIP_ENDINGS or (place.parts[0] in COMPANION_FOLDERS and len(place.parts) > 1):
         return None
     if is_side_file(file, has_namesake=any(each.suffix.lower() in MEDIA_ENDINGS for each in folders.namesakes(file.parent, file.stem))):
         return None
     reference, mask = (find_namesake(folder / kind / place.parent, place.stem, folders) for kind in COMPANION_FOLDERS)
-    return Row(readable(place.as_posix()), file, reference=reference, mask=mask)
+    return Row(printable_name(place.as_posix()), file, reference=reference, mask=mask)
 
 
-def _with_companions(rows: Sequence[Row], kind: Companion, root: Path, folders: Folders) -> list[Row]:
+def _with_companions(rows: Sequence[Row], kind: Companion, root: Path, folders: FileFinder) -> list[Row]:
     """Give the clips the masks or references that other trainers' layouts have for them, and drop the rows of these files."""
     found = find_companions(kind, [row.video for row in rows], {row.video for row in rows if row.caption}, root, folders)
     taken = {file for files in found.values() for file in files}
@@ -193,28 +197,30 @@ def _with_companions(rows: Sequence[Row], kind: Companion, root: Path, folders: 
         if getattr(row, kind.name) is None and row.video in found:
             row = replace(row, **{kind.name: found[row.video][0]})
         if (file := getattr(row, kind.name)) in taken and file.is_dir():
-            return replace(row, error=row.error or f"its {kind.name} {readable(file)} is a folder; replace it by a video of its frames")
+            return replace(
+                row, error=row.error or f"its {kind.name} {printable_name(file)} is a folder; replace it by a video of its frames"
+            )
         return row
 
     return [completed(row) for row in rows if row.video not in taken and (row.caption or row.video.parent not in taken)]
 
 
-def _lists_first_frames(table: Path, folders: Folders) -> bool:
+def _lists_first_frames(table: Path, folders: FileFinder) -> bool:
     """Return whether a table is CogVideoX's images.txt, which has an image for each line of videos.txt and prompts.txt."""
     has_prompts = any(folders.find(table.parent, name) for name in PROMPT_LISTS)
     videos = folders.find(table.parent, "videos.txt") if has_prompts and table.name.lower() == "images.txt" else None
     return videos is not None and _is_list(videos, folders) and len(_names_in(videos, folders)) == len(_names_in(table, folders))
 
 
-def _may_be_table(file: Path, folders: Folders) -> bool:
+def _may_be_table(file: Path, folders: FileFinder) -> bool:
     """Return whether a file is named like a table, and not after a clip."""
-    if file.suffix.lower() not in (*TABLE_ENDINGS, *UNREAD_TABLES) and file.name.lower() not in TEXT_TABLES:
+    if file.suffix.lower() not in (*TABLE_ENDINGS, *UNSUPPORTED_TABLE_ENDINGS) and file.name.lower() not in TEXT_TABLES:
         return False
     has_clip = any(clip.suffix.lower() in MEDIA_ENDINGS for clip in folders.namesakes(file.parent, file.stem))
     return not has_clip and not file.name.endswith(ENDING)
 
 
-def _describes_its_folder(file: Path, folders: Folders) -> bool:
+def _describes_its_folder(file: Path, folders: FileFinder) -> bool:
     try:
         if file.name.lower() in VIDEO_LISTS:
             return _begins_with_clips(_names_in(file, folders))  # and is not the caption of videos.mp4
@@ -222,15 +228,15 @@ def _describes_its_folder(file: Path, folders: Folders) -> bool:
             return any(map(_caption_cells, _read_clip_table(file, folders).records))
     except InvalidRequestError as error:
         return isinstance(error, EncodingError)  # which is then reported
-    return file.stem.lower() in TABLES and file.suffix.lower() in TABLE_ENDINGS
+    return file.stem.lower() in TABLE_STEMS and file.suffix.lower() in TABLE_ENDINGS
 
 
-def _in_own_table(table: Path, folders: Folders) -> list[Row]:
+def _in_own_table(table: Path, folders: FileFinder) -> list[Row]:
     """Return the rows of a table that nobody has named. Its errors are rows too, since the clips may not need it."""
     try:
         return _in_table(table, folders)
     except InvalidRequestError as error:
-        return [_failed(Row(readable(table.name), table), error)]
+        return [_failed(Row(printable_name(table.name), table), error)]
 
 
 def _joined(own: Row, listed: Sequence[Row]) -> Iterator[Row]:
@@ -251,13 +257,15 @@ def _where_else(lost: str | None, tables: Sequence[Path], others: Sequence[Path]
     if lost:
         yield f"the table names {lost}, which does not exist; if it means this file, write its path from the table's folder"
     elif tables:
-        yield f"{readable(tables[0].name)} has no row for it that can be read; to use only its rows, name it in place of the folder"
+        yield f"{printable_name(tables[0].name)} has no row for it that can be read; to use only its rows, name it in place of the folder"
     elif others:
-        way_out = "save it as metadata.csv" if others[0].suffix.lower() in UNREAD_TABLES else "name that file in place of the folder"
-        yield f"if {readable(others[0].name)} has the captions, {way_out}"
+        way_out = (
+            "save it as metadata.csv" if others[0].suffix.lower() in UNSUPPORTED_TABLE_ENDINGS else "name that file in place of the folder"
+        )
+        yield f"if {printable_name(others[0].name)} has the captions, {way_out}"
 
 
-def _with_captions_beside(rows: Sequence[Row], folders: Folders) -> list[Row]:
+def _with_captions_beside(rows: Sequence[Row], folders: FileFinder) -> list[Row]:
     """Give the rows without a caption the text beside their video."""
     found = [_with_text(row, [row.video.parent], folders) for row in rows]
     users = Counter((video.parent, name) for video, name in {(row.video, name) for row, name in found if name})
@@ -265,29 +273,31 @@ def _with_captions_beside(rows: Sequence[Row], folders: Folders) -> list[Row]:
     return [replace(row, notes=(*row.notes, note)) if note else row for (row, _), note in zip(found, shared, strict=True)]
 
 
-def _with_other_captions(rows: Sequence[Row], root: Path, folders: Folders) -> list[Row]:
+def _with_other_captions(rows: Sequence[Row], root: Path, folders: FileFinder) -> list[Row]:
     """Give the rows that still have no caption that of captions/NAME.txt, or else of NAME.json."""
     places = find_namesake_folders([row.video for row in rows], root, CAPTION_FOLDERS, folders)
     rows = [_with_text(row, list(places[row.video]), folders)[0] for row in rows]
     return [row if row.caption or row.error else _with_json_beside(row, folders) for row in rows]
 
 
-def _with_translations(row: Row, folders: Folders) -> Row:
+def _with_translations(row: Row, folders: FileFinder) -> Row:
     """Give a row the translations beside its clip, unless its caption has changed since."""
     if not row.caption or (file := folders.find(row.video.parent, row.video.name + ENDING)) is None:
         return row
     try:
         found = read_translations(file)
     except InvalidRequestError as error:
-        return replace(row, notes=(*row.notes, f"{UNTRANSLATED}: {error.message}"))
+        return replace(row, notes=(*row.notes, f"{UNTRANSLATED_NOTE}: {error.message}"))
     if row.caption not in (found.caption, *found.earlier):
-        return replace(row, notes=(*row.notes, f"{UNTRANSLATED}: they are of another caption; repeat `aiprod data caption --languages`"))
-    texts = {language: plain for language, text in found.of(row.caption).items() if (plain := plain_caption(text))}
+        return replace(
+            row, notes=(*row.notes, f"{UNTRANSLATED_NOTE}: they are of another caption; repeat `aiprod data caption --languages`")
+        )
+    texts = {language: plain for language, text in found.of(row.caption).items() if (plain := normalize_caption(text))}
     _, *others = dict.fromkeys((*row.captions, *texts.values()))
     return replace(row, other_captions=tuple(others), languages=tuple(texts))
 
 
-def _with_json_beside(row: Row, folders: Folders) -> Row:
+def _with_json_beside(row: Row, folders: FileFinder) -> Row:
     """Give a row the captions of NAME.json. What is wrong with that file is only a note, since it may have another purpose."""
     file = next(filter(None, (folders.find(row.video.parent, f"{name}.json") for name in (row.video.name, row.video.stem))), None)
     if file is None:
@@ -303,10 +313,12 @@ def _with_json_beside(row: Row, folders: Folders) -> Row:
         found = _with_captions_of(replace(records[0], fields={key: records[0].fields[key]}), row, file, {}, folders)
         if found.caption:
             return found
-    return replace(row, notes=(*row.notes, f'{readable(file.name)} has no caption that can be read; write it as {{"caption": "a text"}}'))
+    return replace(
+        row, notes=(*row.notes, f'{printable_name(file.name)} has no caption that can be read; write it as {{"caption": "a text"}}')
+    )
 
 
-def _with_text(row: Row, places: Sequence[Path], folders: Folders) -> tuple[Row, str]:
+def _with_text(row: Row, places: Sequence[Path], folders: FileFinder) -> tuple[Row, str]:
     """Give a row the first filled one of NAME.mp4.txt, NAME.txt, and these with the ending .caption. Also return that file's name."""
     names = (name + ending for ending in CAPTION_ENDINGS for name in (row.video.name, row.video.stem))
     for file in () if row.caption or row.error else filter(None, (folders.find(place, name) for name in names for place in places)):
@@ -314,13 +326,13 @@ def _with_text(row: Row, places: Sequence[Path], folders: Folders) -> tuple[Row,
             continue
         try:
             if (written := read_user_text(file, encoding=folders.encoding)).strip():
-                return replace(row, caption=plain_caption(written)), readable(file.name)
+                return replace(row, caption=normalize_caption(written)), printable_name(file.name)
         except InvalidRequestError as error:
             return _failed(row, error, about="its caption "), ""
     return row, ""
 
 
-def _is_of_another(caption: Path, video: Path, folders: Folders) -> bool:
+def _is_of_another(caption: Path, video: Path, folders: FileFinder) -> bool:
     """Return whether a caption that is named nearly as a clip, such as a.txt for A.mp4, is named exactly as another one."""
     if caption.stem in (video.name, video.stem):
         return False
@@ -332,14 +344,14 @@ def _is_of_another(caption: Path, video: Path, folders: Folders) -> bool:
 
 def _failed(row: Row, error: InvalidRequestError, *, about: str = "") -> Row:
     """Give a row the error of a file that cannot be read. `about` leads up to the file's name."""
-    return replace(row, error=about + readable(error.message), needs_encoding=isinstance(error, EncodingError))
+    return replace(row, error=about + printable_name(error.message), needs_encoding=isinstance(error, EncodingError))
 
 
-def _read_clip_table(file: Path, folders: Folders) -> Table:
+def _read_clip_table(file: Path, folders: FileFinder) -> Table:
     return read_table(file, columns=tuple(COLUMNS.values()), encoding=folders.encoding)
 
 
-def _in_table(table: Path, folders: Folders) -> list[Row]:
+def _in_table(table: Path, folders: FileFinder) -> list[Row]:
     if table.name.lower() in PROMPT_LISTS:
         table = next(filter(None, (folders.find(table.parent, name) for name in VIDEO_LISTS)), table)
     content = Table(_in_lists(table, folders)) if _is_list(table, folders) else _read_clip_table(table, folders)
@@ -347,14 +359,15 @@ def _in_table(table: Path, folders: Folders) -> list[Row]:
     files = _files_of(records, table.parent, folders)
     rows = _with_parts([_row_of(record, table, files, folders) for record in records], records, table)
     if rows and content.note:
-        rows[0] = replace(rows[0], notes=(*rows[0].notes, f"{readable(table.name)} {content.note}"))
+        rows[0] = replace(rows[0], notes=(*rows[0].notes, f"{printable_name(table.name)} {content.note}"))
     if not any(map(_caption_cells, records)) and (unknown := _unknown_columns(records)):
-        note = (
-            f"{readable(table.name)} has nothing in a column `caption`; if one of these has the captions, rename it: {', '.join(unknown)}"
-        )
+        way_out = f"if one of these has the captions, rename it: {', '.join(unknown)}"
+        note = f"{printable_name(table.name)} has nothing in a column `caption`; {way_out}"
         return [replace(row, notes=(*row.notes, note)) for row in rows]
     if rows and (unknown := _unknown_columns(records)):
-        rows[0] = replace(rows[0], notes=(*rows[0].notes, f"these columns of {readable(table.name)} are not read: {', '.join(unknown)}"))
+        rows[0] = replace(
+            rows[0], notes=(*rows[0].notes, f"these columns of {printable_name(table.name)} are not read: {', '.join(unknown)}")
+        )
     return rows
 
 
@@ -373,13 +386,13 @@ def _with_parts(rows: Sequence[Row], records: Sequence[Record], table: Path) -> 
             return replace(row, part=tuple(own.items()))
         way_out = "save each part as a file of its own, or divide the film with `aiprod data split`"
         return replace(
-            row, error=f"has several parts by the column {', '.join(own)} of {readable(table.name)}, which is not read; {way_out}"
+            row, error=f"has several parts by the column {', '.join(own)} of {printable_name(table.name)}, which is not read; {way_out}"
         )
 
     return list(map(completed, rows, cells))
 
 
-def _files_of(records: Sequence[Record], folder: Path, folders: Folders) -> dict[str, Path]:
+def _files_of(records: Sequence[Record], folder: Path, folders: FileFinder) -> dict[str, Path]:
     """Return the file for each name in a table. First frames are looked for apart: their column may name an image a second time."""
     cells = [cell for record in records for cell in _file_cells(record).items()]
     needed = [name for kind, name in cells if kind != "first_frame"] + [name for record in records for name in _caption_files(record)]
@@ -390,10 +403,10 @@ def _unknown_columns(records: Sequence[Record]) -> list[str]:
     """Return the first few columns that are not read, and may hold text."""
     names = dict.fromkeys(name for record in records for name, cell in record.fields.items() if isinstance(cell, str | list | dict))
     known = (*COLUMNS.values(), FILE_COLUMNS["first_frame"], (NUMBERED_CAPTION,))
-    return [plain_caption(name) for name in names if name and not any(find_column([name], each) for each in known)][:SHOWN_COLUMNS]
+    return [normalize_caption(name) for name in names if name and not any(find_column([name], each) for each in known)][:MAX_SHOWN_COLUMNS]
 
 
-def _is_list(file: Path, folders: Folders) -> bool:
+def _is_list(file: Path, folders: FileFinder) -> bool:
     """Return whether a file can be read, and begins with nothing but names of clips."""
     with suppress(InvalidRequestError):
         return _begins_with_clips(_names_in(file, folders))
@@ -404,13 +417,13 @@ def _begins_with_clips(names: Sequence[tuple[int, str]]) -> bool:
     return bool(names) and all(name.lower().endswith(MEDIA_ENDINGS) for _, name in names[:2])
 
 
-def _names_in(videos: Path, folders: Folders) -> list[tuple[int, str]]:
+def _names_in(videos: Path, folders: FileFinder) -> list[tuple[int, str]]:
     text = read_user_text(videos, encoding=folders.encoding)
     lines = enumerate((line.strip().strip('"') for line in text.split("\n")), 1)
     return [(number, name) for number, name in lines if name and not name.startswith("# ")]
 
 
-def _in_lists(videos: Path, folders: Folders) -> list[Record]:
+def _in_lists(videos: Path, folders: FileFinder) -> list[Record]:
     """Return the clips of a list, each with the line of prompts.txt that stands where its own does."""
     names = _names_in(videos, folders)
     prompts = next(filter(None, (folders.find(videos.parent, name) for name in PROMPT_LISTS)), None)
@@ -427,8 +440,8 @@ def _file_cells(record: Record) -> dict[str, str]:
     """Return the names that a record has in `FILE_COLUMNS`."""
     cells = {kind: record.fields[name] for kind, known in FILE_COLUMNS.items() if (name := find_column(record.fields, known)) is not None}
     video = cells.pop("video", None)
-    names = {kind: name_in(cell) for kind, cell in cells.items() if cell and not is_missing(cell)}
-    names["video"] = name_in(video) if type(video) in (str, int) else ""
+    names = {kind: parse_file_name(cell) for kind, cell in cells.items() if cell and not is_missing(cell)}
+    names["video"] = parse_file_name(video) if type(video) in (str, int) else ""
     return {kind: name for kind, name in names.items() if name}
 
 
@@ -437,25 +450,25 @@ def _caption_cells(record: Record) -> list[object]:
     return [record.fields[name] for name in names if name is not None]
 
 
-def _row_of(record: Record, table: Path, files: Mapping[str, Path], folders: Folders) -> Row:
-    place, names = f"{readable(table.name)}: line {record.line}", _file_cells(record)
+def _row_of(record: Record, table: Path, files: Mapping[str, Path], folders: FileFinder) -> Row:
+    place, names = f"{printable_name(table.name)}: line {record.line}", _file_cells(record)
     if "video" not in names:
         error = record.error or f"names no video; add it as `video`, beside {', '.join(record.fields) or 'its caption'}"
         return Row(place, table, error=error)
     reference, mask, first_frame = (files[names[kind]] if kind in names else None for kind in (*COMPANION_FOLDERS, "first_frame"))
-    row = Row(plain_caption(readable(names["video"])), files[names["video"]])
+    row = Row(normalize_caption(printable_name(names["video"])), files[names["video"]])
     if record.error:  # its cells may be shifted
         return replace(row, error=f"{place} {record.error}")
     return _with_captions_of(record, replace(row, reference=reference, mask=mask, first_frame=first_frame), table, files, folders)
 
 
-def _with_captions_of(record: Record, row: Row, table: Path, files: Mapping[str, Path], folders: Folders) -> Row:
-    place = f"{readable(table.name)}: line {record.line}"
-    texts = [text for cell in _caption_cells(record) for text in texts_in(cell)]
+def _with_captions_of(record: Record, row: Row, table: Path, files: Mapping[str, Path], folders: FileFinder) -> Row:
+    place = f"{printable_name(table.name)}: line {record.line}"
+    texts = [text for cell in _caption_cells(record) for text in parse_captions(cell)]
     if wrong := [text for text in texts if not isinstance(text, str)]:
         return replace(row, error=f"{place} has the caption {shown(wrong[0])}; write a text, or a list of texts")
     try:
-        captions = [plain_caption(_text_or_file(str(text), row.video, files, folders)) for text in texts]
+        captions = [normalize_caption(_text_or_file(str(text), row.video, files, folders)) for text in texts]
     except InvalidRequestError as error:
         return _failed(row, error, about=f"{place} names a caption file: ")
     first, *others = dict.fromkeys(filter(None, captions)) or [""]
@@ -464,13 +477,13 @@ def _with_captions_of(record: Record, row: Row, table: Path, files: Mapping[str,
 
 def _caption_files(record: Record) -> list[str]:
     """Return the captions of a record that end like the name of a text file."""
-    names = (name_in(text) for cell in _caption_cells(record) for text in texts_in(cell))
+    names = (parse_file_name(text) for cell in _caption_cells(record) for text in parse_captions(cell))
     return [name for name in names if name.lower().endswith(CAPTION_ENDINGS)]
 
 
-def _text_or_file(text: str, video: Path, files: Mapping[str, Path], folders: Folders) -> str:
+def _text_or_file(text: str, video: Path, files: Mapping[str, Path], folders: FileFinder) -> str:
     """Return a caption, or the text of the file that it names. Raises InvalidRequestError where that cannot be read."""
-    if not (name := name_in(text)).lower().endswith(CAPTION_ENDINGS) or (file := files.get(name)) is None:
+    if not (name := parse_file_name(text)).lower().endswith(CAPTION_ENDINGS) or (file := files.get(name)) is None:
         return text
     is_path = " " not in name or "/" in name or "\\" in name or file.stem == video.stem
     if not is_path and not os.path.lexists(file):  # a sentence may end in the name of a file

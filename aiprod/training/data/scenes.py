@@ -20,15 +20,15 @@ from aiprod_components.media.archives import Frame, Planes
 MAX_GAP_SECONDS = 1.0  # a longer gap between two frames, in seconds, ends a scene
 # A piece is complete only when frames this far beyond its end have arrived, in seconds and in frames. Detecting a cut
 # needs the frames after it, and a piece's audio may come later in the file.
-AHEAD_SECONDS = 1.5
-AHEAD_FRAMES = 4
+LOOKAHEAD_SECONDS = 1.5
+LOOKAHEAD_FRAMES = 4
 # Conversion from YUV to RGB (BT.709, limited range): subtract the offsets, then multiply by the matrix.
-OFFSETS = np.array([16, 128, 128], np.float32)
-TO_RGB = np.array([[1.164, 1.164, 1.164], [0.0, -0.213, 2.112], [1.793, -0.533, 0.0]], np.float32)
+YUV_OFFSETS = np.array([16, 128, 128], np.float32)
+YUV_TO_RGB = np.array([[1.164, 1.164, 1.164], [0.0, -0.213, 2.112], [1.793, -0.533, 0.0]], np.float32)
 
 
 @dataclass(frozen=True)
-class Waiting:
+class SpooledFrame:
     """Describes a frame that waits in the spool file."""
 
     at: float  # timestamp in seconds
@@ -38,21 +38,21 @@ class Waiting:
 
 @dataclass(frozen=True)
 class Piece:
-    """Holds consecutive frames of one scene. `Scenes.read` can read them until the next piece is requested."""
+    """Holds consecutive frames of one scene. `SceneSplitter.read` can read them until the next piece is requested."""
 
-    frames: list[Waiting]
+    frames: list[SpooledFrame]
     begins_scene: bool
     is_full: bool  # the piece has the max length, and its scene continues after it
 
 
-class Scenes:
+class SceneSplitter:
     """Divides each scene into pieces of `longest` seconds and a shorter last piece. `spool` is an empty temporary file."""
 
     def __init__(self, spool: BinaryIO, *, longest: float) -> None:
         self._spool = spool.fileno()
         self._longest = longest
         self._finder = CutFinder()
-        self._waiting = deque[Waiting]()
+        self._waiting = deque[SpooledFrame]()
         self._free = list[int]()  # slots of the spool file that can be reused
         self._begins_scene = True
         self._shapes: list[tuple[int, ...]] = []  # shapes of a frame's Y, U and V planes
@@ -62,9 +62,9 @@ class Scenes:
         if self._waiting and frame.at - self._waiting[-1].at > MAX_GAP_SECONDS:
             yield from self.end()
         small = _small_image(frame.planes)
-        self._finder.see(frame.at, small)
-        self._waiting.append(Waiting(frame.at, self._store(frame.planes), is_blank(small)))
-        while len(self._waiting) > AHEAD_FRAMES and self._is_known(self._waiting[0].at + self._longest):
+        self._finder.add_frame(frame.at, small)
+        self._waiting.append(SpooledFrame(frame.at, self._store(frame.planes), is_blank(small)))
+        while len(self._waiting) > LOOKAHEAD_FRAMES and self._is_known(self._waiting[0].at + self._longest):
             yield from self._take()
 
     def end(self) -> Iterator[Piece]:
@@ -74,14 +74,14 @@ class Scenes:
         self._finder = CutFinder()
         self._begins_scene = True
 
-    def read(self, frame: Waiting) -> Planes:
+    def read(self, frame: SpooledFrame) -> Planes:
         sizes = [height * width for height, width in self._shapes]
         data = np.frombuffer(os.pread(self._spool, sum(sizes), frame.slot * sum(sizes)), np.uint8)
         y, u, v = (part.reshape(shape) for part, shape in zip(np.split(data, np.cumsum(sizes)[:2]), self._shapes, strict=True))
         return y, u, v
 
     def _is_known(self, until: float) -> bool:
-        return self._waiting[-1].at > until + AHEAD_SECONDS and self._waiting[-AHEAD_FRAMES].at > until
+        return self._waiting[-1].at > until + LOOKAHEAD_SECONDS and self._waiting[-LOOKAHEAD_FRAMES].at > until
 
     def _store(self, planes: Planes) -> int:
         self._shapes = [plane.shape for plane in planes]
@@ -97,7 +97,7 @@ class Scenes:
         begin = self._waiting[0].at
         cut = next((at for at in self._finder.cuts if at > begin), np.inf)
         full = begin + self._longest - 0.002  # containers round times to milliseconds
-        frames = list[Waiting]()
+        frames = list[SpooledFrame]()
         while self._waiting and self._waiting[0].at < min(cut, full):
             frames.append(self._waiting.popleft())
         ends_scene = not self._waiting or self._waiting[0].at >= cut
@@ -110,4 +110,4 @@ class Scenes:
 def _small_image(planes: Planes) -> UInt8[np.ndarray, "h w 3"]:
     """Shrink as `data check` does. With a sharper filter, a coarse encoding's keyframes look like cuts."""
     small = [Image.fromarray(plane).resize((WIDTH, HEIGHT), Image.Resampling.BILINEAR, reducing_gap=3.0) for plane in planes]
-    return ((np.stack(list(map(np.asarray, small)), axis=2) - OFFSETS) @ TO_RGB).clip(0, 255).astype(np.uint8)
+    return ((np.stack(list(map(np.asarray, small)), axis=2) - YUV_OFFSETS) @ YUV_TO_RGB).clip(0, 255).astype(np.uint8)

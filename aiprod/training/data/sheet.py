@@ -16,7 +16,7 @@ from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.user_files import check_output, writing
 from aiprod_components.media.readers.image_decoder import fit_image
 
-ROW = 120  # height of a frame on the sheet, in pixels
+FRAME_HEIGHT = 120  # height of a frame on the sheet, in pixels
 TEXT_HEIGHT = 28  # height of the two text lines below a clip's frames, in pixels
 MAX_STRIP_WIDTH = 640  # max width of one clip's frames together, in pixels
 MAX_CLIPS = 300  # a larger dataset is sampled evenly
@@ -29,16 +29,16 @@ def make_sheet(clips: Sequence[Clip]) -> Image.Image | None:
     if not used:
         return None
     shown = used if len(used) <= MAX_CLIPS else [used[index * len(used) // MAX_CLIPS] for index in range(MAX_CLIPS)]
-    width = max(_width(clip) * SHEET_IMAGES for clip in shown)
+    width = max(_frame_width(clip) * SHEET_IMAGES for clip in shown)
     # The number of columns that brings the sheet closest to the desired aspect ratio.
-    columns = max(round((len(shown) * (ROW + TEXT_HEIGHT) * SHEET_ASPECT / width) ** 0.5), 1)
-    sheet = Image.new("RGB", (columns * width, ceil(len(shown) / columns) * (ROW + TEXT_HEIGHT)), "white")
+    columns = max(round((len(shown) * (FRAME_HEIGHT + TEXT_HEIGHT) * SHEET_ASPECT / width) ** 0.5), 1)
+    sheet = Image.new("RGB", (columns * width, ceil(len(shown) / columns) * (FRAME_HEIGHT + TEXT_HEIGHT)), "white")
     for number, clip in enumerate(shown):
-        sheet.paste(_strip(clip, width), (number % columns * width, number // columns * (ROW + TEXT_HEIGHT)))
+        sheet.paste(_draw_strip(clip, width), (number % columns * width, number // columns * (FRAME_HEIGHT + TEXT_HEIGHT)))
     return sheet
 
 
-def choose_sheet(clips: Path, rows: Sequence[Row], *, named: Path | None) -> Path:
+def choose_sheet_path(clips: Path, rows: Sequence[Row], *, named: Path | None) -> Path:
     """Return the path to write the sheet to: `named` if given, or else a path beside the dataset `clips`.
 
     The default path overwrites none of the user's images, only an earlier sheet. Raises InvalidRequestError if
@@ -65,22 +65,22 @@ def save_sheet(sheet: Image.Image, file: Path) -> None:
         raise InvalidRequestError(f"{file} cannot be written ({error}); name another .png with --sheet", field="sheet") from error
 
 
-def _width(clip: Clip) -> int:
+def _frame_width(clip: Clip) -> int:
     """Return the width of a frame on the sheet."""
     assert clip.bucket is not None
-    return min(round(ROW * clip.bucket.width / clip.bucket.height), MAX_STRIP_WIDTH // SHEET_IMAGES)
+    return min(round(FRAME_HEIGHT * clip.bucket.width / clip.bucket.height), MAX_STRIP_WIDTH // SHEET_IMAGES)
 
 
-def _strip(clip: Clip, column: int) -> Image.Image:
+def _draw_strip(clip: Clip, column: int) -> Image.Image:
     """Return the frames of a clip beside each other, with its caption."""
-    bucket, width = clip.bucket, _width(clip)
+    bucket, width = clip.bucket, _frame_width(clip)
     assert bucket is not None
-    strip = Image.new("RGB", (column, ROW + TEXT_HEIGHT), "white")
+    strip = Image.new("RGB", (column, FRAME_HEIGHT + TEXT_HEIGHT), "white")
     height = round(width * bucket.height / bucket.width)
     for place, pixels in enumerate(clip.images):
         trained = fit_image(Image.fromarray(pixels), height=min(height, bucket.height), width=min(width, bucket.width))
         strip.paste(trained.resize((width, height), Image.Resampling.NEAREST), (place * width, 0))
     draw = ImageDraw.Draw(strip)
-    draw.text((2, ROW + 1), f"{clip.row.name}: {bucket.width}x{bucket.height}, {bucket.num_frames} frames", fill="#555555")
-    draw.text((2, ROW + 13), clip.row.caption[: column // 6], fill="black")
+    draw.text((2, FRAME_HEIGHT + 1), f"{clip.row.name}: {bucket.width}x{bucket.height}, {bucket.num_frames} frames", fill="#555555")
+    draw.text((2, FRAME_HEIGHT + 13), clip.row.caption[: column // 6], fill="black")
     return strip

@@ -12,7 +12,7 @@ import numpy as np
 import torch
 
 from aiprod.training.data.defects import Bars, find_bars
-from aiprod.training.data.scenes import Piece, Scenes
+from aiprod.training.data.scenes import Piece, SceneSplitter
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.files.user_files import replacing
 from aiprod_components.media.archives import ArchiveReader, DamageReport, Frame, Planes, open_archive
@@ -22,13 +22,13 @@ from aiprod_components.media.frame_rates import measure_rate
 from aiprod_components.media.output.encode import write_planes
 from aiprod_components.tensors import Waveform
 
-SHORTEST = 0.5  # min length of a clip in seconds; shorter scenes are left out
+MIN_CLIP_SECONDS = 0.5  # min length of a clip in seconds; shorter scenes are left out
 FRAMES_FOR_BARS = 12  # frames per clip that are searched for black bars
-BLACK = 16  # luma of black in limited range
+BLACK_LUMA = 16  # luma of black in limited range
 
 
 @dataclass
-class Outcome:
+class SplitSummary:
     """Summarizes how a film (a long video) was split."""
 
     clips: int = 0
@@ -39,7 +39,7 @@ class Outcome:
     troubles: list[str] = field(default_factory=list[str])  # messages about parts of the film that could not be used
 
 
-def split_film(film: Path, name_clip: Callable[[int], Path], *, longest: float, side: int, watch: Callable[[float], None]) -> Outcome:
+def split_video(film: Path, name_clip: Callable[[int], Path], *, longest: float, side: int, watch: Callable[[float], None]) -> SplitSummary:
     """Write a film's clips, each at most `longest` seconds long and with at most `side` pixels on its shorter side.
 
     `name_clip` returns the path for a clip's number, which starts at 1. Existing clips are not rewritten, so a second
@@ -49,7 +49,7 @@ def split_film(film: Path, name_clip: Callable[[int], Path], *, longest: float, 
     killed.
     """
     with TemporaryFile(dir=name_clip(1).parent) as spool, open_archive(film, side=side) as archive:
-        writer = _Writer(archive, Scenes(spool, longest=longest), name_clip, longest=longest)
+        writer = _ClipWriter(archive, SceneSplitter(spool, longest=longest), name_clip, longest=longest)
         try:
             for event in archive:
                 writer.take(event)
@@ -63,11 +63,11 @@ def split_film(film: Path, name_clip: Callable[[int], Path], *, longest: float, 
     return writer.outcome
 
 
-class _Writer:
+class _ClipWriter:
     """Collects a film's decoded frames and audio, and writes each finished piece of a scene as a clip."""
 
-    def __init__(self, archive: ArchiveReader, scenes: Scenes, name_clip: Callable[[int], Path], *, longest: float) -> None:
-        self.outcome = Outcome()
+    def __init__(self, archive: ArchiveReader, scenes: SceneSplitter, name_clip: Callable[[int], Path], *, longest: float) -> None:
+        self.outcome = SplitSummary()
         self.seconds = 0.0
         self.has_frames = False
         self._archive = archive
@@ -112,7 +112,7 @@ class _Writer:
         outcome.scenes += piece.begins_scene
         rate = measure_rate(times, stated=self._archive.stated_rate, tick=self._archive.tick) or Fraction(0)
         count = ceil(self._longest * rate - 1e-6) if piece.is_full else round((times[-1] - times[0]) * rate) + 1
-        if not rate or count / rate < SHORTEST:
+        if not rate or count / rate < MIN_CLIP_SECONDS:
             outcome.short += times[:1] if piece.begins_scene else []
             return
         if all(frame.is_blank for frame in piece.frames):
@@ -132,7 +132,7 @@ class _Writer:
 
     def _bars_of(self, piece: Piece) -> Bars:
         frames = piece.frames[:: ceil(len(piece.frames) / FRAMES_FOR_BARS)]
-        bars = find_bars(np.max([self._scenes.read(frame)[0] for frame in frames], axis=0), black=BLACK)
+        bars = find_bars(np.max([self._scenes.read(frame)[0] for frame in frames], axis=0), black=BLACK_LUMA)
         return Bars(*(lines + lines % 2 for lines in bars))  # colour has half the lines
 
     def _audio(self, *, start: float, seconds: float) -> Waveform | None:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from pydantic import Field, ValidationError
 
-from aiprod.training.data.files import readable
+from aiprod.training.data.files import printable_name
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_json
 from aiprod_components.files.written_values import Strict
@@ -41,4 +41,4 @@ def read_translations(file: Path) -> Translations:
         return Translations.model_validate(read_json(file, refuse=InvalidRequestError))
     except (ValidationError, InvalidRequestError) as error:
         form = '{"caption": "a text", "languages": {"German": "ein Text"}}'
-        raise InvalidRequestError(f"{readable(file.name)} cannot be read; delete it, or write it as {form}", field="data") from error
+        raise InvalidRequestError(f"{printable_name(file.name)} cannot be read; delete it, or write it as {form}", field="data") from error

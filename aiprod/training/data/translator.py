@@ -3,10 +3,10 @@
 import re
 from collections.abc import Callable, Sequence
 
-from aiprod.training.data.captions import REFUSAL, THINKING, THOUGHT, Captioner
-from aiprod.training.data.files import readable
+from aiprod.training.data.captions import REFUSAL, THINK_END, THINK_START, Captioner
+from aiprod.training.data.files import printable_name
 from aiprod.training.data.prefetcher import prefetching
-from aiprod.training.data.rows import Row, plain_caption
+from aiprod.training.data.rows import Row, normalize_caption
 from aiprod.training.data.translations import Translations, read_translations, translations_file
 from aiprod.training.data.triggers import PLACEHOLDER
 from aiprod_components.errors import AiprodError, InvalidRequestError, shown
@@ -18,26 +18,26 @@ INSTRUCTION = (
     "Answer with the translation alone.\n\n{caption}"
 )
 # Matches a language code such as de or pt-BR. Lao, Ewe and Twi look like codes, but are names of languages.
-CODE = re.compile(r"(?!lao$|ewe$|twi$)[a-z]{2,3}([-_]\w+)?", re.IGNORECASE)
+LANGUAGE_CODE = re.compile(r"(?!lao$|ewe$|twi$)[a-z]{2,3}([-_]\w+)?", re.IGNORECASE)
 # Models wrap their answers: they begin with "Here is the translation:", or put the text in quotes. Both are removed.
 ANNOUNCEMENT = re.compile(r"^[^:\n]*\btranslat(ion|ed)\b[^:\n]*:\**", re.IGNORECASE)
 QUOTED = re.compile(r'["“„«「]([^"“”„«»「」]*)["”“»」]')
 
 
-def name_languages(listed: str) -> list[str]:
+def parse_languages(listed: str) -> list[str]:
     """Return the English names for a list such as "de, Swahili". Raises InvalidRequestError for a code that is not known here."""
     known = {key.casefold(): each.name for each in languages().values() for key in (each.code, each.name)}
     entries = [entry.split() for entry in re.split("[,;]", listed)]
     # Split an entry into words only if all are codes: "de ja" is two languages, but "Swiss German" is one.
-    words = [word for entry in entries for word in (entry if all(map(CODE.fullmatch, entry)) else [" ".join(entry)])]
+    words = [word for entry in entries for word in (entry if all(map(LANGUAGE_CODE.fullmatch, entry)) else [" ".join(entry)])]
     for word in words:
-        if CODE.fullmatch(word) and word.casefold() not in known:
+        if LANGUAGE_CODE.fullmatch(word) and word.casefold() not in known:
             way_out = f"write the language's English name, such as Dutch, or one of {', '.join(languages())}"
             raise InvalidRequestError(f"--languages has the unknown code {shown(word)}; {way_out}", field="languages")
     return list(dict.fromkeys(known.get(word.casefold(), word.title()) for word in words))
 
 
-def untranslated(rows: Sequence[Row], wanted: Sequence[str]) -> list[Row]:
+def find_untranslated(rows: Sequence[Row], wanted: Sequence[str]) -> list[Row]:
     """Return the clips that lack one of these languages. Of several rows for one file, only the first is translated."""
     firsts = {row.video: row for row in reversed(rows) if row.caption and not row.error}
     return [row for row in reversed(firsts.values()) if set(wanted) - set(row.languages)]
@@ -52,7 +52,7 @@ def translate_captions(rows: Sequence[Row], captioner: Captioner, *, wanted: Seq
             try:
                 _add_language(row, language, captioner)
             except (AiprodError, OSError) as error:
-                errors[row.name] = readable(str(error))
+                errors[row.name] = printable_name(str(error))
 
     with prefetching(translate, rows, threads=captioner.at_once) as coming:
         for done, (_, translated) in enumerate(coming, 1):
@@ -78,7 +78,7 @@ def _add_language(row: Row, language: str, captioner: Captioner) -> None:
 def _translation(caption: str, language: str, captioner: Captioner) -> str:
     """Return the model's translation. Raises InvalidRequestError if it is clearly none; its quality is not checked."""
     answer = captioner.describe([], INSTRUCTION.format(language=language, caption=caption))
-    text = plain_caption(ANNOUNCEMENT.sub("", answer.rpartition(THOUGHT)[2].partition(THINKING)[0].strip()))
+    text = normalize_caption(ANNOUNCEMENT.sub("", answer.rpartition(THINK_END)[2].partition(THINK_START)[0].strip()))
     if quoted := QUOTED.fullmatch(text):
         text = quoted[1].strip()
     has_lost_trigger = PLACEHOLDER.search(caption) and not PLACEHOLDER.search(text)

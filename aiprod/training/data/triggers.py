@@ -13,27 +13,27 @@ LETTER = rf"(?![{UNSPACED}])[\w{MARKS}]"  # a letter that continues a word, in s
 
 def with_trigger(caption: str, trigger: str) -> str:
     """Replace the placeholder [trigger] by the trigger word. If the caption then lacks the word, put it in front."""
-    caption = fill_in(caption, trigger)
+    caption = replace_placeholder(caption, trigger)
     return caption if has_word(caption, trigger) else f"{trigger}, {caption}"
 
 
-def fill_in(text: str, trigger: str | None) -> str:
+def replace_placeholder(text: str, trigger: str | None) -> str:
     """Replace the placeholder [trigger] by the trigger word. Without a trigger, return the text unchanged."""
     return PLACEHOLDER.sub(lambda found: trigger or found[0], text)
 
 
 def has_word(text: str, word: str) -> bool:
-    return _as_word(word).search(text) is not None
+    return _word_pattern(word).search(text) is not None
 
 
 def without_trigger(caption: str, trigger: str | None) -> str:
     """Remove the trigger word from a caption, including its plural and possessive forms."""
-    bare = _as_word(trigger, ending="(?:e?s|['’]s)?").sub(" ", caption) if trigger else caption
+    bare = _word_pattern(trigger, ending="(?:e?s|['’]s)?").sub(" ", caption) if trigger else caption
     return " ".join(bare.split()).strip(" ,")
 
 
 @cache
-def _as_word(trigger: str, *, ending: str = "") -> re.Pattern[str]:
+def _word_pattern(trigger: str, *, ending: str = "") -> re.Pattern[str]:
     """Return a pattern that matches the trigger as a whole word, followed by the pattern `ending`.
 
     Where the trigger begins or ends with punctuation, as <sks> does, no word boundary is required on that side.

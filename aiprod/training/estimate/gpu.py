@@ -8,14 +8,14 @@ import torch
 
 from aiprod.capacity.gpus import OLDER_GPUS, GPUKind, find_gpu
 from aiprod.training.engine.precision import lacks_bfloat16
-from aiprod.training.finetune.estimate import REACHED, free_memory, measured_speed
+from aiprod.training.finetune.estimate import FLOPS_UTILIZATION, free_memory, measured_speed
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.devices.vae_memory import ALLOCATOR_OVERHEAD, CUDA_CONTEXT_GB
 from aiprod_components.errors import InvalidRequestError
 
 
 @dataclass(frozen=True)
-class Target:
+class TargetDevice:
     """Describes the device that a run is planned for. Its speed is unknown if both `sheet` and `measured` are None."""
 
     name: str
@@ -33,12 +33,12 @@ class Target:
     def speed(self, precision: str) -> float:
         """Return the FLOP/s that training reaches on this device, or nan if that is unknown."""
         if self.sheet is not None:
-            # REACHED is the fraction of the data sheet's peak TFLOP/s that training achieves.
-            return REACHED * 1e12 * ((self.sheet.tflops if precision == "bfloat16" else self.sheet.float32) or nan)
+            # FLOPS_UTILIZATION is the fraction of the data sheet's peak TFLOP/s that training achieves.
+            return FLOPS_UTILIZATION * 1e12 * ((self.sheet.tflops if precision == "bfloat16" else self.sheet.float32) or nan)
         return nan if self.measured is None else measured_speed(self.measured, precision)
 
 
-def target_of(recipe: ModelRecipe, *, workers: int = 1) -> Target:
+def choose_target(recipe: ModelRecipe, *, workers: int = 1) -> TargetDevice:
     """Return the GPU model that the recipe's `card` names, or else the recipe's device.
 
     Raises InvalidRequestError for an unknown GPU.
@@ -46,24 +46,24 @@ def target_of(recipe: ModelRecipe, *, workers: int = 1) -> Target:
     return replace(_device_of(recipe), workers=workers)
 
 
-def _device_of(recipe: ModelRecipe) -> Target:
+def _device_of(recipe: ModelRecipe) -> TargetDevice:
     requested_budget = None if recipe.memory is None else _memory_budget(recipe.memory)
     if recipe.card is not None:
         gpu = find_gpu(recipe.card, also=OLDER_GPUS)
         sheet = gpu if gpu.tflops and gpu.measured is None else None
-        return Target(gpu.name, _memory_budget(recipe.memory or gpu.nominal_gb), sheet, has_bfloat16=gpu.has_bfloat16)
+        return TargetDevice(gpu.name, _memory_budget(recipe.memory or gpu.nominal_gb), sheet, has_bfloat16=gpu.has_bfloat16)
     kind = torch.device(recipe.device).type
     if kind == "cpu" and requested_budget is None:
-        return Target("this CPU", None, measured="cpu")
+        return TargetDevice("this CPU", None, measured="cpu")
     if kind not in ("cpu", "cuda"):
-        return Target(recipe.device, requested_budget, measured=recipe.device)
+        return TargetDevice(recipe.device, requested_budget, measured=recipe.device)
     if (free := free_memory(recipe.device)) is None:
-        return Target("a GPU of another machine" if requested_budget is None else f"a card of {recipe.memory:g} GB", requested_budget)
+        return TargetDevice("a GPU of another machine" if requested_budget is None else f"a card of {recipe.memory:g} GB", requested_budget)
     name = torch.cuda.get_device_name(recipe.device)
     memory_budget = (
         free / ALLOCATOR_OVERHEAD if requested_budget is None else min(free / ALLOCATOR_OVERHEAD, requested_budget)
     )  # `free` already excludes CUDA's own overhead
-    here = Target(name, memory_budget, measured=recipe.device, has_bfloat16=not lacks_bfloat16(recipe.device))
+    here = TargetDevice(name, memory_budget, measured=recipe.device, has_bfloat16=not lacks_bfloat16(recipe.device))
     with suppress(InvalidRequestError):
         if (gpu := find_gpu(name, also=OLDER_GPUS)).tflops:
             return replace(here, sheet=gpu)

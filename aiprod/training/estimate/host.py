@@ -15,12 +15,12 @@ from tempfile import TemporaryDirectory
 
 import torch
 
-from aiprod.training.data.cache import default_facts
-from aiprod.training.data.entries import read_entry, save_whole
+from aiprod.training.data.cache import default_inspection_cache
+from aiprod.training.data.entries import read_cache_entry, save_atomically
 from aiprod.training.data.inspection import inspect_files
 from aiprod.training.objectives.backbones import GRID
 from aiprod.training.pretrain.audio import AudioStore
-from aiprod.training.pretrain.encoded import HALF, seen_as
+from aiprod.training.pretrain.encoded import HALF, frames_for_view
 from aiprod.training.pretrain.footage import Footage, Span
 from aiprod.training.pretrain.pixels import FrameReader
 from aiprod.training.pretrain.recipe import ModelRecipe
@@ -45,7 +45,9 @@ class HostCosts(Strict):
 
 # Typical costs, for a plan without clips. They were measured at the full-size model's resolution (`SPECIFIED`), on
 # clips that `aiprod data split` made from 1080p video: see benchmarks/results/training_host.json.
-USUAL = HostCosts(checking=0.007, decoding=0.02, halving=0.0006, edges=0.009, sound=0.002, storing=4e-5, drawing=1.3e-4, clip_bytes=27_000)
+TYPICAL_COSTS = HostCosts(
+    checking=0.007, decoding=0.02, halving=0.0006, edges=0.009, sound=0.002, storing=4e-5, drawing=1.3e-4, clip_bytes=27_000
+)
 
 
 def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
@@ -56,11 +58,13 @@ def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
     if footage is None:
         # The costs of work on resized frames are scaled by the recipe's frame area, relative to the measured one.
         area = recipe.size.width * recipe.size.height / (SPECIFIED.model.video.width * SPECIFIED.model.video.height)
-        return USUAL.model_copy(update={name: area * getattr(USUAL, name) for name in ("halving", "edges", "storing", "drawing")})
-    clips = _some_clips(recipe, footage)
+        return TYPICAL_COSTS.model_copy(
+            update={name: area * getattr(TYPICAL_COSTS, name) for name in ("halving", "edges", "storing", "drawing")}
+        )
+    clips = _choose_timed_clips(recipe, footage)
     # The cache key: this machine, the model, and the clips that are timed.
     timed = (platform.node(), recipe.new_model, [(span.name, span.video, span.has_audio) for spans in clips for span in spans])
-    file = default_facts() / f"costs-{hashlib.sha256(repr(timed).encode()).hexdigest()[:32]}.json"
+    file = default_inspection_cache() / f"costs-{hashlib.sha256(repr(timed).encode()).hexdigest()[:32]}.json"
     with suppress(OSError, ValueError):
         return HostCosts.model_validate_json(file.read_bytes())
     costs = _measure(recipe, clips)
@@ -69,7 +73,7 @@ def host_costs(recipe: ModelRecipe, footage: Footage | None) -> HostCosts:
     return costs
 
 
-def _some_clips(recipe: ModelRecipe, footage: Footage) -> list[list[Span]]:
+def _choose_timed_clips(recipe: ModelRecipe, footage: Footage) -> list[list[Span]]:
     """Return the spans of a few clips: the first in order of their digests, which amounts to a random choice.
 
     The spans get the recipe's width and height, since the planner tries several sizes.
@@ -88,10 +92,10 @@ def _measure(recipe: ModelRecipe, clips: Sequence[Sequence[Span]]) -> HostCosts:
     files = [spans[0].file for spans in clips]
     with _one_thread(), TemporaryDirectory() as scratch:
         with meter.timing("checking", all_spans):
-            inspect_files([], files, buckets=[recipe.video], facts=None, watch=lambda fraction: None)
+            inspect_files([], files, buckets=[recipe.video], inspection_cache=None, watch=lambda fraction: None)
         for spans in clips:
             _time_clip(recipe, spans, meter, scratch=Path(scratch))
-    return HostCosts(**meter.for_a_frame(), clip_bytes=sum(file.stat().st_size for file in files) / _count_frames(all_spans))
+    return HostCosts(**meter.per_frame(), clip_bytes=sum(file.stat().st_size for file in files) / _count_frames(all_spans))
 
 
 def _time_clip(recipe: ModelRecipe, spans: Sequence[Span], meter: "_Meter", *, scratch: Path) -> None:
@@ -100,16 +104,16 @@ def _time_clip(recipe: ModelRecipe, spans: Sequence[Span], meter: "_Meter", *, s
         frames = FrameReader(spans).frames(first)
     for name, view in (("halving", HALF), ("edges", "canny")):
         with meter.timing(name, [first]):
-            seen_as(view, frames)
+            frames_for_view(view, frames)
     if first.has_audio:
         with meter.timing("sound", spans):
             AudioStore(scratch, recipe.sized.audio_vae.sample_rate).add(spans, watch=lambda done: None, warn=lambda text: None)
     _, length, height, width = GRID.shape_of(first.video)
     latents = torch.zeros(recipe.sized.vae.latent_channels, length, height // 2, width // 2, dtype=torch.float16)
     with meter.timing("storing", [first]):
-        save_whole({"latents": latents}, scratch / "latents")
+        save_atomically({"latents": latents}, scratch / "latents")
     with meter.timing("drawing", [first]):
-        batch = torch.stack([read_entry(scratch / "latents", name="a trial")["latents"].float()])
+        batch = torch.stack([read_cache_entry(scratch / "latents", name="a trial")["latents"].float()])
         torch.randn(batch.shape, generator=torch.Generator())
 
 
@@ -125,7 +129,7 @@ class _Meter:
         self._seconds[work] += cpu_seconds() - before
         self._frames[work] += _count_frames(spans)
 
-    def for_a_frame(self) -> dict[str, float]:
+    def per_frame(self) -> dict[str, float]:
         return {work: seconds / self._frames[work] for work, seconds in self._seconds.items()}
 
 

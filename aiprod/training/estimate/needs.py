@@ -13,17 +13,17 @@ from typing import Self
 from aiprod.capacity.timing.speeds import COPY_SPEED
 from aiprod.training.engine.checkpoints import MAX_CHECKPOINTS
 from aiprod.training.estimate.host import HostCosts, host_costs
-from aiprod.training.estimate.networks import CAPTION_TOKENS, FLOAT, vae_layers
-from aiprod.training.estimate.steps import StepNeeds, forward_flops, latents_of, step_needs
+from aiprod.training.estimate.networks import CAPTION_TOKENS, FLOAT32_BYTES, vae_layers
+from aiprod.training.estimate.steps import StepNeeds, forward_flops, latent_grid_of, step_needs
 from aiprod.training.objectives.backbones import GRID
 from aiprod.training.objectives.flow import HELD_OUT_LEVELS
 from aiprod.training.objectives.vae import STATISTICS_STRIDE
-from aiprod.training.pretrain.encoded import KEYFRAMES, MEASURED
+from aiprod.training.pretrain.encoded import KEYFRAMES, MEASURED_LATENT_FRAMES
 from aiprod.training.pretrain.footage import Footage
-from aiprod.training.pretrain.part_objectives import FULL_TOKENS, PREFETCHED
-from aiprod.training.pretrain.part_recipes import FITTED_WINDOWS, STATISTICS_WINDOWS, TEACHER_PACE
+from aiprod.training.pretrain.part_objectives import FULL_RESOLUTION_TOKEN_FACTOR, MAX_PREFETCHED_BATCHES
+from aiprod.training.pretrain.part_recipes import MAX_FITTED_CROPS, MAX_STATISTICS_CROPS, TEACHER_STEPS_PER_STEP
 from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
-from aiprod.training.pretrain.pixels import FITTED_WINDOWS_A_SPAN, FRAME_CACHE_BYTES, HELD_OUT_SPANS, WINDOWS_A_SPAN, spans_at_once
+from aiprod.training.pretrain.pixels import CROPS_PER_SPAN, FITTED_CROPS_PER_SPAN, FRAME_CACHE_BYTES, HELD_OUT_SPANS, max_cached_spans
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.models.aiprod_v2.specified import TEXT_ENCODER
 
@@ -31,19 +31,19 @@ from aiprod_components.models.aiprod_v2.specified import TEXT_ENCODER
 LAYER_SECONDS = 80e-6  # CPU time to launch the kernels of one layer; a faster GPU waits for it
 HOST_UPDATE_SECONDS = 3e-9  # optimizer and EMA update of one parameter that is offloaded to RAM
 DISK_SPEED = 300e6  # bytes per second
-EXCHANGE_SPEED = 100e9  # bytes per second between the GPUs of one machine (NVLink)
+INTERCONNECT_SPEED = 100e9  # bytes per second between the GPUs of one machine (NVLink)
 CAPTION_SECONDS = 0.015  # to encode one caption with T5 and write it to the cache
 PROCESS_BYTES = 3e9  # RAM for Python, torch and the clips of one step
-TEXT_BYTES = 1.1e9  # RAM for the text encoder, mT5 base in float32
+TEXT_ENCODER_BYTES = 1.1e9  # RAM for the text encoder, mT5 base in float32
 
 SPLITTING_SECONDS = 1.8  # CPU seconds to split one second of 1080p, on a 2 GHz Xeon: benchmarks/results/splitting.json
 
 # Groups of parts, by the data that they train on.
 CONTROLS = ("canny", "flow", *OPTIONAL_CONTROLS)  # the in-context LoRAs
-WITH_OWN_VIEW = (*CONTROLS, *CAMERAS)  # parts that encode their own version of the clips, such as edges
+PARTS_WITH_OWN_LATENTS = (*CONTROLS, *CAMERAS)  # parts that encode their own version of the clips, such as edges
 # Parts that train on the cached latents of whole spans.
-ON_LATENTS = (*PHASES, "refiner", "distilled", *WITH_OWN_VIEW, "sound", "listening")
-ON_WINDOWS = ("vae", "upsampler", "preview", "tiny_decoder")  # parts that train on windows: small crops of decoded frames
+PARTS_ON_LATENTS = (*PHASES, "refiner", "distilled", *PARTS_WITH_OWN_LATENTS, "sound", "listening")
+PARTS_ON_CROPS = ("vae", "upsampler", "preview", "tiny_decoder")  # parts that train on windows: small crops of decoded frames
 FLOAT16_BYTES = 2  # bytes per cached value (float16)
 
 
@@ -53,7 +53,7 @@ def resized(recipe: ModelRecipe, **sizes: int) -> ModelRecipe:
 
 
 @dataclass(frozen=True)
-class Amount:
+class DataAmount:
     """Describes the amount of training data."""
 
     spans: float
@@ -101,7 +101,7 @@ class RunNeeds:
     """
 
     recipe: ModelRecipe
-    amount: Amount
+    amount: DataAmount
     speed: float
     steps: Mapping[str, StepNeeds]
     mean_steps: Mapping[str, StepNeeds]
@@ -112,14 +112,14 @@ class RunNeeds:
 
     @classmethod
     def of(cls, recipe: ModelRecipe, footage: Footage | None, *, speed: float, workers: int = 1, is_on_cpu: bool = False) -> Self:
-        amount = Amount.of(recipe, footage)
+        amount = DataAmount.of(recipe, footage)
         steps = {part: step_needs(recipe, part, workers=workers) for part in recipe.trained_parts}
         mean = resized(recipe, num_frames=amount.num_frames)
-        mean_steps = steps | {part: step_needs(mean, part) for part in steps if part in ON_LATENTS}
+        mean_steps = steps | {part: step_needs(mean, part) for part in steps if part in PARTS_ON_LATENTS}
         return cls(recipe, amount, speed, steps, mean_steps, host_costs(recipe, footage), footage is not None, workers, is_on_cpu)
 
     @cached_property
-    def passes(self) -> float:
+    def epochs(self) -> float:
         """The number of epochs: how often the denoiser's five phases see each clip, on average."""
         return sum(self.recipe.parts[phase].steps * self.steps[phase].clips for phase in PHASES) / self.amount.spans
 
@@ -166,31 +166,31 @@ class RunNeeds:
         return self.amount.spans * self.amount.num_frames * self.host.clip_bytes
 
     @cached_property
-    def main_memory(self) -> float:
+    def ram_bytes(self) -> float:
         """The peak RAM in bytes, when training on a GPU. A network is in RAM twice while it is loaded or saved."""
-        loading = 2 * FLOAT * self.steps["simple"].trained + TEXT_BYTES
+        loading = 2 * FLOAT32_BYTES * self.steps["simple"].trained + TEXT_ENCODER_BYTES
         frames = min(1.5 * FRAME_CACHE_BYTES, 3 * self._mean.video.pixels * self.amount.spans)  # cached frames, and those being decoded
-        rows = max(self.recipe.parts["simple"].rows, FULL_TOKENS * self.recipe.parts["refiner"].rows)
-        prefetched = 3 * (PREFETCHED + 1) * rows * self._latent_bytes  # as read, stacked, and their noise
+        rows = max(self.recipe.parts["simple"].rows, FULL_RESOLUTION_TOKEN_FACTOR * self.recipe.parts["refiner"].rows)
+        prefetched = 3 * (MAX_PREFETCHED_BATCHES + 1) * rows * self._latent_bytes  # as read, stacked, and their noise
         return self.workers * (PROCESS_BYTES + frames + prefetched + max(loading, *(step.on_host for step in self.steps.values())))
 
     @cached_property
     def disk(self) -> Mapping[str, float]:
         """The bytes of each kind of file in the folders of the run and the model."""
         recipe, size, amount = self._mean, self.recipe.sized, self.amount
-        frames, height, width = latents_of(recipe, is_half=True)
+        frames, height, width = latent_grid_of(recipe, is_half=True)
         frame = FLOAT16_BYTES * size.vae.latent_channels * height * width
         with_stills = amount.spans + 4 * self._subset("refiner", size.full_spans)
-        controls = sum(self._subset(part, size.spans_of(part)) for part in WITH_OWN_VIEW if part in recipe.parts)
+        controls = sum(self._subset(part, size.spans_of(part)) for part in PARTS_WITH_OWN_LATENTS if part in recipe.parts)
         lessons = self._trajectories * len(size.model.distilled_sigmas)
         audio = amount.audio_spans * recipe.video.seconds * size.audio_vae.sample_rate * 2 * FLOAT16_BYTES
-        denoiser = FLOAT * self.steps["simple"].trained
+        denoiser = FLOAT32_BYTES * self.steps["simple"].trained
         return {
             "latents": frame * (with_stills * (frames + KEYFRAMES) + (controls + lessons) * frames),
-            "captions and sounds": amount.captions * CAPTION_TOKENS * TEXT_ENCODER.hidden * FLOAT + audio,
+            "captions and sounds": amount.captions * CAPTION_TOKENS * TEXT_ENCODER.hidden * FLOAT32_BYTES + audio,
             "checkpoints": MAX_CHECKPOINTS * max(step.checkpoint for step in self.steps.values()),
             # Each part stores its own weights, and the model's folder has a copy of the final ones.
-            "weights": FLOAT * sum(step.trained for step in self.steps.values()) + 1.5 * denoiser + 3 * TEXT_BYTES,
+            "weights": FLOAT32_BYTES * sum(step.trained for step in self.steps.values()) + 1.5 * denoiser + 3 * TEXT_ENCODER_BYTES,
         }
 
     def left_seconds(self, parts: Sequence[str]) -> float:
@@ -228,7 +228,7 @@ class RunNeeds:
     @cached_property
     def _latent_bytes(self) -> int:
         """The bytes of a span's latents in a batch, at half resolution."""
-        return FLOAT * self.recipe.sized.vae.latent_channels * prod(latents_of(self._mean, is_half=True))
+        return FLOAT32_BYTES * self.recipe.sized.vae.latent_channels * prod(latent_grid_of(self._mean, is_half=True))
 
     def _overlapped(self, busy: float, *, ahead: float, threads: float = inf) -> Time:
         """Return the time of work in which each device is `busy`, while up to `threads` threads per worker prefetch data."""
@@ -238,7 +238,7 @@ class RunNeeds:
         return Time(max(busy, fetching), busy, ahead)
 
     def _checkpoint(self, part: str) -> Time:
-        passes = HELD_OUT_SPANS * len(HELD_OUT_LEVELS) if part in ON_LATENTS else 0
+        passes = HELD_OUT_SPANS * len(HELD_OUT_LEVELS) if part in PARTS_ON_LATENTS else 0
         measuring = passes * self._pass_seconds[part != "refiner"]
         return Time(self.steps[part].checkpoint / DISK_SPEED + measuring, measuring / self.workers)
 
@@ -250,43 +250,47 @@ class RunNeeds:
         busy = fraction * max(step.flops / self.speed, step.layers * LAYER_SECONDS)
         unused = busy * (1 - 1 / fraction / self.workers)  # mean idle time of the workers that have fewer batches
         waiting = Time(fraction * step.copied / COPY_SPEED + step.trained * HOST_UPDATE_SECONDS * self.recipe.offloaded, busy=-unused)
-        waiting += Time(2 * (1 - 1 / workers) * FLOAT * step.trained / EXCHANGE_SPEED)
-        if part in ON_WINDOWS:  # each worker decodes the same spans
-            decoded = self._decoded(settings.steps * settings.batch, FITTED_WINDOWS_A_SPAN if part == "preview" else WINDOWS_A_SPAN)
+        waiting += Time(2 * (1 - 1 / workers) * FLOAT32_BYTES * step.trained / INTERCONNECT_SPEED)
+        if part in PARTS_ON_CROPS:  # each worker decodes the same spans
+            decoded = self._decoded(settings.steps * settings.batch, FITTED_CROPS_PER_SPAN if part == "preview" else CROPS_PER_SPAN)
             return self._decoding(workers * decoded / settings.steps, busy=busy) + waiting
         read = self._latents_read(part)
         uploading = Time(fraction * 2 * read * self._latent_bytes / COPY_SPEED)  # latents and their noise
-        return self._overlapped(busy, ahead=read * self.amount.num_frames * self.host.drawing, threads=PREFETCHED) + uploading + waiting
+        return (
+            self._overlapped(busy, ahead=read * self.amount.num_frames * self.host.drawing, threads=MAX_PREFETCHED_BATCHES)
+            + uploading
+            + waiting
+        )
 
     def _latents_read(self, part: str) -> float:
         """Count the latents that a step reads, in half-resolution spans. A phase's full-resolution batch has as many."""
-        each = {"refiner": FULL_TOKENS + 1, **dict.fromkeys(CONTROLS, 2)}.get(part, part in ON_LATENTS)
+        each = {"refiner": FULL_RESOLUTION_TOKEN_FACTOR + 1, **dict.fromkeys(CONTROLS, 2)}.get(part, part in PARTS_ON_LATENTS)
         return each * self.recipe.parts[part].batch
 
     def _decoded(self, windows: float, windows_a_span: int) -> float:
         """Count the spans that are decoded for so many windows. Those that all fit in RAM count once, for the VAE."""
-        return 0.0 if self._all_stay_decoded else min(windows, spans_at_once(self.recipe.video.pixels)) + windows / windows_a_span
+        return 0.0 if self._all_stay_decoded else min(windows, max_cached_spans(self.recipe.video.pixels)) + windows / windows_a_span
 
     @property
     def _all_stay_decoded(self) -> bool:
         return 3 * self._mean.video.pixels * self.amount.spans <= FRAME_CACHE_BYTES
 
     def _decoding(self, spans: float, *, busy: float = 0.0) -> Time:
-        threads = max(spans_at_once(self.recipe.video.pixels) // 2, 1)
+        threads = max(max_cached_spans(self.recipe.video.pixels) // 2, 1)
         return self._overlapped(busy, ahead=spans * self.amount.num_frames * self.host.decoding, threads=threads)
 
     def _preparing(self, part: str) -> Time:
         size, settings = self.recipe.sized, self.recipe.parts[part]
         if part == "vae":  # two passes fit its linear code, and one finds its statistics
-            fitted, measured = (min(maximum, settings.steps * settings.batch) for maximum in (FITTED_WINDOWS, STATISTICS_WINDOWS))
+            fitted, measured = (min(maximum, settings.steps * settings.batch) for maximum in (MAX_FITTED_CROPS, MAX_STATISTICS_CROPS))
             windows = (fitted, fitted, STATISTICS_STRIDE * measured)
             once = self.amount.spans if self._all_stay_decoded else 0
-            return self._decoding(once + sum(self._decoded(each, FITTED_WINDOWS_A_SPAN) for each in windows))
-        if part in WITH_OWN_VIEW:
+            return self._decoding(once + sum(self._decoded(each, FITTED_CROPS_PER_SPAN) for each in windows))
+        if part in PARTS_WITH_OWN_LATENTS:
             view = self.host.edges if part == "canny" else self.host.halving
             return self._subset(part, size.spans_of(part)) * self._encoding(is_half=True, view=view)
         if part == "distilled":
-            passes = 2 * TEACHER_PACE * (len(size.model.distilled_sigmas) - 1)  # with guidance
+            passes = 2 * TEACHER_STEPS_PER_STEP * (len(size.model.distilled_sigmas) - 1)  # with guidance
             return self._overlapped(self._trajectories * passes * self._pass_seconds[True] / self.workers, ahead=0.0)
         if part == "audio_vae":
             return self._overlapped(0.0, ahead=self._subset(part, self.amount.audio_spans) * self.amount.num_frames * self.host.sound)
@@ -299,10 +303,10 @@ class RunNeeds:
         """
         size, scale = self._mean.size, 2 if is_half else 1
         sides = (size.height // scale, size.width // scale)
-        encoder, decoder = vae_layers(self.recipe.sized.vae, (size.num_frames, *sides), number=FLOAT)
-        decoded = is_half * min(MEASURED / latents_of(self._mean, is_half=is_half)[0], 1)
+        encoder, decoder = vae_layers(self.recipe.sized.vae, (size.num_frames, *sides), number=FLOAT32_BYTES)
+        decoded = is_half * min(MEASURED_LATENT_FRAMES / latent_grid_of(self._mean, is_half=is_half)[0], 1)
         flops = encoder.flops * (1 + KEYFRAMES / size.num_frames) + decoder.flops * decoded
         ahead = size.num_frames * (view + (0 if self._all_stay_decoded else self.host.decoding))
-        storing = size.num_frames * self.host.storing * (1 if is_half else FULL_TOKENS)
-        encoding = self._overlapped(flops / self.speed / self.workers, ahead=ahead, threads=spans_at_once(self.recipe.video.pixels))
+        storing = size.num_frames * self.host.storing * (1 if is_half else FULL_RESOLUTION_TOKEN_FACTOR)
+        encoding = self._overlapped(flops / self.speed / self.workers, ahead=ahead, threads=max_cached_spans(self.recipe.video.pixels))
         return encoding + Time(storing / self.workers, host=storing)

@@ -21,12 +21,12 @@ from aiprod_components.models.configs import (
 from aiprod_components.models.tiny_decoder_file import BLOCKS, TinyDecoderConfig
 
 CAPTION_TOKENS = 128  # assumed length of a caption
-FLOAT = 4  # bytes per float32 value
+FLOAT32_BYTES = 4  # bytes per float32 value
 Grid = tuple[int, int, int]  # frames, height, width
 
 
 @dataclass(frozen=True)
-class Layers:
+class LayerCost:
     """Holds the cost of some layers, for a forward pass over one clip."""
 
     weights: float = 0  # number of parameters
@@ -36,8 +36,8 @@ class Layers:
     buffers: float = 0  # number of values in untrained buffers
     largest: float = 0  # bytes of the largest single activation
 
-    def __add__(self, other: "Layers") -> "Layers":
-        return Layers(
+    def __add__(self, other: "LayerCost") -> "LayerCost":
+        return LayerCost(
             self.weights + other.weights,
             self.flops + other.flops,
             self.activations + other.activations,
@@ -46,19 +46,19 @@ class Layers:
             max(self.largest, other.largest),
         )
 
-    def __mul__(self, times: int) -> "Layers":
+    def __mul__(self, times: int) -> "LayerCost":
         weights, flops, activations, count, buffers = (
             times * each for each in (self.weights, self.flops, self.activations, self.count, self.buffers)
         )
-        return Layers(weights, flops, activations, count, buffers, self.largest if times else 0)
+        return LayerCost(weights, flops, activations, count, buffers, self.largest if times else 0)
 
 
-def _product(weights: float, *, positions: float, activations: float = 0) -> Layers:
+def _matmul_cost(weights: float, *, positions: float, activations: float = 0) -> LayerCost:
     """Count a linear layer or a convolution that applies its `weights` at each of `positions`, at 2 FLOPs per multiply-add."""
-    return Layers(weights, 2 * weights * positions, activations, count=1)
+    return LayerCost(weights, 2 * weights * positions, activations, count=1)
 
 
-def _residual(width: int, *, kernel: int, positions: int, number: int, norms: int = 2, padded: float = 1) -> Layers:
+def _residual_block_cost(width: int, *, kernel: int, positions: int, number: int, norms: int = 2, padded: float = 1) -> LayerCost:
     """Count a residual block of two convolutions, each with `width` channels and `kernel` taps (27 for 3x3x3).
 
     `number` is the bytes per value in matrix products; the `norms` always compute in float32. `padded` is the factor
@@ -67,106 +67,124 @@ def _residual(width: int, *, kernel: int, positions: int, number: int, norms: in
     size = width * positions
     # Saved for the backward pass: two float32 tensors per norm (one of `number` bytes where a norm is absent), and
     # the padded input of each convolution.
-    activations = size * (norms * 2 * FLOAT + (2 - norms) * number + 2 * padded * number)
-    return _product(kernel * width**2, positions=positions) * 2 + Layers(activations=activations, count=2, largest=FLOAT * size)
+    activations = size * (norms * 2 * FLOAT32_BYTES + (2 - norms) * number + 2 * padded * number)
+    return _matmul_cost(kernel * width**2, positions=positions) * 2 + LayerCost(
+        activations=activations, count=2, largest=FLOAT32_BYTES * size
+    )
 
 
-def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[Layers, Layers]:
+def vae_layers(config: VideoVAEConfig, clip: Grid, *, number: int) -> tuple[LayerCost, LayerCost]:
     """Return the costs of the video VAE's encoder and decoder, for a clip of this size. `number` is the bytes per value."""
     pixels = 3 * prod(clip)
-    encoder = Layers(activations=FLOAT * pixels)
-    decoder = Layers(activations=4 * FLOAT * pixels)
+    encoder = LayerCost(activations=FLOAT32_BYTES * pixels)
+    decoder = LayerCost(activations=4 * FLOAT32_BYTES * pixels)
     frames, height, width = clip
     channels = 3
     for level, (wide, stride, blocks) in enumerate(zip(config.widths, config.strides, config.residual_blocks, strict=True)):
         given = channels * (frames + 2) * height * width
         frames, height, width = ceil(frames / stride[0]), height // stride[1], width // stride[2]
         positions, padded = frames * height * width, (frames + 2) / frames
-        residual = _residual(wide, kernel=27, positions=positions, number=number, padded=padded) * blocks
-        encoder += residual + _product(channels * wide * 16 * (4 if stride[0] == 2 else 3), positions=positions, activations=number * given)
+        residual = _residual_block_cost(wide, kernel=27, positions=positions, number=number, padded=padded) * blocks
+        encoder += residual + _matmul_cost(
+            channels * wide * 16 * (4 if stride[0] == 2 else 3), positions=positions, activations=number * given
+        )
         if level:
-            decoder += residual + _product(wide * channels * prod(stride), positions=positions, activations=number * wide * positions)
+            decoder += residual + _matmul_cost(wide * channels * prod(stride), positions=positions, activations=number * wide * positions)
         else:
-            last = wide * positions * (2 * FLOAT + (2 + padded) * number)
-            decoder += residual + _product(27 * wide**2, positions=positions) + Layers(activations=last, largest=FLOAT * wide * positions)
+            last = wide * positions * (2 * FLOAT32_BYTES + (2 + padded) * number)
+            decoder += (
+                residual
+                + _matmul_cost(27 * wide**2, positions=positions)
+                + LayerCost(activations=last, largest=FLOAT32_BYTES * wide * positions)
+            )
         channels = wide
     positions, latents = frames * height * width, config.latent_channels
-    encoder += _product(2 * channels * latents, positions=positions, activations=FLOAT * positions * (3 * channels + 4 * latents))
-    decoder += _product(27 * latents * channels + 4 * latents**2, positions=positions, activations=8 * FLOAT * latents * positions)
+    encoder += _matmul_cost(
+        2 * channels * latents, positions=positions, activations=FLOAT32_BYTES * positions * (3 * channels + 4 * latents)
+    )
+    decoder += _matmul_cost(
+        27 * latents * channels + 4 * latents**2, positions=positions, activations=8 * FLOAT32_BYTES * latents * positions
+    )
     if config.pixel_filter:
         decoder += _pixel_filter(config, cells=frames * clip[1] * clip[2] // PixelFilter.SIDE**2, number=number)
     code = 3 * prod(map(prod, config.strides)) * latents if config.linear_code else 0
-    encoder += Layers(buffers=code, flops=2 * code * positions)
-    return encoder, decoder + Layers(buffers=NEIGHBOURHOOD_SIZE * code, flops=2 * NEIGHBOURHOOD_SIZE * code * positions)
+    encoder += LayerCost(buffers=code, flops=2 * code * positions)
+    return encoder, decoder + LayerCost(buffers=NEIGHBOURHOOD_SIZE * code, flops=2 * NEIGHBOURHOOD_SIZE * code * positions)
 
 
-def _pixel_filter(config: VideoVAEConfig, *, cells: int, number: int) -> Layers:
+def _pixel_filter(config: VideoVAEConfig, *, cells: int, number: int) -> LayerCost:
     wide = config.latent_channels // 2
     numbers = 3 * prod(stride[0] for stride in config.strides) * PixelFilter.SIDE**2
-    block = _product(27 * wide**2, positions=cells, activations=3 * number * wide * cells) + Layers(count=1)
-    return block * PixelFilter.BLOCKS + _product(2 * numbers * wide, positions=cells, activations=number * (numbers + wide) * cells)
+    block = _matmul_cost(27 * wide**2, positions=cells, activations=3 * number * wide * cells) + LayerCost(count=1)
+    return block * PixelFilter.BLOCKS + _matmul_cost(2 * numbers * wide, positions=cells, activations=number * (numbers + wide) * cells)
 
 
-def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int) -> Layers:
+def tiny_decoder_layers(config: TinyDecoderConfig, latents: Grid, *, number: int) -> LayerCost:
     """Count a tiny decoder of the form `super`."""
     positions, widths = prod(latents), config.widths
-    layers = _product(config.grid.channels * widths[0], positions=positions, activations=number * positions * config.grid.channels)
+    layers = _matmul_cost(config.grid.channels * widths[0], positions=positions, activations=number * positions * config.grid.channels)
     for wide, following, factor in zip(widths, widths[1:], config.time_factors, strict=False):
         size = number * positions * wide
         layers += (
-            _product(98 * wide + 12 * wide**2, positions=positions, activations=8 * size) + Layers(count=5, largest=4 * size)
+            _matmul_cost(98 * wide + 12 * wide**2, positions=positions, activations=8 * size) + LayerCost(count=5, largest=4 * size)
         ) * BLOCKS
-        layers += _product(36 * wide * following, positions=positions, activations=size + 8 * number * positions * following)
-        layers += _product(factor * following**2, positions=4 * positions)
+        layers += _matmul_cost(36 * wide * following, positions=positions, activations=size + 8 * number * positions * following)
+        layers += _matmul_cost(factor * following**2, positions=4 * positions)
         positions *= 4 * factor
     numbers, size = 3 * config.patch**2, number * positions * widths[-1]
     return (
         layers
-        + _product(9 * widths[-1] * numbers, positions=positions, activations=size + 3 * FLOAT * positions * numbers)
-        + Layers(largest=size)
+        + _matmul_cost(9 * widths[-1] * numbers, positions=positions, activations=size + 3 * FLOAT32_BYTES * positions * numbers)
+        + LayerCost(largest=size)
     )
 
 
-def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> Layers:
+def upsampler_layers(config: UpsamplerConfig, low: Grid, *, number: int) -> LayerCost:
     """Count an upsampler that doubles the height and width of these latents."""
     few, wide, latents = prod(low), config.width, config.latent_channels
     many, mapped = 4 * few, NEIGHBOURHOOD_SIZE * 4 * latents**2 if config.linear_map else 0
-    layers = _product(27 * latents * wide + 4 * wide**2, positions=few, activations=number * few * (latents + wide))
-    layers += _product(27 * wide * latents, positions=many, activations=many * (2 * number * wide + 4 * FLOAT * latents))
+    layers = _matmul_cost(27 * latents * wide + 4 * wide**2, positions=few, activations=number * few * (latents + wide))
+    layers += _matmul_cost(27 * wide * latents, positions=many, activations=many * (2 * number * wide + 4 * FLOAT32_BYTES * latents))
     for positions in (few, many):
-        layers += _residual(wide, kernel=27, positions=positions, number=number) * config.blocks
-    return layers + Layers(buffers=mapped, flops=2 * mapped * few)
+        layers += _residual_block_cost(wide, kernel=27, positions=positions, number=number) * config.blocks
+    return layers + LayerCost(buffers=mapped, flops=2 * mapped * few)
 
 
-def audio_vae_layers(config: AudioVAEConfig, *, latents: int, number: int) -> Layers:
+def audio_vae_layers(config: AudioVAEConfig, *, latents: int, number: int) -> LayerCost:
     wide, frames = config.width, latents * 2**config.halvings
-    layers = _product(
-        2 * 3 * 2 * config.bands * wide, positions=frames, activations=frames * (3 * number * wide + 8 * FLOAT * config.bands)
+    layers = _matmul_cost(
+        2 * 3 * 2 * config.bands * wide, positions=frames, activations=frames * (3 * number * wide + 8 * FLOAT32_BYTES * config.bands)
     )
-    layers += _product(9 * config.latent_channels * wide, positions=latents, activations=2 * number * wide * latents)
-    layers += _residual(wide, kernel=3, positions=frames, number=number, norms=1)
-    layers += _residual(wide, kernel=3, positions=latents, number=number, norms=1) * 2
+    layers += _matmul_cost(9 * config.latent_channels * wide, positions=latents, activations=2 * number * wide * latents)
+    layers += _residual_block_cost(wide, kernel=3, positions=frames, number=number, norms=1)
+    layers += _residual_block_cost(wide, kernel=3, positions=latents, number=number, norms=1) * 2
     for fewer in (frames // 2**level for level in range(1, config.halvings + 1)):
-        layers += _product(4 * wide**2, positions=fewer, activations=1.5 * number * wide * fewer) * 2
+        layers += _matmul_cost(4 * wide**2, positions=fewer, activations=1.5 * number * wide * fewer) * 2
         for positions in (fewer, 2 * fewer):
-            layers += _residual(wide, kernel=3, positions=positions, number=number, norms=1)
+            layers += _residual_block_cost(wide, kernel=3, positions=positions, number=number, norms=1)
     return layers
 
 
-def vocoder_layers(config: VocoderConfig, *, frames: int, number: int) -> Layers:
+def vocoder_layers(config: VocoderConfig, *, frames: int, number: int) -> LayerCost:
     """Count the vocoder on both channels of stereo audio."""
     wide, positions, bins = config.width, 2 * frames, config.window // 2 + 1
-    ends = _product(wide * (5 * config.bands + bins), positions=positions, activations=positions * (number * wide + 5 * FLOAT * bins))
-    return ends + _residual(wide, kernel=3, positions=positions, number=number, norms=1) * config.blocks
+    ends = _matmul_cost(
+        wide * (5 * config.bands + bins), positions=positions, activations=positions * (number * wide + 5 * FLOAT32_BYTES * bins)
+    )
+    return ends + _residual_block_cost(wide, kernel=3, positions=positions, number=number, norms=1) * config.blocks
 
 
-def backbone_layers(config: BackboneConfig, *, tokens: int, guides: int = 0) -> Layers:
+def backbone_layers(config: BackboneConfig, *, tokens: int, guides: int = 0) -> LayerCost:
     """Count the linear layers and convolutions of a backbone. `models/activations.py` counts its activations."""
     wide, both, numbers = config.width, tokens + guides, config.patch * config.latent_channels
     square, feed_forward = wide**2, 2 * config.feed_forward * wide**2
-    attention = _product(6 * square + feed_forward, positions=both) + _product(2 * square, positions=CAPTION_TOKENS) + Layers(count=10)
-    convolution = _product(27 * square, positions=tokens) + _product(feed_forward, positions=both) + Layers(count=4)
-    ends = _product(2 * numbers * wide, positions=both) + Layers(weights=10 * square + wide * (512 + config.text_width + numbers), count=8)
+    attention = (
+        _matmul_cost(6 * square + feed_forward, positions=both) + _matmul_cost(2 * square, positions=CAPTION_TOKENS) + LayerCost(count=10)
+    )
+    convolution = _matmul_cost(27 * square, positions=tokens) + _matmul_cost(feed_forward, positions=both) + LayerCost(count=4)
+    ends = _matmul_cost(2 * numbers * wide, positions=both) + LayerCost(
+        weights=10 * square + wide * (512 + config.text_width + numbers), count=8
+    )
     return attention * config.attention_blocks + convolution * config.convolution_blocks + ends
 
 

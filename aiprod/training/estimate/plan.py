@@ -13,16 +13,16 @@ from math import ceil, inf, sqrt
 from typing import Any
 
 from aiprod.capacity.gpus import format_bytes
-from aiprod.training.estimate.gpu import Target, target_of
+from aiprod.training.estimate.gpu import TargetDevice, choose_target
 from aiprod.training.estimate.needs import RunNeeds, resized
 from aiprod.training.estimate.steps import step_needs
-from aiprod.training.finetune.estimate import duration
+from aiprod.training.finetune.estimate import format_duration
 from aiprod.training.pretrain.footage import Footage
 from aiprod.training.pretrain.parts import PHASES
 from aiprod.training.pretrain.planner import with_workers
-from aiprod.training.pretrain.recipe import MIN_FRAMES, SIDE, ModelRecipe, spread_cameras
+from aiprod.training.pretrain.recipe import MIN_FRAMES, SIDE_MULTIPLE, ModelRecipe, expand_camera_settings
 from aiprod.training.pretrain.sizes import SIZES
-from aiprod.training.pretrain.times import seconds_in
+from aiprod.training.pretrain.times import parse_duration
 from aiprod_components.errors import InvalidRequestError
 
 # With a time budget, the planner chooses the largest resolution at which the phases still get this many epochs, and
@@ -31,12 +31,14 @@ MIN_EPOCHS = 2.0
 MIN_STEPS_FRACTION = 0.1
 WIDTH_STEP = 128  # pixels between the widths that are tried; at multiples of 64, stage 1's latent rows divide evenly into patches
 MIN_WIDTH = 256  # smallest width that is tried, in pixels
-SPARE = 1.15  # safety factor on the estimated memory of a micro-batch of several clips; a smaller micro-batch is hardly slower
-MAX_SAVING_FRACTION = 0.03  # max fraction of the time for checkpoints and the validation loss
+MEMORY_SAFETY_FACTOR = (
+    1.15  # safety factor on the estimated memory of a micro-batch of several clips; a smaller micro-batch is hardly slower
+)
+MAX_CHECKPOINT_TIME_FRACTION = 0.03  # max fraction of the time for checkpoints and the validation loss
 MAX_CHECKPOINT_INTERVAL = 4 * 3600  # max seconds between two checkpoints
-SCALES = (1e-6, 1e6)  # bounds of the binary search for the factor by which all parts' default steps are multiplied
-HALVINGS = 16  # iterations of that search
-UNSCALED = ("preview",)  # parts that never get more than their default steps: more do not improve a least-squares fit
+STEP_SCALE_BOUNDS = (1e-6, 1e6)  # bounds of the binary search for the factor by which all parts' default steps are multiplied
+SEARCH_ITERATIONS = 16  # iterations of that search
+UNSCALED_PARTS = ("preview",)  # parts that never get more than their default steps: more do not improve a least-squares fit
 # If the user gives one of these settings, the memory settings are chosen from scratch. Otherwise the recipe's memory
 # settings may only change towards using less memory.
 GPU_SETTINGS = {"card", "memory", "time", "device"}
@@ -48,29 +50,29 @@ def fit_recipe(recipe: ModelRecipe, footage: Footage | None, wishes: Mapping[str
     `footage` is the checked clips. It may be None if the recipe states their total length as `hours`. Raises
     InvalidRequestError if the user's settings do not fit the GPU or the time.
     """
-    planner = _Planner(target_of(recipe, workers=workers), footage, spread_cameras(wishes))
+    planner = _Planner(choose_target(recipe, workers=workers), footage, expand_camera_settings(wishes))
     recipe = planner.with_precision(recipe)
     if "time" in wishes and recipe.time is not None:
-        return planner.with_time(recipe, seconds_in(recipe.time))
+        return planner.with_time(recipe, parse_duration(recipe.time))
     return recipe if planner.target.memory_budget is None else planner.with_saving(planner.with_memory(recipe))
 
 
-def needs_of(recipe: ModelRecipe, footage: Footage | None, target: Target) -> RunNeeds:
+def estimate_needs(recipe: ModelRecipe, footage: Footage | None, target: TargetDevice) -> RunNeeds:
     return RunNeeds.of(recipe, footage, speed=target.speed(recipe.precision), workers=target.workers, is_on_cpu=target.measured == "cpu")
 
 
-def is_enough(needs: RunNeeds) -> bool:
+def has_enough_training(needs: RunNeeds) -> bool:
     """Return whether the phases get enough training: all their default steps, or at least MIN_STEPS_FRACTION and MIN_EPOCHS."""
     recipe = needs.recipe
     fraction = sum(recipe.parts[phase].steps for phase in PHASES) / sum(recipe.sized.steps[phase] for phase in PHASES)
-    return fraction >= 1 or (fraction >= MIN_STEPS_FRACTION and needs.passes >= MIN_EPOCHS)
+    return fraction >= 1 or (fraction >= MIN_STEPS_FRACTION and needs.epochs >= MIN_EPOCHS)
 
 
 @dataclass(frozen=True)
 class _Planner:
     """Chooses the settings that the user left open. Each `with_*` method returns an adapted recipe."""
 
-    target: Target
+    target: TargetDevice
     footage: Footage | None
     wishes: Mapping[str, Any]
 
@@ -99,7 +101,7 @@ class _Planner:
         if "save_every_seconds" in self.wishes or (is_chosen and not GPU_SETTINGS & self.wishes.keys()):
             return recipe
         needs = self._needs(recipe) if self.target.is_timed else RunNeeds.of(recipe, self.footage, speed=inf)
-        minutes = ceil(needs.checkpoint_seconds("simple") / MAX_SAVING_FRACTION / 60)
+        minutes = ceil(needs.checkpoint_seconds("simple") / MAX_CHECKPOINT_TIME_FRACTION / 60)
         return recipe.model_copy(
             update={"save_every_seconds": min(max(60.0 * minutes, recipe.save_every_seconds), MAX_CHECKPOINT_INTERVAL)}
         )
@@ -116,21 +118,22 @@ class _Planner:
         for sized in self._sizes(recipe):
             if (fitted := self._fitted(sized)) is not None:
                 best = self._needs(self._with_steps(self.with_saving(fitted), seconds))
-                if best.seconds <= seconds and is_enough(best):
+                if best.seconds <= seconds and has_enough_training(best):
                     break
         if best is None:
             raise self._too_large(list(self._sizes(recipe))[-1])
         if best.seconds > seconds:
             wished = "fewer steps, " if any(self._is_wished(part, "steps") for part in recipe.parts) else ""
             raise InvalidRequestError(
-                f"time is {recipe.time}, and the {self.target.name} needs at least {duration(best.seconds)}, of which "
-                f"{duration(best.encoding_seconds)} encode the clips; give more time, {wished}less footage, or a smaller --new-model",
+                f"time is {recipe.time}, and the {self.target.name} needs at least {format_duration(best.seconds)}, of which "
+                f"{format_duration(best.encoding_seconds)} encode the clips; "
+                f"give more time, {wished}less footage, or a smaller --new-model",
                 field="time",
             )
         return best.recipe
 
     def _needs(self, recipe: ModelRecipe) -> RunNeeds:
-        return needs_of(recipe, self.footage, self.target)
+        return estimate_needs(recipe, self.footage, self.target)
 
     def _is_wished(self, part: str, field: str) -> bool:
         own = self.wishes.get(part)
@@ -144,7 +147,7 @@ class _Planner:
             return
         own = SIZES[recipe.new_model].model.video
         for width in range(own.width, min(MIN_WIDTH, own.width) - 1, -WIDTH_STEP):
-            yield resized(recipe, width=width, height=round(width * own.height / own.width / SIDE) * SIDE)
+            yield resized(recipe, width=width, height=round(width * own.height / own.width / SIDE_MULTIPLE) * SIDE_MULTIPLE)
 
     def _fitted(self, recipe: ModelRecipe) -> ModelRecipe | None:
         """Return the recipe with the first memory settings under which all parts fit, and the largest micro-batches; or None."""
@@ -171,7 +174,7 @@ class _Planner:
 
     def _fits(self, recipe: ModelRecipe, part: str, memory_budget: float) -> bool:
         is_choice = recipe.parts[part].rows > 1 and not self._is_wished(part, "at_once")
-        return self._peak(recipe, part) * (SPARE if is_choice else 1) <= memory_budget
+        return self._peak(recipe, part) * (MEMORY_SAFETY_FACTOR if is_choice else 1) <= memory_budget
 
     def _peak(self, recipe: ModelRecipe, part: str) -> float:
         return step_needs(recipe, part, workers=self.target.workers).peak
@@ -191,12 +194,12 @@ class _Planner:
         defaults = {part: recipe.sized.steps[part] for part in recipe.parts if not self._is_wished(part, "steps")}
 
         def scaled(factor: float) -> ModelRecipe:
-            steps = {part: own * (min(factor, 1) if part in UNSCALED else factor) for part, own in defaults.items()}
+            steps = {part: own * (min(factor, 1) if part in UNSCALED_PARTS else factor) for part, own in defaults.items()}
             return _with_parts(recipe, {part: {"steps": _rounded(count)} for part, count in steps.items()})
 
         needs = self._needs(recipe)
-        low, high = SCALES
-        for _ in range(HALVINGS):
+        low, high = STEP_SCALE_BOUNDS
+        for _ in range(SEARCH_ITERATIONS):
             middle = sqrt(low * high)
             low, high = (middle, high) if replace(needs, recipe=scaled(middle)).seconds <= seconds else (low, middle)
         return scaled(low)

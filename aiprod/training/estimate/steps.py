@@ -6,9 +6,9 @@ from math import ceil
 
 from aiprod.training.estimate.networks import (
     CAPTION_TOKENS,
-    FLOAT,
+    FLOAT32_BYTES,
     Grid,
-    Layers,
+    LayerCost,
     attention_flops,
     audio_vae_layers,
     backbone_layers,
@@ -21,24 +21,24 @@ from aiprod.training.estimate.networks import (
 )
 from aiprod.training.objectives.audio_stream import AUDIO_DRAWS_PER_CLIP
 from aiprod.training.objectives.backbones import GRID
-from aiprod.training.objectives.flow import MAX_STILLS
-from aiprod.training.pretrain.part_objectives import AUDIO_LATENTS, FULL_TOKENS
-from aiprod.training.pretrain.part_recipes import GIVEN, tiny_decoder_config
+from aiprod.training.objectives.flow import MAX_KEYFRAMES
+from aiprod.training.pretrain.part_objectives import AUDIO_LATENTS, FULL_RESOLUTION_TOKEN_FACTOR
+from aiprod.training.pretrain.part_recipes import CONDITIONING_PROBABILITIES, tiny_decoder_config
 from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PHASES
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import Crop
 from aiprod_components.models.activations import BLOCK_INPUT, activation_bytes
 from aiprod_components.models.configs import BackboneConfig
 
-MOMENTS = {"adamw": 2, "muon": 1}  # values of optimizer state per trained parameter
+OPTIMIZER_MOMENTS = {"adamw": 2, "muon": 1}  # values of optimizer state per trained parameter
 ATTENTION_BACKWARD = 2.5  # FLOPs of attention's backward pass relative to its forward pass; the kernel recomputes the scores
 # Bytes that a block's cross-attention saves for the backward pass, per caption token and channel, by precision.
 CAPTION_ACTIVATION_BYTES = {"float32": 16, "bfloat16": 14}
-WITHOUT_GRADIENTS = 56  # temporary bytes of a block that runs without gradients, per token and channel
+NO_GRAD_BYTES = 56  # temporary bytes of a block that runs without gradients, per token and channel
 
 
 @dataclass(frozen=True)
-class Batch:
+class BatchCost:
     """Holds the cost of the forward and backward pass over one micro-batch."""
 
     clips: float  # number of clips
@@ -48,7 +48,7 @@ class Batch:
     working: float = 0  # bytes of activations that remain when it ends
     offloaded: float = 0  # bytes of activations that are offloaded to RAM
 
-    def mixed(self, other: "Batch", *, fraction: float) -> "Batch":
+    def mixed(self, other: "BatchCost", *, fraction: float) -> "BatchCost":
         """Return the mean cost if a given fraction of the batches are `other`, with the memory of the larger batch."""
         larger = max(self, other, key=lambda each: each.activations)
         return replace(
@@ -57,10 +57,10 @@ class Batch:
 
 
 @dataclass(frozen=True)
-class Work:
+class PartCost:
     """Holds the cost of one micro-batch of a part, and the numbers of `trained` and `frozen` parameters on the device."""
 
-    batch: Batch
+    batch: BatchCost
     trained: float
     frozen: float = 0
 
@@ -80,11 +80,11 @@ class StepNeeds:
 
 
 def step_needs(recipe: ModelRecipe, part: str, *, workers: int = 1) -> StepNeeds:
-    settings, work = recipe.parts[part], WORK[part](recipe, part)
+    settings, work = recipe.parts[part], PART_COSTS[part](recipe, part)
     batch, batches = work.batch, settings.batch // settings.rows
-    weights = FLOAT * (work.trained + work.frozen)
-    gradients = FLOAT * work.trained
-    state = gradients * (1 + MOMENTS[recipe.sized.optimizer])  # optimizer state and EMA
+    weights = FLOAT32_BYTES * (work.trained + work.frozen)
+    gradients = FLOAT32_BYTES * work.trained
+    state = gradients * (1 + OPTIMIZER_MOMENTS[recipe.sized.optimizer])  # optimizer state and EMA
     if recipe.offloaded:
         peak = weights + batch.activations
         on_host = 2 * gradients + state + batch.offloaded
@@ -99,7 +99,7 @@ def step_needs(recipe: ModelRecipe, part: str, *, workers: int = 1) -> StepNeeds
     return StepNeeds(clips, flops, layers, peak, on_host, copied, checkpoint=gradients + state, trained=work.trained)
 
 
-def latents_of(recipe: ModelRecipe, *, is_half: bool) -> Grid:
+def latent_grid_of(recipe: ModelRecipe, *, is_half: bool) -> Grid:
     _, frames, height, width = GRID.shape_of(recipe.video)
     return (frames, height // 2, width // 2) if is_half else (frames, height, width)
 
@@ -107,7 +107,7 @@ def latents_of(recipe: ModelRecipe, *, is_half: bool) -> Grid:
 def forward_flops(recipe: ModelRecipe, *, is_half: bool) -> float:
     """Return the FLOPs of one pass of the denoiser over a clip."""
     config = recipe.sized.backbone
-    tokens = _tokens(config, latents_of(recipe, is_half=is_half))
+    tokens = _tokens(config, latent_grid_of(recipe, is_half=is_half))
     return backbone_layers(config, tokens=tokens).flops + attention_flops(config, tokens=tokens)
 
 
@@ -118,7 +118,7 @@ def _tokens(config: BackboneConfig, latents: Grid) -> int:
 
 def _number(recipe: ModelRecipe) -> int:
     """Return the bytes per value in matrix products."""
-    return 2 if recipe.precision == "bfloat16" else FLOAT
+    return 2 if recipe.precision == "bfloat16" else FLOAT32_BYTES
 
 
 def _narrowed(recipe: ModelRecipe, weights: float) -> float:
@@ -131,19 +131,19 @@ def _window(recipe: ModelRecipe, crop: Crop) -> Grid:
     return min(crop.num_frames, size.num_frames), min(crop.side, size.height), min(crop.side, size.width)
 
 
-def _plain(recipe: ModelRecipe, part: str, layers: Layers) -> Work:
+def _plain(recipe: ModelRecipe, part: str, layers: LayerCost) -> PartCost:
     """Count a network without checkpointing, all of whose weights are trained."""
     rows = recipe.parts[part].rows
     activations = rows * (layers.activations + 3 * layers.largest) + _narrowed(recipe, layers.weights)
-    return Work(Batch(rows, 3 * rows * layers.flops, 3 * layers.count, activations), layers.weights, layers.buffers)
+    return PartCost(BatchCost(rows, 3 * rows * layers.flops, 3 * layers.count, activations), layers.weights, layers.buffers)
 
 
-def _vae(recipe: ModelRecipe, part: str) -> Work:
+def _vae(recipe: ModelRecipe, part: str) -> PartCost:
     encoder, decoder = vae_layers(recipe.sized.vae, _window(recipe, recipe.sized.vae_crop), number=_number(recipe))
     return _plain(recipe, part, encoder + decoder)
 
 
-def _upsampler(recipe: ModelRecipe, part: str) -> Work:
+def _upsampler(recipe: ModelRecipe, part: str) -> PartCost:
     """Count the upsampler's step, in which the VAE first encodes each window at both sizes."""
     size, rows = recipe.sized, recipe.parts[part].rows
     frames, height, width = window = _window(recipe, size.upsampler_crop)
@@ -157,18 +157,18 @@ def _upsampler(recipe: ModelRecipe, part: str) -> Work:
         layers=work.batch.layers + 2 * encoder.count,
         activations=max(work.batch.activations, encoding),
     )
-    return Work(batch, work.trained, work.frozen + _numbers(encoder + decoder))
+    return PartCost(batch, work.trained, work.frozen + _numbers(encoder + decoder))
 
 
-def _preview(recipe: ModelRecipe, part: str) -> Work:
+def _preview(recipe: ModelRecipe, part: str) -> PartCost:
     """Count the preview's step, in which only the VAE computes, one window at a time and in float32."""
     window, rows = _window(recipe, recipe.sized.vae_crop), recipe.parts[part].rows
-    encoder, decoder = vae_layers(recipe.sized.vae, window, number=FLOAT)
+    encoder, decoder = vae_layers(recipe.sized.vae, window, number=FLOAT32_BYTES)
     vae = encoder + decoder
-    return Work(Batch(rows, rows * vae.flops, rows * vae.count, _vae_working(vae, window)), trained=0, frozen=_numbers(vae))
+    return PartCost(BatchCost(rows, rows * vae.flops, rows * vae.count, _vae_working(vae, window)), trained=0, frozen=_numbers(vae))
 
 
-def _tiny_decoder(recipe: ModelRecipe, part: str) -> Work:
+def _tiny_decoder(recipe: ModelRecipe, part: str) -> PartCost:
     """Count the tiny decoder's step, in which the VAE first encodes and decodes each window."""
     rows = recipe.parts[part].rows
     frames, height, width = window = _window(recipe, recipe.sized.vae_crop)
@@ -182,31 +182,31 @@ def _tiny_decoder(recipe: ModelRecipe, part: str) -> Work:
         layers=work.batch.layers + vae.count,
         activations=max(work.batch.activations, rows * _vae_working(vae, window)),
     )
-    return Work(batch, work.trained, _numbers(vae))
+    return PartCost(batch, work.trained, _numbers(vae))
 
 
-def _vae_working(layers: Layers, window: Grid) -> float:
+def _vae_working(layers: LayerCost, window: Grid) -> float:
     """Return the bytes of a VAE's pass without gradients."""
     frames, height, width = window
-    return 6 * layers.largest + 4 * FLOAT * 3 * frames * height * width
+    return 6 * layers.largest + 4 * FLOAT32_BYTES * 3 * frames * height * width
 
 
-def _numbers(layers: Layers) -> float:
+def _numbers(layers: LayerCost) -> float:
     return layers.weights + layers.buffers
 
 
-def _audio_vae(recipe: ModelRecipe, part: str) -> Work:
+def _audio_vae(recipe: ModelRecipe, part: str) -> PartCost:
     return _plain(recipe, part, audio_vae_layers(recipe.sized.audio_vae, latents=AUDIO_LATENTS, number=_number(recipe)))
 
 
-def _vocoder(recipe: ModelRecipe, part: str) -> Work:
+def _vocoder(recipe: ModelRecipe, part: str) -> PartCost:
     frames = AUDIO_LATENTS * 2**recipe.sized.audio_vae.halvings
     return _plain(recipe, part, vocoder_layers(recipe.sized.vocoder, frames=frames, number=_number(recipe)))
 
 
 def _backbone(
     recipe: ModelRecipe, config: BackboneConfig, latents: Grid, *, rows: int, guides: float = 0, lora: int | None = None
-) -> Batch:
+) -> BatchCost:
     """Count a batch of a backbone with so many latent frames of `guides`. With `lora`, only so many numbers beside it are trained."""
     frames, _, width = latents
     tokens = _tokens(config, latents)
@@ -231,14 +231,14 @@ def _backbone(
     forward = 1 + recipe.checkpointing
     flops = layers.flops * (forward + (2 if lora is None else 1)) + 2 * (lora or 0) * both * (forward + 2)
     flops += attention_flops(config, tokens=both) * (forward + ATTENTION_BACKWARD)
-    return Batch(rows, rows * flops, layers.count * (forward + 2), held - offloaded, working, offloaded)
+    return BatchCost(rows, rows * flops, layers.count * (forward + 2), held - offloaded, working, offloaded)
 
 
-def _with_stills(recipe: ModelRecipe, *, is_half: bool, rows: int, lora: int | None = None) -> Batch:
+def _with_stills(recipe: ModelRecipe, *, is_half: bool, rows: int, lora: int | None = None) -> BatchCost:
     """Count a batch of the denoiser, to some of which keyframes are appended."""
-    config, latents = recipe.sized.backbone, latents_of(recipe, is_half=is_half)
-    usual = _backbone(recipe, config, latents, rows=rows, guides=GIVEN.stills * (1 + MAX_STILLS) / 2, lora=lora)
-    return usual.mixed(_backbone(recipe, config, latents, rows=rows, guides=MAX_STILLS, lora=lora), fraction=0)
+    config, latents = recipe.sized.backbone, latent_grid_of(recipe, is_half=is_half)
+    usual = _backbone(recipe, config, latents, rows=rows, guides=CONDITIONING_PROBABILITIES.stills * (1 + MAX_KEYFRAMES) / 2, lora=lora)
+    return usual.mixed(_backbone(recipe, config, latents, rows=rows, guides=MAX_KEYFRAMES, lora=lora), fraction=0)
 
 
 def _denoiser_weights(recipe: ModelRecipe) -> float:
@@ -249,68 +249,72 @@ def _lora(recipe: ModelRecipe, *, with_convolutions: bool) -> int:
     return lora_weights(recipe.sized.backbone, rank=recipe.sized.rank, with_convolutions=with_convolutions)
 
 
-def _phase(recipe: ModelRecipe, part: str) -> Work:
+def _phase(recipe: ModelRecipe, part: str) -> PartCost:
     rows, weights = recipe.parts[part].rows, _denoiser_weights(recipe)
     lora = _lora(recipe, with_convolutions=True) if part == "refinement" else None
     half = _with_stills(recipe, is_half=True, rows=rows, lora=lora)
-    full = _with_stills(recipe, is_half=False, rows=max(rows // FULL_TOKENS, 1), lora=lora)
+    full = _with_stills(recipe, is_half=False, rows=max(rows // FULL_RESOLUTION_TOKEN_FACTOR, 1), lora=lora)
     batch = half.mixed(full, fraction=recipe.sized.full_fraction)
-    return Work(batch, weights) if lora is None else Work(batch, lora, weights)
+    return PartCost(batch, weights) if lora is None else PartCost(batch, lora, weights)
 
 
-def _refiner(recipe: ModelRecipe, part: str) -> Work:
+def _refiner(recipe: ModelRecipe, part: str) -> PartCost:
     rows = recipe.parts[part].rows
     batch = _with_stills(recipe, is_half=False, rows=rows)
-    upsampler = upsampler_layers(recipe.sized.upsampler, latents_of(recipe, is_half=True), number=_number(recipe))
-    return Work(replace(batch, flops=batch.flops + rows * upsampler.flops), _denoiser_weights(recipe), _numbers(upsampler))
+    upsampler = upsampler_layers(recipe.sized.upsampler, latent_grid_of(recipe, is_half=True), number=_number(recipe))
+    return PartCost(replace(batch, flops=batch.flops + rows * upsampler.flops), _denoiser_weights(recipe), _numbers(upsampler))
 
 
-def _distilled(recipe: ModelRecipe, part: str) -> Work:
-    lora, latents = _lora(recipe, with_convolutions=True), latents_of(recipe, is_half=True)
-    return Work(_backbone(recipe, recipe.sized.backbone, latents, rows=recipe.parts[part].rows, lora=lora), lora, _denoiser_weights(recipe))
+def _distilled(recipe: ModelRecipe, part: str) -> PartCost:
+    lora, latents = _lora(recipe, with_convolutions=True), latent_grid_of(recipe, is_half=True)
+    return PartCost(
+        _backbone(recipe, recipe.sized.backbone, latents, rows=recipe.parts[part].rows, lora=lora), lora, _denoiser_weights(recipe)
+    )
 
 
-def _control(recipe: ModelRecipe, part: str) -> Work:
-    lora, latents = _lora(recipe, with_convolutions=False), latents_of(recipe, is_half=True)
+def _control(recipe: ModelRecipe, part: str) -> PartCost:
+    lora, latents = _lora(recipe, with_convolutions=False), latent_grid_of(recipe, is_half=True)
     batch = _backbone(recipe, recipe.sized.backbone, latents, rows=recipe.parts[part].rows, guides=latents[0], lora=lora)
-    return Work(batch, lora, _denoiser_weights(recipe))
+    return PartCost(batch, lora, _denoiser_weights(recipe))
 
 
-def _camera(recipe: ModelRecipe, part: str) -> Work:
+def _camera(recipe: ModelRecipe, part: str) -> PartCost:
     lora = _lora(recipe, with_convolutions=True)
-    return Work(_with_stills(recipe, is_half=True, rows=recipe.parts[part].rows, lora=lora), lora, _denoiser_weights(recipe))
+    return PartCost(_with_stills(recipe, is_half=True, rows=recipe.parts[part].rows, lora=lora), lora, _denoiser_weights(recipe))
 
 
-def _audio(recipe: ModelRecipe, part: str) -> Work:
+def _audio(recipe: ModelRecipe, part: str) -> PartCost:
     """Count a step of the audio stream, beside a video pass without gradients. `listening` needs gradients through both."""
     size, rows, stream = recipe.sized, recipe.parts[part].rows, recipe.sized.sound_stream
-    latents, audio_latents = latents_of(recipe, is_half=True), (round(recipe.video.seconds * size.audio_vae.latent_rate), 1, 1)
+    latents, audio_latents = latent_grid_of(recipe, is_half=True), (round(recipe.video.seconds * size.audio_vae.latent_rate), 1, 1)
     unit = rows * _tokens(size.backbone, latents) * size.backbone.width
     look, listen = bridge_weights(stream)
     own = backbone_layers(stream.sound, tokens=0).weights + look
-    frozen = _denoiser_weights(recipe) + audio_vae_layers(size.audio_vae, latents=1, number=FLOAT).weights
+    frozen = _denoiser_weights(recipe) + audio_vae_layers(size.audio_vae, latents=1, number=FLOAT32_BYTES).weights
     bridges = stream.sound.attention_blocks
     if part == "listening":
         # Gradients end at the first bridge for the video, and at the second for the audio.
         video = _backbone(recipe, replace(size.backbone, attention_blocks=bridges - 1), latents, rows=rows, lora=0)
         audio = _backbone(recipe, replace(stream.sound, attention_blocks=max(bridges - 2, 0)), audio_latents, rows=rows, lora=0)
-        activations = video.activations + audio.activations + unit * bridges * FLOAT + _narrowed(recipe, look + listen)
+        activations = video.activations + audio.activations + unit * bridges * FLOAT32_BYTES + _narrowed(recipe, look + listen)
         batch = replace(video, flops=video.flops + audio.flops, layers=video.layers + audio.layers, activations=activations)
-        return Work(batch, listen, frozen + own)
+        return PartCost(batch, listen, frozen + own)
     audio = _backbone(recipe, stream.sound, audio_latents, rows=rows)
     watched = replace(size.backbone, convolution_blocks=0)
     tokens = _tokens(watched, latents)
     layers = backbone_layers(watched, tokens=tokens)
     flops = rows * (layers.flops + attention_flops(watched, tokens=tokens)) + AUDIO_DRAWS_PER_CLIP * audio.flops
-    seen = unit * bridges * FLOAT
+    seen = unit * bridges * FLOAT32_BYTES
     following = AUDIO_DRAWS_PER_CLIP * (audio.activations + unit * bridges * _number(recipe) + _narrowed(recipe, look))
-    activations = seen + max(following, unit * WITHOUT_GRADIENTS)
-    return Work(
-        Batch(rows, flops, layers.count + AUDIO_DRAWS_PER_CLIP * audio.layers, activations, working=activations / 3), own, frozen + listen
+    activations = seen + max(following, unit * NO_GRAD_BYTES)
+    return PartCost(
+        BatchCost(rows, flops, layers.count + AUDIO_DRAWS_PER_CLIP * audio.layers, activations, working=activations / 3),
+        own,
+        frozen + listen,
     )
 
 
-WORK: Mapping[str, Callable[[ModelRecipe, str], Work]] = {
+PART_COSTS: Mapping[str, Callable[[ModelRecipe, str], PartCost]] = {
     "vae": _vae,
     **dict.fromkeys(PHASES, _phase),
     "upsampler": _upsampler,

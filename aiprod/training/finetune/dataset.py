@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from aiprod.training.data.buckets import make_buckets
-from aiprod.training.data.cache import default_facts
+from aiprod.training.data.cache import default_inspection_cache
 from aiprod.training.data.check import Clip, check_clips
 from aiprod.training.data.prompts import as_prompt, with_prompts
-from aiprod.training.data.rows import Row, check_decoded, plain_caption, read_rows
+from aiprod.training.data.rows import Row, check_text_encoding, normalize_caption, read_rows
 from aiprod.training.data.triggers import PLACEHOLDER
 from aiprod.training.engine.starts import CLIPS_FILE, RECIPE_FILE, clip_key, read_recorded_clips, write_recorded_clips
 from aiprod.training.finetune.recipe import TuningRecipe
@@ -26,9 +26,9 @@ from aiprod_components.families.base import Family
 from aiprod_components.files.config_files import read_yaml
 from aiprod_components.values import VideoShape
 
-SHOWN_NOTES = 5  # max number of clips whose warnings are printed; `aiprod data check` shows all
+MAX_SHOWN_WARNINGS = 5  # max number of clips whose warnings are printed; `aiprod data check` shows all
 
-Noted = dict[str, Any]  # one line of the run's data.jsonl, which describes a clip
+ClipRecord = dict[str, Any]  # one line of the run's data.jsonl, which describes a clip
 
 
 class Watcher(Protocol):
@@ -54,16 +54,16 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
     rows = read_rows(Path(recipe.data), encoding=recipe.encoding)
     rows = [with_prompts(row, family, trigger=recipe.trigger, common=recipe.caption) for row in rows]
     earlier = read_recorded_clips(folder)
-    rows = without_noted_parts(rows, earlier)
+    rows = allow_recorded_files(rows, earlier)
     # A recipe without `directory` is from an early release, which read datasets by other rules.
     if is_resumed and recipe.directory is None:
-        rows = list(_as_noted(rows, Path(recipe.data), folder=folder))
-    check_decoded(rows, noted=earlier)
+        rows = list(_with_recorded_captions(rows, Path(recipe.data), folder=folder))
+    check_text_encoding(rows, noted=earlier)
     with watcher.counted("checking clips", len(rows)) as watch:
         clips = check_clips(
             rows,
             make_buckets(family, largest=VideoShape(**recipe.size.model_dump())),
-            facts=default_facts(),
+            inspection_cache=default_inspection_cache(),
             needs_reference=recipe.reference is not None and recipe.reference.control == "video",
             audio=recipe.sound,
             watch=watch,
@@ -79,10 +79,10 @@ def check_dataset(recipe: TuningRecipe, family: Family, watcher: Watcher, *, fol
     if all(clip.bucket is None for clip in clips):
         raise InvalidRequestError(f"{recipe.data}: no clip can be used; {clips[0].row.name} {clips[0].reason}", field="data")
     noted = [clip.row for clip in clips if clip.bucket is not None and clip.row.notes]
-    for row in noted[:SHOWN_NOTES]:
+    for row in noted[:MAX_SHOWN_WARNINGS]:
         watcher.say(f"{row.name}: {'; '.join(row.notes)}")
-    if len(noted) > SHOWN_NOTES:
-        watcher.say(f"{len(noted) - SHOWN_NOTES} more captions have notes; `aiprod data check` shows them")
+    if len(noted) > MAX_SHOWN_WARNINGS:
+        watcher.say(f"{len(noted) - MAX_SHOWN_WARNINGS} more captions have notes; `aiprod data check` shows them")
     return clips
 
 
@@ -105,21 +105,21 @@ def check_new_encoding(clips: Sequence[Clip], encoding: str | None, *, folder: P
             )
 
 
-def without_noted_parts(rows: Sequence[Row], noted: Sequence[Mapping[str, Any]]) -> list[Row]:
+def allow_recorded_files(rows: Sequence[Row], noted: Sequence[Mapping[str, Any]]) -> list[Row]:
     """Let a run go on with the files that it has used, also where their rows choose a part of them."""
     used = {line["video"] for line in noted if line.get("reason") is None}
     return [replace(row, part=()) if row.part and row.name in used else row for row in rows]
 
 
-def _as_noted(rows: Sequence[Row], data: Path, *, folder: Path) -> Iterator[Row]:
+def _with_recorded_captions(rows: Sequence[Row], data: Path, *, folder: Path) -> Iterator[Row]:
     """Yield the rows of an early run, whose recipe has no directory, with the captions that it noted, and no mask or reference more.
 
     It read its clips by other rules: without a folder's table, with a list as one caption, and with AIPROD's own output.
     """
     lines = read_recorded_clips(folder)
-    times = Counter(plain_caption(line["video"]) for line in lines)
-    noted = {name: line for line in lines if line["bucket"] is not None and times[name := plain_caption(line["video"])] == 1}
-    named = {plain_caption(row.name): row for row in reversed(rows)}
+    times = Counter(normalize_caption(line["video"]) for line in lines)
+    noted = {name: line for line in lines if line["bucket"] is not None and times[name := normalize_caption(line["video"])] == 1}
+    named = {normalize_caption(row.name): row for row in reversed(rows)}
     for name, line in noted.items():
         if name not in named and not (data / line["video"]).is_file():
             continue
@@ -127,7 +127,7 @@ def _as_noted(rows: Sequence[Row], data: Path, *, folder: Path) -> Iterator[Row]
         reference, mask = (file if line.get(kind, True) else None for kind, file in (("reference", row.reference), ("mask", row.mask)))
         notes = row.notes if row.captions == (line["caption"],) else ("keeps the caption that the run began with",)
         yield Row(row.name, row.video, line["caption"], reference, mask, notes=notes)
-    yield from (row for row in rows if plain_caption(row.name) not in noted)
+    yield from (row for row in rows if normalize_caption(row.name) not in noted)
 
 
 def check_captions(clips: Sequence[Clip]) -> None:
@@ -142,25 +142,25 @@ def check_captions(clips: Sequence[Clip]) -> None:
         raise InvalidRequestError(f"the caption of {unfilled[0]} has [trigger]; name the word for it with --trigger", field="trigger")
 
 
-def note_clips(clips: Sequence[Clip], folder: Path) -> None:
-    write_recorded_clips(rows_of(clips), folder)
+def record_clips(clips: Sequence[Clip], folder: Path) -> None:
+    write_recorded_clips(clip_records(clips), folder)
 
 
-def rows_of(clips: Sequence[Clip]) -> list[Noted]:
+def clip_records(clips: Sequence[Clip]) -> list[ClipRecord]:
     """Return what the steps of a run depend on, for each clip."""
     return [_noted(clip) for clip in clips]
 
 
-def used_in(folder: Path) -> list[Noted]:
+def read_used_clips(folder: Path) -> list[ClipRecord]:
     """Return what a run has noted of the clips that it uses."""
     return [row for row in read_recorded_clips(folder) if row["bucket"] is not None]
 
 
-def as_begun(clips: Sequence[Clip], recipe: TuningRecipe, family: Family, *, folder: Path) -> list[Clip]:
+def order_as_last_start(clips: Sequence[Clip], recipe: TuningRecipe, family: Family, *, folder: Path) -> list[Clip]:
     """Return the clips in the order and with the captions of the run's last start. Those that are new or changed follow them."""
     if not (folder / CLIPS_FILE).is_file():
         return list(clips)
-    then = used_in(folder)
+    then = read_used_clips(folder)
     key = clip_key(then)
     here = defaultdict[str, list[Clip]](list)
     for clip in (clip for clip in clips if clip.bucket is not None):
@@ -176,7 +176,7 @@ def as_begun(clips: Sequence[Clip], recipe: TuningRecipe, family: Family, *, fol
     return [*found, *new, *(clip for clip in clips if clip.bucket is None)]
 
 
-def _noted(clip: Clip) -> Noted:
+def _noted(clip: Clip) -> ClipRecord:
     return {
         "video": clip.row.name,
         "digest": clip.digest,
@@ -187,5 +187,5 @@ def _noted(clip: Clip) -> Noted:
         "with_sound": clip.with_audio,
         "reference": None,
         "mask": None,
-        **clip.beside,
+        **clip.companion_digests,
     }

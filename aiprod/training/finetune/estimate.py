@@ -19,13 +19,13 @@ from aiprod.training.hooks import hooks_of, layer_pattern
 from aiprod_components.families.base import Family
 
 STORED_BYTES = {"float8": 1, "bfloat16": 2, "float32": 4}  # bytes per frozen weight, by the dtype that it is stored in
-FLOAT = 4  # bytes per float32 value
-TRAINED_BYTES = FLOAT * 5  # per trained parameter: weight, gradient, two optimizer moments and EMA
-DAY = 86_400  # seconds
-PASSES = 3  # cost of a step in forward passes: one forward, and a backward pass that costs two; checkpointing adds one
+FLOAT32_BYTES = 4  # bytes per float32 value
+TRAINED_BYTES = FLOAT32_BYTES * 5  # per trained parameter: weight, gradient, two optimizer moments and EMA
+SECONDS_PER_DAY = 86_400  # seconds
+FORWARD_PASSES_PER_STEP = 3  # cost of a step in forward passes: one forward, and a backward pass that costs two; checkpointing adds one
 ASSUMED_GPU = "an H100"  # the GPU that is assumed when a run is planned for another machine
 ASSUMED_GPU_FLOPS = {"bfloat16": 989e12, "float32": 67e12}  # that GPU's FLOP/s, from its data sheet
-REACHED = 0.4  # fraction of the peak FLOP/s that a training step reaches
+FLOPS_UTILIZATION = 0.4  # fraction of the peak FLOP/s that a training step reaches
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class Estimate:
     timed_on: str  # the device that the time is for
 
 
-def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> Estimate:
+def estimate_run(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> Estimate:
     """Estimate one worker's memory and time. Both are rough: they say whether the run fits, and whether it takes minutes or days."""
     shapes = family.changeable_shapes("denoiser")
     chosen = re.compile(layer_pattern(recipe.layers, family))
@@ -58,14 +58,14 @@ def estimate(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, wor
     elif recipe.sharded:
         weight_bytes = stored * (weight_count / workers + weights_per_block)
     trained = weight_count / shards if recipe.kind == "full" else lora_parameters
-    passes = PASSES + recipe.checkpointing - (0 if recipe.kind == "full" else 1)  # frozen weights need no gradient
+    passes = FORWARD_PASSES_PER_STEP + recipe.checkpointing - (0 if recipe.kind == "full" else 1)  # frozen weights need no gradient
     passes += recipe.preservation.share  # preserved prompts take one more pass, without the LoRA
     flops_per_pass = fmean(count * (2 * weight_count + 4 * count * width * len(blocks)) for count in tokens)  # layers, and attention
     total_flops = flops_per_pass * passes * rows * recipe.steps * recipe.accumulation * len(experts_of(recipe, family))
-    activation_bytes = _held(recipe, family, blocks=len(blocks), number=value_bytes) * width * rows * max(tokens)
+    activation_bytes = _activation_bytes(recipe, family, blocks=len(blocks), number=value_bytes) * width * rows * max(tokens)
     memory = weight_bytes + _trained_bytes(recipe, workers=workers) * trained + activation_bytes
     if recipe.device.startswith("cuda") and not torch.cuda.is_available():  # the run is planned here for another machine
-        return Estimate(memory, total_flops / (REACHED * ASSUMED_GPU_FLOPS[recipe.precision]), ASSUMED_GPU)
+        return Estimate(memory, total_flops / (FLOPS_UTILIZATION * ASSUMED_GPU_FLOPS[recipe.precision]), ASSUMED_GPU)
     return Estimate(memory, total_flops / measured_speed(recipe.device, recipe.precision), recipe.device)
 
 
@@ -73,11 +73,11 @@ def _trained_bytes(recipe: TuningRecipe, *, workers: int) -> int:
     """Return the bytes on the device for each trained parameter."""
     is_exchanged = workers > 1 and not (recipe.sharded and recipe.kind == "full")
     if recipe.offloads_optimizer:  # itself, and with DDP its gradient and that one's bucket
-        return FLOAT * (3 if is_exchanged else 1)
-    return TRAINED_BYTES + FLOAT * is_exchanged
+        return FLOAT32_BYTES * (3 if is_exchanged else 1)
+    return TRAINED_BYTES + FLOAT32_BYTES * is_exchanged
 
 
-def _held(recipe: TuningRecipe, family: Family, *, blocks: int, number: int) -> float:
+def _activation_bytes(recipe: TuningRecipe, family: Family, *, blocks: int, number: int) -> float:
     """Return the bytes that wait for the backward pass, for each token and unit of width."""
     hooks = hooks_of(family)
     if hooks.activations is not None:
@@ -86,13 +86,13 @@ def _held(recipe: TuningRecipe, family: Family, *, blocks: int, number: int) -> 
     return number * (of_block + blocks if recipe.checkpointing else of_block * blocks)
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Write a time in the unit that suits it."""
     if seconds < 90:
         return f"{max(seconds, 1):.0f} s"
     if seconds < 5400:
         return f"{seconds / 60:.0f} min"
-    return f"{seconds / 3600:.1f} h" if seconds < 3 * DAY else f"{seconds / DAY:.1f} days"
+    return f"{seconds / 3600:.1f} h" if seconds < 3 * SECONDS_PER_DAY else f"{seconds / SECONDS_PER_DAY:.1f} days"
 
 
 def _tokens_of(clip: Clip, recipe: TuningRecipe, family: Family) -> int:
@@ -112,7 +112,7 @@ def measured_speed(name: str, precision: str) -> float:
     def multiply() -> None:
         (one @ other)[0, 0].item()
 
-    return REACHED * 2 * side**3 / min(repeat(multiply, number=1, repeat=4))
+    return FLOPS_UTILIZATION * 2 * side**3 / min(repeat(multiply, number=1, repeat=4))
 
 
 def free_memory(device: str) -> float | None:

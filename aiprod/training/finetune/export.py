@@ -45,7 +45,7 @@ def export_lora(adapters: Adapters, file: Path, *, expert: Expert[Family], refer
     with replacing(file) as partial:
         save_lora(Lora(lora.name, renamed), partial, metadata=_metadata(expert, reference), prefix=PREFIX)
         _check_file(partial, lora, family=family)
-        effect = _effect_of(family.load_lora(partial), adapters, predict)
+        effect = _measure_effect(family.load_lora(partial), adapters, predict)
         if effect < MIN_EFFECT:
             raise NumericalError(
                 f"the LoRA changes nothing that could be seen (by {effect:.1e}); raise learning_rate or steps", field="learning_rate"
@@ -110,7 +110,7 @@ def _check_file(file: Path, lora: Lora, *, family: Family) -> None:
 
 
 @torch.no_grad()
-def _effect_of(lora: Lora, adapters: Adapters, predict: Predict) -> float:
+def _measure_effect(lora: Lora, adapters: Adapters, predict: Predict) -> float:
     """Return the difference that a LoRA makes, relative to the network's output without it."""
     trained = adapters.as_lora(lora.name)
     adapters.set_lora(lora)

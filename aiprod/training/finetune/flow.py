@@ -20,8 +20,8 @@ from einops import rearrange, reduce
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod.training.data.cache import Example, read_embeds, read_given, read_latents
-from aiprod.training.data.entries import read_entry
+from aiprod.training.data.cache import Example, read_conditioning, read_embeds, read_latents
+from aiprod.training.data.entries import read_cache_entry
 from aiprod.training.data.triggers import without_trigger
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.loop import Loss, step_rng
@@ -34,10 +34,10 @@ from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import ALL_LEVELS, TrainedNetwork
 
-UNPROMPTED = ""  # the prompt for caption dropout; guidance uses the encoded empty prompt as its unconditional input
+EMPTY_PROMPT = ""  # the prompt for caption dropout; guidance uses the encoded empty prompt as its unconditional input
 # Probability that a preserved prompt is the clip's own caption without the trigger. Otherwise it is drawn from that
 # caption and the recipe's list of everyday prompts.
-OWN_CAPTIONS = 0.3
+OWN_CAPTION_PROBABILITY = 0.3
 
 
 class Prompt(NamedTuple):
@@ -48,7 +48,7 @@ class Prompt(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Errors:
+class ClipErrors:
     """Holds the mean squared errors of the clips that this rank computes in one batch."""
 
     clips: tuple[str, ...]  # names of all clips of the batch, on all ranks
@@ -73,10 +73,10 @@ class Errors:
         return together
 
 
-class Flow:
+class FlowLoss:
     """Computes the flow-matching loss of each batch.
 
-    `prompts` maps each text of `texts_of` to its cached embedding. `adapters` is the LoRA, or None for full
+    `prompts` maps each text of `training_prompts` to its cached embedding. `adapters` is the LoRA, or None for full
     fine-tuning. Noise levels are drawn from the range `levels`.
     """
 
@@ -101,10 +101,10 @@ class Flow:
         broken = tuple(name for name, is_finite in zip(errors.clips, of_clips.isfinite().tolist(), strict=True) if not is_finite)
         return Loss(errors.loss(of_clips, self._recipe.stress), {"loss": of_clips.mean()}, broken or errors.clips)
 
-    def errors(self, step: int) -> Errors:
+    def errors(self, step: int) -> ClipErrors:
         return self.errors_of(self.batches.at(step), step_rng(self._recipe.seed, step))
 
-    def errors_of(self, examples: Sequence[Example], rng: random.Random) -> Errors:
+    def errors_of(self, examples: Sequence[Example], rng: random.Random) -> ClipErrors:
         """Return the mean squared error of the predicted velocity, over tokens that are neither given nor masked.
 
         Random numbers are drawn for all clips, so that each has the same noise whichever rank computes it.
@@ -126,7 +126,7 @@ class Flow:
             audio_noise=None if audio_noise is None else audio_noise[rows],
             compares=bool(preserved),
         )
-        return Errors(tuple(example.name for example in examples), tuple(rows), each if own else each * 0, preserved)
+        return ClipErrors(tuple(example.name for example in examples), tuple(rows), each if own else each * 0, preserved)
 
     def _audio_noise(self, examples: Sequence[Example], generator: torch.Generator) -> Float[Tensor, "B L C"] | None:
         if examples[0].audio is None:
@@ -139,9 +139,9 @@ class Flow:
         preservation = self._recipe.preservation
         if preservation.share and rng.random() < preservation.share:
             others = (without_trigger(caption, self._recipe.trigger), *preservation.prompts)
-            return Prompt(others[0] if rng.random() < OWN_CAPTIONS else rng.choice(others), preserved=True)
+            return Prompt(others[0] if rng.random() < OWN_CAPTION_PROBABILITY else rng.choice(others), preserved=True)
         if rng.random() < self._recipe.caption_dropout:
-            return Prompt(UNPROMPTED, preserved=preservation.share > 0)
+            return Prompt(EMPTY_PROMPT, preserved=preservation.share > 0)
         return Prompt(caption, preserved=False)
 
     def _errors(
@@ -201,7 +201,7 @@ class Flow:
             video=examples[0].video,
             reference=_references(examples),
             sound=audio,
-            given=_given(examples),
+            given=_read_batch_conditioning(examples),
         )
 
     def _levels(
@@ -218,11 +218,11 @@ class Flow:
         return levels
 
 
-def texts_of(recipe: TuningRecipe, captions: Iterable[str]) -> list[str]:
+def training_prompts(recipe: TuningRecipe, captions: Iterable[str]) -> list[str]:
     """Return all prompts that clips may be shown with."""
     preservation, captions = recipe.preservation, list(captions)
     others = (*(without_trigger(caption, recipe.trigger) for caption in captions), *preservation.prompts) if preservation.share else ()
-    return list(dict.fromkeys((UNPROMPTED, *captions, *others)))
+    return list(dict.fromkeys((EMPTY_PROMPT, *captions, *others)))
 
 
 def _logit_normal(normal: Tensor, *, mean: float, spread: float, bounds: tuple[float, float]) -> Tensor:
@@ -234,8 +234,8 @@ def _logit_normal(normal: Tensor, *, mean: float, spread: float, bounds: tuple[f
     return torch.sigmoid(mean + spread * within).float().clamp(*bounds)
 
 
-def _given(examples: Sequence[Example]) -> dict[str, Tensor]:
-    of_clips = [read_given(example.latents) for example in examples]
+def _read_batch_conditioning(examples: Sequence[Example]) -> dict[str, Tensor]:
+    of_clips = [read_conditioning(example.latents) for example in examples]
     return {name: torch.cat([given[name] for given in of_clips]) for name in of_clips[0]}
 
 
@@ -251,4 +251,4 @@ def _audio_latents(examples: Sequence[Example]) -> Float[Tensor, "B L C"]:
 def _masks(examples: Sequence[Example], *, like: Float[Tensor, "B 1 T H W"]) -> Float[Tensor, "B 1 T H W"]:
     """Return how much each latent counts."""
     whole = torch.ones(1, *like.shape[1:])
-    return torch.cat([read_entry(each.mask, name=f"the mask of {each.name}")["weights"] if each.mask else whole for each in examples])
+    return torch.cat([read_cache_entry(each.mask, name=f"the mask of {each.name}")["weights"] if each.mask else whole for each in examples])

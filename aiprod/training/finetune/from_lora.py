@@ -10,14 +10,14 @@ from aiprod.training.hooks import hooks_of
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.families.training import Expert
-from aiprod_components.lora.description import LoraFile, describe_lora, with_noise
+from aiprod_components.lora.description import LoraFile, describe_lora, with_noise_range
 from aiprod_components.lora.files import Lora
-from aiprod_components.lora.names import names_meant
+from aiprod_components.lora.names import expand_pair_name
 
 FIELD = "from_lora"  # the recipe's field that errors refer to
 
 
-def first_lora(recipe: TuningRecipe, family: Family, expert: Expert[Family]) -> Lora | None:
+def load_initial_lora(recipe: TuningRecipe, family: Family, expert: Expert[Family]) -> Lora | None:
     """Load the LoRA that the denoiser `expert` starts from, or return None if `from_lora` has none for it.
 
     Some models have two denoisers, for high and for low noise, each with its own LoRA. Raises InvalidRequestError if
@@ -25,7 +25,7 @@ def first_lora(recipe: TuningRecipe, family: Family, expert: Expert[Family]) -> 
     """
     # With two denoisers, one name may stand for a pair of LoRAs.
     known = family.loras if family.has_two_transformers else ()
-    files = [_describe(name, family) for given in recipe.from_lora for name in names_meant(given, known=known)]
+    files = [_describe(name, family) for given in recipe.from_lora for name in expand_pair_name(given, known=known)]
     matching = [file for file in files if expert.noise is None or file.noise in ("both", expert.noise)]
     if not matching:
         return None
@@ -49,7 +49,7 @@ def with_lora_layout(recipe: TuningRecipe, family: Family, *, wished: Collection
     `wished` names the settings that the user gave. Raises InvalidRequestError if the user's `rank` or `layers` are
     too small.
     """
-    loras = [lora for expert in experts_of(recipe, family) if (lora := first_lora(recipe, family, expert))]
+    loras = [lora for expert in experts_of(recipe, family) if (lora := load_initial_lora(recipe, family, expert))]
     if not loras:
         raise InvalidRequestError(f"from_lora has no LoRA for the transformer of {recipe.transformer} noise; name that one", field=FIELD)
     hooks, groups = hooks_of(family), list(recipe.layers)
@@ -84,4 +84,4 @@ def _describe(given: str, family: Family) -> LoraFile:
     file = describe_lora(Path(given), family=family.lora_family, weights=weights, read_layout=family.read_lora)
     if file.fault is not None:
         raise InvalidRequestError(f"from_lora {given} does not belong to {family.name}: {file.fault}", field=FIELD)
-    return with_noise(file, among=frozenset(each.stem for each in (file.path, *file.path.parent.glob("*.safetensors"))))
+    return with_noise_range(file, among=frozenset(each.stem for each in (file.path, *file.path.parent.glob("*.safetensors"))))

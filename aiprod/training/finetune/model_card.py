@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from aiprod.training.data.triggers import fill_in
+from aiprod.training.data.triggers import replace_placeholder
 from aiprod.training.engine.starts import is_run
-from aiprod.training.finetune.dataset import used_in
-from aiprod.training.finetune.recipe import TuningRecipe, experts_of, has_ended, lora_files, open_family, read_tuning
-from aiprod.training.finetune.samples import FOLDER, name_of_step, prompt_of
+from aiprod.training.finetune.dataset import read_used_clips
+from aiprod.training.finetune.recipe import TuningRecipe, experts_of, has_ended, lora_files, open_family, read_tuning_recipe
+from aiprod.training.finetune.samples import SAMPLES_FOLDER, prompt_of, step_folder_name
 from aiprod.training.hooks import hooks_of
 from aiprod.training.markdown import as_block, as_code, as_model_card, as_sample, as_table, as_text
 from aiprod.training.model_upload import MODEL_CARD_FILE
@@ -44,7 +44,7 @@ def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
     """
     if not is_run(run):
         raise InvalidRequestError(f"{run} is no run; name a folder that `aiprod train` made, such as runs/zorb", field="run")
-    recipe = read_tuning(run)
+    recipe = read_tuning_recipe(run)
     if recipe.kind == "full":
         raise InvalidRequestError(
             f"{run} trained all weights, and only LoRAs are published; upload its folder with: hf upload {repository} {run}", field="run"
@@ -54,8 +54,8 @@ def files_to_publish(run: Path, *, repository: str) -> dict[str, Path | bytes]:
     if not has_ended(recipe, family, folder=run):
         raise InvalidRequestError(f"{run} has not ended; go on with: aiprod train {run}", field="run")
     samples = list(_public_samples(recipe, family, run))
-    model_card = write_model_card(recipe, family, clips=len(used_in(run)), samples=samples, repository=repository)
-    shown = {f"{FOLDER}/{sample.video.name}": sample.video for sample in samples}
+    model_card = write_model_card(recipe, family, clips=len(read_used_clips(run)), samples=samples, repository=repository)
+    shown = {f"{SAMPLES_FOLDER}/{sample.video.name}": sample.video for sample in samples}
     return {MODEL_CARD_FILE: model_card.encode(), **{file.name: file for file in files}, **shown}
 
 
@@ -78,7 +78,7 @@ def write_model_card(recipe: TuningRecipe, family: Family, *, clips: int, sample
         f"# {as_text(recipe.name)}",
         f"A LoRA for {title}, trained on {clips} clips with AIPROD."
         + (f" Its trigger word is {as_code(recipe.trigger)}." if recipe.trigger else ""),
-        *(as_sample(f"{FOLDER}/{sample.video.name}", sample.prompt) for sample in samples),
+        *(as_sample(f"{SAMPLES_FOLDER}/{sample.video.name}", sample.prompt) for sample in samples),
         "## Use",
         f"AIPROD: put {files} into the folder `loras` of the model, then",
         as_block(f"aiprod generate {prompt} {options_for(served, family)}"),
@@ -117,8 +117,8 @@ def _public_samples(recipe: TuningRecipe, family: Family, run: Path) -> Iterator
     """Yield the last step's samples of the prompts that the user gave. The others have captions as their prompts."""
     if family.required_fields or recipe.reference is not None:  # they begin with a frame of a training clip, or follow one
         return
-    given = {fill_in(prompt, recipe.trigger) for prompt in recipe.samples.prompts}
-    folder = run / FOLDER / name_of_step(recipe.steps, experts_of(recipe, family)[-1].label)
+    given = {replace_placeholder(prompt, recipe.trigger) for prompt in recipe.samples.prompts}
+    folder = run / SAMPLES_FOLDER / step_folder_name(recipe.steps, experts_of(recipe, family)[-1].label)
     for video in sorted(folder.glob("*.mp4")):
         if video.stem.isdigit() and (prompt := prompt_of(video)) in given:
             yield Sample(video, prompt)

@@ -19,7 +19,7 @@ from aiprod_components.files.written_values import Strict, read_model
 from aiprod_components.models.checkpoint import save_model
 
 # Subfolder for a randomly initialized denoiser, which is created if the model has no denoiser weights.
-BEGINNING = "0-beginning"
+INITIAL_WEIGHTS_FOLDER = "0-beginning"
 
 
 class Phase(Strict, extra="allow"):
@@ -47,7 +47,7 @@ def plan_phases(file: Path, wishes: Mapping[str, Any], *, folder: Path | None, w
     curriculum = curriculum.model_copy(update={name: wishes[name] for name in ("model", "weights") if name in wishes})
     folder = folder or Path("runs") / curriculum.name
     common = curriculum.model_dump(exclude={"phases"}, exclude_none=True)
-    denoiser = _begin_anew(curriculum, folder)
+    denoiser = _create_random_denoiser(curriculum, folder)
     for number, phase in enumerate(curriculum.phases, 1):
         overrides = {**phase.model_dump(exclude={"name", "data"}), **wishes}
         overrides["name"] = curriculum.name if number == len(curriculum.phases) else phase.name
@@ -63,9 +63,9 @@ def plan_phases(file: Path, wishes: Mapping[str, Any], *, folder: Path | None, w
             denoiser = subfolder
 
 
-def _begin_anew(curriculum: Curriculum, folder: Path) -> Path | None:
+def _create_random_denoiser(curriculum: Curriculum, folder: Path) -> Path | None:
     """Create a randomly initialized denoiser, and return its folder. Return None if the model already has a denoiser."""
-    family, subfolder = make_family(curriculum.model, weights=curriculum.weights), folder / BEGINNING
+    family, subfolder = make_family(curriculum.model, weights=curriculum.weights), folder / INITIAL_WEIGHTS_FOLDER
     hooks = hooks_of(family)
     if family.has(COMPONENT):
         return None

@@ -11,34 +11,34 @@ from math import ceil
 from pathlib import Path
 from typing import Any
 
-from aiprod.training.data.buckets import frames_at, trained_shape
-from aiprod.training.data.check import Clip, trains_audio, warn_of
-from aiprod.training.data.split import SHORTEST
+from aiprod.training.data.buckets import count_frames_at_rate, trained_shape
+from aiprod.training.data.check import Clip, defect_warnings, trains_audio
+from aiprod.training.data.split import MIN_CLIP_SECONDS
 from aiprod.training.engine import checkpoints, starts
 from aiprod.training.engine.checkpoints import saved_step
 from aiprod.training.engine.devices import check_device, device_error, machine_defaults
 from aiprod.training.engine.loop import LOG
 from aiprod.training.engine.precision import check_precision
 from aiprod.training.engine.starts import check_own_folder, check_same_dataset, is_run
-from aiprod.training.finetune.dataset import Watcher, as_begun, check_dataset, rows_of
-from aiprod.training.finetune.estimate import Estimate, estimate, free_memory
+from aiprod.training.finetune.dataset import Watcher, check_dataset, clip_records, order_as_last_start
+from aiprod.training.finetune.estimate import Estimate, estimate_run, free_memory
 from aiprod.training.finetune.from_lora import with_lora_layout
 from aiprod.training.finetune.recipe import (
-    FULL_RATE,
-    ONE_STAGE,
+    FULL_TUNING_RATE_FACTOR,
+    ONE_STAGE_PIPELINE,
     TuningRecipe,
     as_name,
-    check_same,
+    check_same_settings,
     experts_of,
     is_changeable,
     lora_files,
     open_family,
-    read_tuning,
+    read_tuning_recipe,
     validate_recipe,
     with_changes,
 )
-from aiprod.training.finetune.resume_checks import check_same_aim, check_seen, steps_taken
-from aiprod.training.finetune.samples import FOLLOWING, check_samples
+from aiprod.training.finetune.resume_checks import check_enough_steps_left, check_same_training, steps_taken
+from aiprod.training.finetune.samples import IC_LORA_PIPELINE, check_samples
 from aiprod.training.hooks import hooks_of, trainable_models_hint
 from aiprod_components.architectures import check_packages, make_family, pin_names
 from aiprod_components.errors import InvalidRequestError, UnknownModelError
@@ -50,13 +50,13 @@ from aiprod_components.media.films import read_film
 from aiprod_components.pipelines import REQUIRED_MEDIA, default_pipeline, pipelines_of
 from aiprod_components.values import VideoShape
 
-NOT_FROM_TEXT = {*REQUIRED_MEDIA, "text_to_audio"}  # pipelines that cannot make a sample video from a prompt alone
+PIPELINES_NEEDING_MEDIA = {*REQUIRED_MEDIA, "text_to_audio"}  # pipelines that cannot make a sample video from a prompt alone
 CHECKPOINTS = "checkpoints"  # subfolder with the results of earlier steps
-SAMPLINGS = 4  # how often a run makes samples by default, not counting those before its first step
-# Defaults for a run with a trigger word. PRESERVED is the fraction of clips that are used for prior preservation.
-# FIRST_FRAMES is the fraction whose first frame is given, as in image-to-video. It is low, because a given frame
+DEFAULT_SAMPLE_ROUNDS = 4  # how often a run makes samples by default, not counting those before its first step
+# Defaults for a run with a trigger word. PRESERVATION_FRACTION is the fraction of clips that are used for prior preservation.
+# FIRST_FRAME_FRACTION is the fraction whose first frame is given, as in image-to-video. It is low, because a given frame
 # already shows the subject, and the model then has no need to learn the word.
-PRESERVED, FIRST_FRAMES = 0.2, 0.1
+PRESERVATION_FRACTION, FIRST_FRAME_FRACTION = 0.2, 0.1
 # To warn of clips that do not suit the model, the first frames of this many clips are read, at this size.
 SAMPLED_CLIPS, THUMBNAIL = 3, VideoShape(1, 64, 64, 16.0)
 SPLIT_SECONDS = 5.5  # max length of a clip from `aiprod data split`, unless --longest is raised
@@ -125,7 +125,7 @@ class Run:
     def warnings_of_clips(self) -> list[str]:
         """What the model would learn wrongly of the clips, and what it would not see."""
         loss = "are trained only at their beginning, which their captions may not describe; use `aiprod data split --longest`"
-        return warn_of(self.clips, {loss: _is_long})
+        return defect_warnings(self.clips, {loss: _is_long})
 
     @property
     def used(self) -> list[Clip]:
@@ -143,7 +143,7 @@ def plan_run(
         check_own_folder(source, folder)
         run = _go_on(source, wishes, watcher=watcher, workers=workers)
         steps = steps_taken(run.recipe, run.family, folder=source)
-        check_seen(run.recipe, read_tuning(source), run.family, run.clips, folder=source, steps=steps)
+        check_enough_steps_left(run.recipe, read_tuning_recipe(source), run.family, run.clips, folder=source, steps=steps)
         return run
     model = wishes.get("model", "miniature")
     if model in CATALOGUE:
@@ -157,9 +157,9 @@ def plan_run(
     folder = folder or Path("runs") / recipe.name
     if is_run(folder):  # what was not wished stays as it was when the run began
         changes = {name: wish for name, wish in wishes.items() if is_changeable(name) and (extends or name != "steps")}
-        begun = read_tuning(folder)
-        check_same(recipe, begun, {name: wish for name, wish in wishes.items() if name not in changes}, folder=folder)
-        check_same_aim(recipe, begun, folder=folder)
+        begun = read_tuning_recipe(folder)
+        check_same_settings(recipe, begun, {name: wish for name, wish in wishes.items() if name not in changes}, folder=folder)
+        check_same_training(recipe, begun, folder=folder)
         run = _go_on(folder, {"data": recipe.data, **changes}, watcher=watcher, workers=workers)
         _check_repeated(run, begun, data=recipe.data, has_steps="steps" in wishes, is_phase=not extends)
         return run
@@ -199,10 +199,10 @@ def _check_repeated(run: Run, begun: TuningRecipe, *, data: str, has_steps: bool
     recipe, folder = run.recipe, run.folder
     steps = steps_taken(recipe, run.family, folder=folder)
     if any(steps.values()) or run.has_ended:
-        check_same_dataset(rows_of(run.clips), folder, data=data, begun_on=begun.data)
+        check_same_dataset(clip_records(run.clips), folder, data=data, begun_on=begun.data)
     if is_phase and run.has_ended:  # which is not trained again, also without its checkpoints
         steps = {name: step or recipe.steps for name, step in steps.items()}
-    check_seen(recipe, begun, run.family, run.clips, folder=folder, steps=steps)
+    check_enough_steps_left(recipe, begun, run.family, run.clips, folder=folder, steps=steps)
     is_trial = recipe.steps < hooks_of(run.family).defaults(run.family, recipe.teaches_word).min_steps
     if is_trial and not has_steps and min(steps.values()) == recipe.steps:
         usual = _with_steps(recipe, {}, run.family, clips=len(run.used)).steps
@@ -218,7 +218,7 @@ def _go_on(folder: Path, changes: Mapping[str, Any], *, watcher: Watcher, worker
     if others := [name for name in changes if not is_changeable(name)]:
         way_out = f"leave out {', '.join(others)}, or train the clips in another --folder, with --from-lora to keep what a LoRA has learnt"
         raise InvalidRequestError(f"{folder} is a run with a recipe of its own; {way_out}", field=others[0])
-    begun = read_tuning(folder)
+    begun = read_tuning_recipe(folder)
     recipe = with_changes(begun, changes)
     is_spaced = "every" in changes.get("samples", {}) or begun.samples != _with_usual_samples(begun).samples
     if not is_spaced:  # else a trial of 20 steps would go on sampling every 5
@@ -259,7 +259,7 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         "long_clips": "refused",
         "steps": 1,  # until the clips are counted
         "batch": max(suited.batch, workers),
-        "learning_rate": suited.learning_rate * (FULL_RATE if wishes.get("kind") == "full" else 1),
+        "learning_rate": suited.learning_rate * (FULL_TUNING_RATE_FACTOR if wishes.get("kind") == "full" else 1),
         "rank": suited.rank,
         "layers": list(hooks.layers)[:3],
         "sound": trains_audio(family),  # until the clips' audio is checked
@@ -277,13 +277,13 @@ def make_recipe(wishes: dict[str, Any], family: Family, *, workers: int = 1) -> 
         listed = begins if isinstance(begins, list | tuple) else [begins]
         content["from_lora"] = [str(Path(each).absolute()) if Path(each).is_file() else each for each in map(str, listed)]
     samples: dict[str, Any] = {"every": 1, "steps": suited.sample_steps}
-    if ONE_STAGE not in family.architecture.pipelines:
+    if ONE_STAGE_PIPELINE not in family.architecture.pipelines:
         samples["pipeline"] = default_pipeline(family)
     parts: dict[str, dict[str, Any]] = {"size": asdict(trained_shape(family)), "samples": samples}
     if teaches_word:
         parts |= {
-            "preservation": {"share": PRESERVED, "prompts": suited.ordinary_prompts or ORDINARY_PROMPTS, "word_factors": True},
-            "given": {"first_frame": FIRST_FRAMES},
+            "preservation": {"share": PRESERVATION_FRACTION, "prompts": suited.ordinary_prompts or ORDINARY_PROMPTS, "word_factors": True},
+            "given": {"first_frame": FIRST_FRAME_FRACTION},
             "stress": {"composition": suited.composition},
         }
         content.setdefault("noise_spread", suited.noise_spread)
@@ -310,7 +310,7 @@ def _check_options(recipe: TuningRecipe, family: Family) -> None:
         raise InvalidRequestError(f"{family.name} has no transformer for {recipe.transformer} noise; leave it out", field="transformer")
     if recipe.kind == "full" and any(noises):
         raise InvalidRequestError(f"--full trains one transformer, and {family.name} has two; leave it out to get LoRAs", field="kind")
-    if recipe.kind == "control" and FOLLOWING not in family.architecture.pipelines:
+    if recipe.kind == "control" and IC_LORA_PIPELINE not in family.architecture.pipelines:
         raise InvalidRequestError(f"{family.name} follows no reference video; leave --control out, or choose --model ltx2", field="control")
     if recipe.given.first_frame and not hooks.pins_first_frame(family):
         when = "always" if family.required_fields else "never"
@@ -321,11 +321,11 @@ def _check_options(recipe: TuningRecipe, family: Family) -> None:
         raise InvalidRequestError("trained_as is for --full, since a LoRA is always trained in float32; leave it out", field="trained_as")
     if recipe.kind != "full" and not recipe.layers:
         raise InvalidRequestError(f"layers is empty; choose from {', '.join(hooks.layers)}", field="layers")
-    if recipe.samples.pipeline in NOT_FROM_TEXT:
+    if recipe.samples.pipeline in PIPELINES_NEEDING_MEDIA:
         message = f"samples.pipeline {recipe.samples.pipeline} makes no video from a caption; leave it out"
         raise InvalidRequestError(message, field="samples.pipeline")
     if "pipeline" in recipe.samples.model_fields_set and recipe.samples.pipeline not in (known := pipelines_of(family)):
-        usable = ", ".join(name for name in known if name not in NOT_FROM_TEXT)
+        usable = ", ".join(name for name in known if name not in PIPELINES_NEEDING_MEDIA)
         message = f"samples.pipeline {recipe.samples.pipeline!r} is none of {family.name}; there are {usable}"
         raise InvalidRequestError(message, field="samples.pipeline")
     if trains_audio(family) and not recipe.sound and AUDIO_LAYERS & set(recipe.layers):
@@ -371,12 +371,12 @@ def _with_steps(recipe: TuningRecipe, wishes: Mapping[str, Any], family: Family,
 
 
 def _with_usual_samples(recipe: TuningRecipe) -> TuningRecipe:
-    return recipe.model_copy(update={"samples": recipe.samples.model_copy(update={"every": max(recipe.steps // SAMPLINGS, 1)})})
+    return recipe.model_copy(update={"samples": recipe.samples.model_copy(update={"every": max(recipe.steps // DEFAULT_SAMPLE_ROUNDS, 1)})})
 
 
 def _check(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, folder: Path, workers: int) -> Run:
     """Return the run. Raises InvalidRequestError when it does not fit the device."""
-    clips = as_begun(clips, recipe, family, folder=folder)
+    clips = order_as_last_start(clips, recipe, family, folder=folder)
     if recipe.batch < workers:
         raise InvalidRequestError(
             f"batch {recipe.batch} leaves {workers - recipe.batch} of {workers} workers without a clip; raise batch, or lower --workers",
@@ -401,7 +401,7 @@ def _check_lengths(clips: Sequence[Clip]) -> None:
         return
     first = long[0]
     assert first.film is not None
-    longest = max(ceil(10 * first.seconds) / 10, SHORTEST)
+    longest = max(ceil(10 * first.seconds) / 10, MIN_CLIP_SECONDS)
     raise InvalidRequestError(
         f"{len(long)} of {len(clips)} clips are much longer than what is trained, such as {first.row.name} with its first "
         f"{first.seconds:.1f} of {first.film.seconds:.1f} s; divide them with `aiprod data split CLIPS -o FOLDER --longest {longest:g}` "
@@ -424,7 +424,7 @@ def _cut(clip: Clip, frames: int) -> Clip:
     """Return a clip in the longest bucket that it can get where none has more frames."""
     if clip.film is None or clip.bucket is None or clip.bucket.num_frames == 1:
         return clip
-    return replace(clip, bucket=replace(clip.bucket, num_frames=min(frames, frames_at(clip.film, clip.bucket.frame_rate))))
+    return replace(clip, bucket=replace(clip.bucket, num_frames=min(frames, count_frames_at_rate(clip.film, clip.bucket.frame_rate))))
 
 
 def fit_memory(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, workers: int = 1) -> tuple[TuningRecipe, Estimate]:
@@ -435,7 +435,7 @@ def fit_memory(recipe: TuningRecipe, family: Family, clips: Sequence[Clip], *, w
         ways.append(recipe.model_copy(update={"sharded": True}))
     if hooks_of(family).offloads and recipe.kind != "full" and recipe.stored_as in (None, "float8"):
         ways += [recipe.model_copy(update={"stored_as": "float8", "offloaded": offloaded}) for offloaded in (False, True)]
-    needs = [estimate(way, family, clips, workers=workers) for way in ways]
+    needs = [estimate_run(way, family, clips, workers=workers) for way in ways]
     for way, need in zip(ways, needs, strict=True):
         if not limits or need.memory <= min(limits):
             return way, need

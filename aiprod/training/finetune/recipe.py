@@ -23,18 +23,18 @@ from aiprod_components.families.training import Expert
 from aiprod_components.files.written_values import EncodingName, Strict, correct_slips, describe_validation_error, read_model
 from aiprod_components.media.controls import CONTROLS
 
-FULL_RATE = 0.1  # factor on a LoRA's default learning rate, for full fine-tuning
+FULL_TUNING_RATE_FACTOR = 0.1  # factor on a LoRA's default learning rate, for full fine-tuning
 ALIASES = {"fetched": "offloaded", "divided": "sharded"}  # maps field names in the recipes of older runs to today's names
-PATHS = ("data", "weights", "denoiser")  # fields that may name a file or a folder
+PATH_FIELDS = ("data", "weights", "denoiser")  # fields that may name a file or a folder
 # The fields that may change when a run resumes. The other fields determine the checkpoint's contents, or what is being trained.
-CHANGEABLE = {
+CHANGEABLE_FIELDS = {
     *("data", "caption", "encoding", "long_clips", "steps", "batch", "accumulation", "learning_rate", "warmup", "gradient_clip"),
     *("device", "threads", "precision", "memory", "checkpointing", "stored_as", "offloaded", "sharded"),
     *("save_every_seconds", "samples", "report_to"),
 }
-ONE_STAGE = "ti2vid_one_stage"  # the default pipeline for samples
+ONE_STAGE_PIPELINE = "ti2vid_one_stage"  # the default pipeline for samples
 # The controls that can be trained: those computed from single frames (flow needs pairs).
-TRAINED = tuple(name for name in CONTROLS if name != "flow")
+TRAINABLE_CONTROLS = tuple(name for name in CONTROLS if name != "flow")
 
 
 def as_name(text: object) -> str:
@@ -68,8 +68,8 @@ class Reference(Strict):
 
     @model_validator(mode="after")
     def _is_known(self) -> "Reference":
-        if self.control not in TRAINED:
-            raise ValueError(f"control must be one of {', '.join(TRAINED)}")
+        if self.control not in TRAINABLE_CONTROLS:
+            raise ValueError(f"control must be one of {', '.join(TRAINABLE_CONTROLS)}")
         return self
 
 
@@ -95,7 +95,7 @@ class Samples(Strict):
     every: PositiveInt
     prompts: tuple[str, ...] = ()
     count: int = Field(default=2, ge=0)
-    pipeline: str = ONE_STAGE
+    pipeline: str = ONE_STAGE_PIPELINE
     steps: PositiveInt | None = None  # of the sampler (None: as many as requests have by default)
 
 
@@ -212,12 +212,12 @@ def write_recipe(recipe: TuningRecipe, folder: Path) -> None:
     write_settings(recipe.model_dump(mode="json"), folder)
 
 
-def read_tuning(folder: Path) -> TuningRecipe:
+def read_tuning_recipe(folder: Path) -> TuningRecipe:
     """Read the recipe of a run, with paths that hold in the current directory. Raises InvalidRequestError naming line, field and value."""
     recipe = read_model(folder / RECIPE_FILE, TuningRecipe)
     # The folder above `runs` serves where a project has moved with its runs, and for early runs, which noted no directory.
     starts = [Path(recipe.directory or "."), *(above.parent for above in folder.absolute().parents if above.name == "runs")]
-    return recipe.model_copy(update={name: _located(path, starts) for name in PATHS if (path := getattr(recipe, name)) is not None})
+    return recipe.model_copy(update={name: _located(path, starts) for name in PATH_FIELDS if (path := getattr(recipe, name)) is not None})
 
 
 def _located(path: str, starts: Iterable[Path]) -> str:
@@ -239,14 +239,14 @@ def validate_recipe(content: dict[str, Any]) -> TuningRecipe:
 
 
 def is_changeable(name: str) -> bool:
-    return ALIASES.get(name, name) in CHANGEABLE
+    return ALIASES.get(name, name) in CHANGEABLE_FIELDS
 
 
-def check_same(recipe: TuningRecipe, begun: TuningRecipe, wishes: Mapping[str, Any], *, folder: Path) -> None:
+def check_same_settings(recipe: TuningRecipe, begun: TuningRecipe, wishes: Mapping[str, Any], *, folder: Path) -> None:
     """Raise InvalidRequestError when a run was begun with another model, or with other values of these wishes."""
     for name in ("model", *_wished_fields(wishes)):
         now, then = (reduce(lambda part, field: getattr(part, field, None), name.split("."), each) for each in (recipe, begun))
-        if now != then and not (name in PATHS and is_same_path(now, then)):
+        if now != then and not (name in PATH_FIELDS and is_same_path(now, then)):
             raise InvalidRequestError(
                 f"{folder} was begun with {name} {_shown(then)} and not {_shown(now)}; go on with `aiprod train {folder}`, or name "
                 "another --folder",

@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from html import escape
 from pathlib import Path
 
-from aiprod.training.data.files import readable
+from aiprod.training.data.files import printable_name
 from aiprod.training.engine.loop import LOG, read_log
 from aiprod.training.finetune.recipe import TuningRecipe
-from aiprod.training.finetune.samples import FOLDER, WITHOUT, prompt_of
+from aiprod.training.finetune.samples import SAMPLES_FOLDER, WITHOUT_LORA_FOLDER, prompt_of
 from aiprod_components.files.user_files import CHECKSUM_PREFIX, is_foreign, numbered, with_checksum, write_file
 
 REPORT = "report.html"
@@ -42,24 +42,24 @@ def write_report(recipe: TuningRecipe, prompts: Sequence[str], *, folder: Path, 
     """
     logs = {f"{label}: " if label else "": read_log(folder / label / LOG) for label in experts}
     reached = (f"{label}step {max((each['step'] for each in records), default=0)} of {recipe.steps}" for label, records in logs.items())
-    facts = f"{recipe.kind} for {recipe.model}, {', '.join(reached)}, from {readable(recipe.data)}"
+    facts = f"{recipe.kind} for {recipe.model}, {', '.join(reached)}, from {printable_name(recipe.data)}"
     curves = "\n".join(
-        curve(label + title, [(record["step"], record[name]) for record in records if name in record])
+        curve_html(label + title, [(record["step"], record[name]) for record in records if name in record])
         for label, records in logs.items()
         for name, title in CURVES.items()
     )
-    samples = "\n".join(_row(number, prompt, folder=folder) for number, prompt in enumerate(prompts, 1))
+    samples = "\n".join(_samples_html(number, prompt, folder=folder) for number, prompt in enumerate(prompts, 1))
     page = PAGE.format(title=escape(recipe.name), facts=escape(facts), curves=curves, samples=samples)
     save_report(page, folder)
 
 
-def report_in(folder: Path) -> Path:
+def report_path(folder: Path) -> Path:
     """Return the path for a run's report: report.html, or a numbered name if the user has edited that file."""
     return next(file for file in numbered(folder / REPORT) if not is_foreign(file) or _lacks_only_checksum(file))
 
 
 def save_report(page: str, folder: Path) -> None:
-    file = report_in(folder)
+    file = report_path(folder)
     write_file(file, with_checksum(page, file))
 
 
@@ -69,7 +69,7 @@ def _lacks_only_checksum(file: Path) -> bool:
     return text.startswith(PAGE.partition("{")[0]) and text.endswith("</html>\n") and CHECKSUM_PREFIX not in text
 
 
-def curve(title: str, points: Sequence[tuple[int, float]]) -> str:
+def curve_html(title: str, points: Sequence[tuple[int, float]]) -> str:
     """Return a figure that shows values by step; nothing for fewer than two."""
     if len(points) < 2:
         return ""
@@ -85,17 +85,17 @@ def curve(title: str, points: Sequence[tuple[int, float]]) -> str:
     )
 
 
-def video(file: Path, title: str) -> str:
+def video_html(file: Path, title: str) -> str:
     """Return a figure that plays a file, which is named from the report's folder."""
     player = f'<video src="{escape(file.as_posix())}" autoplay loop muted playsinline controls></video>'
     return f"<figure>{player}<figcaption>{escape(title)}</figcaption></figure>"
 
 
-def _row(number: int, prompt: str, *, folder: Path) -> str:
+def _samples_html(number: int, prompt: str, *, folder: Path) -> str:
     """Show a prompt's videos: without the LoRA first, then by step."""
-    files = (file for file in (folder / FOLDER).glob(f"*/{number}.mp4") if prompt_of(file) == prompt)
-    made = sorted(files, key=lambda file: (file.parent.name != WITHOUT, file.parent.name))
-    shown = "".join(video(file.relative_to(folder), _title(file.parent.name)) for file in made)
+    files = (file for file in (folder / SAMPLES_FOLDER).glob(f"*/{number}.mp4") if prompt_of(file) == prompt)
+    made = sorted(files, key=lambda file: (file.parent.name != WITHOUT_LORA_FOLDER, file.parent.name))
+    shown = "".join(video_html(file.relative_to(folder), _title(file.parent.name)) for file in made)
     return f"<h2>{escape(prompt)}</h2>\n{shown}" if made else ""
 
 

@@ -12,19 +12,19 @@ from typing import Any
 from aiprod.training.data.check import Clip
 from aiprod.training.engine.checkpoints import read_checkpoint, saved_step
 from aiprod.training.engine.starts import describe_unseen, unseen_clips
-from aiprod.training.finetune.dataset import rows_of
-from aiprod.training.finetune.recipe import CHANGEABLE, PATHS, TuningRecipe, experts_of, is_same_path
+from aiprod.training.finetune.dataset import clip_records
+from aiprod.training.finetune.recipe import CHANGEABLE_FIELDS, PATH_FIELDS, TuningRecipe, experts_of, is_same_path
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.hub.repositories import is_named
 
-SEEN = "seen"  # key in a checkpoint: what `seen_by_steps` returned for its last step
+STEP_INPUTS_KEY = "seen"  # key in a checkpoint: what `describe_step_inputs` returned for its last step
 # Settings that may change on resuming, but do affect what is learnt.
-SCHEDULE = {"batch", "accumulation", "learning_rate", "warmup", "gradient_clip"}
+SCHEDULE_FIELDS = {"batch", "accumulation", "learning_rate", "warmup", "gradient_clip"}
 # Settings that are not compared, as they do not describe what is learnt.
-NOT_LEARNT = {*(CHANGEABLE - SCHEDULE), *PATHS, "name", "model", "directory"}
-BASE = "the model's weights"  # key in the result of `seen_by_steps`; also used in messages
+UNCOMPARED_FIELDS = {*(CHANGEABLE_FIELDS - SCHEDULE_FIELDS), *PATH_FIELDS, "name", "model", "directory"}
+BASE_WEIGHTS_KEY = "the model's weights"  # key in the result of `describe_step_inputs`; also used in messages
 
 
 def steps_taken(recipe: TuningRecipe, family: Family, *, folder: Path) -> dict[str, int]:
@@ -32,20 +32,20 @@ def steps_taken(recipe: TuningRecipe, family: Family, *, folder: Path) -> dict[s
     return {expert.label or recipe.name: saved_step(folder / expert.label) for expert in experts_of(recipe, family)}
 
 
-def seen_by_steps(recipe: TuningRecipe, family: Family) -> dict[str, Any]:
+def describe_step_inputs(recipe: TuningRecipe, family: Family) -> dict[str, Any]:
     """Return everything except the clips that determines a step's result.
 
     That is the settings, and a digest of the base weights if they are in a local folder, where another run may
     overwrite them.
     """
-    seen = recipe.model_dump(mode="json", exclude=NOT_LEARNT)
+    seen = recipe.model_dump(mode="json", exclude=UNCOMPARED_FIELDS)
     if (place := recipe.denoiser or recipe.weights) is not None and not is_named(place):
         file = family.file_of(family.networks_of("denoiser")[0], Path(place))
-        seen[BASE] = digest_of_file(file) if file.is_file() else None
+        seen[BASE_WEIGHTS_KEY] = digest_of_file(file) if file.is_file() else None
     return seen
 
 
-def check_same_aim(recipe: TuningRecipe, begun: TuningRecipe, *, folder: Path) -> None:
+def check_same_training(recipe: TuningRecipe, begun: TuningRecipe, *, folder: Path) -> None:
     """Raise InvalidRequestError if `recipe` has another kind, trigger or base weights than `begun`, the recipe of the run in `folder`.
 
     This catches commands that differ by omitting an option that the run was begun with.
@@ -63,7 +63,7 @@ def check_same_aim(recipe: TuningRecipe, begun: TuningRecipe, *, folder: Path) -
         )
 
 
-def check_seen(
+def check_enough_steps_left(
     recipe: TuningRecipe, begun: TuningRecipe, family: Family, clips: Sequence[Clip], *, folder: Path, steps: Mapping[str, int]
 ) -> None:
     """Raise InvalidRequestError if clips or settings have changed since the `steps` taken, and too few steps are left to learn that."""
@@ -71,7 +71,7 @@ def check_seen(
         return
     left = recipe.steps - min(steps.values())
     epoch = ceil(sum(clip.bucket is not None for clip in clips) / (recipe.batch * recipe.accumulation))
-    unseen = unseen_clips(rows_of(clips), folder, steps=steps)
+    unseen = unseen_clips(clip_records(clips), folder, steps=steps)
     if left:  # a clip that is gone needs no step, and a run that is shorter than an epoch says so in its plan
         unseen = {kind: names for kind, names in unseen.items() if kind != "gone" and left < epoch <= recipe.steps}
     change = describe_unseen(unseen) if unseen else None if left else _changed_setting(recipe, begun, family, folder=folder)
@@ -86,10 +86,10 @@ def check_seen(
 
 
 def _changed_setting(recipe: TuningRecipe, begun: TuningRecipe, family: Family, *, folder: Path) -> str | None:
-    now = seen_by_steps(recipe, family)
+    now = describe_step_inputs(recipe, family)
     checkpoint = read_checkpoint(folder / experts_of(recipe, family)[-1].label, mmap=True)
-    then: dict[str, Any] = checkpoint.get(SEEN) or seen_by_steps(begun, family)
+    then: dict[str, Any] = checkpoint.get(STEP_INPUTS_KEY) or describe_step_inputs(begun, family)
     name = next((name for name in now if then.get(name, now[name]) != now[name]), None)
     if name is None:
         return None
-    return f"{BASE} have changed" if name == BASE else f"{name} has changed from {then[name]} to {now[name]}"
+    return f"{BASE_WEIGHTS_KEY} have changed" if name == BASE_WEIGHTS_KEY else f"{name} has changed from {then[name]} to {now[name]}"

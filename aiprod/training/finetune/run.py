@@ -24,18 +24,18 @@ from aiprod.training.engine.optimizer import Muon
 from aiprod.training.engine.precision import autocast
 from aiprod.training.engine.ranks import count_ranks, is_rank_zero, own_shard, shard, wait_for_all
 from aiprod.training.engine.starts import record_start
-from aiprod.training.finetune.dataset import Watcher, rows_of
-from aiprod.training.finetune.estimate import duration
+from aiprod.training.finetune.dataset import Watcher, clip_records
+from aiprod.training.finetune.estimate import format_duration
 from aiprod.training.finetune.export import COMPONENT, export_lora, export_weights
-from aiprod.training.finetune.flow import Flow, texts_of
-from aiprod.training.finetune.from_lora import first_lora
+from aiprod.training.finetune.flow import FlowLoss, training_prompts
+from aiprod.training.finetune.from_lora import load_initial_lora
 from aiprod.training.finetune.new_word import word_direction
 from aiprod.training.finetune.planner import CHECKPOINTS, Run
 from aiprod.training.finetune.recipe import TuningRecipe, trained_family
 from aiprod.training.finetune.report import write_report
-from aiprod.training.finetune.resume_checks import SEEN, seen_by_steps, steps_taken
-from aiprod.training.finetune.samples import Sampler, Trained, name_of_step
-from aiprod.training.finetune.served_names import offer
+from aiprod.training.finetune.resume_checks import STEP_INPUTS_KEY, describe_step_inputs, steps_taken
+from aiprod.training.finetune.samples import Sampler, TrainedModel, step_folder_name
+from aiprod.training.finetune.served_names import register_loras
 from aiprod.training.hooks import hooks_of, layer_pattern
 from aiprod.training.runs import PartToTrain, ProgressBar, Training
 from aiprod_components.devices.out_of_memory import is_out_of_memory
@@ -45,9 +45,9 @@ from aiprod_components.families.stage_weights import with_weights
 from aiprod_components.families.training import Expert, Placement, TrainedNetwork
 from aiprod_components.files.user_files import replacing, write_file
 
-LOCK = ".lock"
-EXPORTED = ".exported"  # marker file: the fully fine-tuned weights in the folder are those of its checkpoint
-SMALLER = "lower size.width and size.height"  # the advice in out-of-memory errors
+LOCK_FILE = ".lock"
+EXPORTED_MARKER = ".exported"  # marker file: the fully fine-tuned weights in the folder are those of its checkpoint
+OUT_OF_MEMORY_HINT = "lower size.width and size.height"  # the advice in out-of-memory errors
 
 
 @contextmanager
@@ -57,7 +57,7 @@ def claim_run(folder: Path) -> Iterator[None]:
     The lock is also released if the process dies.
     """
     folder.mkdir(parents=True, exist_ok=True)
-    with (folder / LOCK).open("a") as lock:
+    with (folder / LOCK_FILE).open("a") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
@@ -69,45 +69,45 @@ def claim_run(folder: Path) -> Iterator[None]:
         yield
 
 
-def carry_out(run: Run, *, watcher: Watcher) -> Path:
+def train_run(run: Run, *, watcher: Watcher) -> Path:
     """Train from the last checkpoint to the last step, and return the LoRA's file, or the folder of fully fine-tuned weights.
 
     For a model with two denoisers, the second LoRA is returned. In a distributed run all ranks call this, and rank 0
     writes the files.
     """
-    tuning_of(run).train_alone(watcher)
-    return result_of(run)
+    as_training(run).train_alone(watcher)
+    return result_path(run)
 
 
-def result_of(run: Run) -> Path:
+def result_path(run: Run) -> Path:
     return run.folder if run.recipe.kind == "full" else run.results[-1]
 
 
-def tuning_of(run: Run) -> Training:
+def as_training(run: Run) -> Training:
     """Wrap a planned run in the `Training` interface, which fine-tuning shares with pretraining."""
-    return Training(run.recipe.name, run.folder, run.recipe, partial(_note, run), partial(_parts, run))
+    return Training(run.recipe.name, run.folder, run.recipe, partial(_record_start, run), partial(_parts_to_train, run))
 
 
-def _note(run: Run, watcher: Watcher) -> None:
+def _record_start(run: Run, watcher: Watcher) -> None:
     """Record the run's settings and clips in its folder, and tell the user what has changed since the last start."""
     if is_rank_zero():
         steps = steps_taken(run.recipe, run.family, folder=run.folder)
-        for change in record_start(run.recipe.model_dump(mode="json"), rows_of(run.clips), run.folder, steps=steps):
+        for change in record_start(run.recipe.model_dump(mode="json"), clip_records(run.clips), run.folder, steps=steps):
             watcher.say(change)
 
 
-def _parts(run: Run, watcher: Watcher) -> Generator[PartToTrain]:
+def _parts_to_train(run: Run, watcher: Watcher) -> Generator[PartToTrain]:
     """Encode the clips, and yield one part to train for each unfinished denoiser. Then make the last samples and the report."""
     recipe, family, folder = run.recipe, run.family, run.folder
     unfinished = [expert.label for expert, file in zip(run.experts, run.results, strict=True) if not _has_ended(run, expert, file)]
     float8_advice = "add stored_as=float8, or " if hooks_of(family).offloads and recipe.kind != "full" and not recipe.stored_as else ""
-    with _memory_errors(recipe, "the encoders", way_out=f"{float8_advice}{SMALLER}"):
+    with _memory_errors(recipe, "the encoders", way_out=f"{float8_advice}{OUT_OF_MEMORY_HINT}"):
         examples, prompts = _encode(run, watcher)
     gc.collect()  # hooks hold their networks in cycles
     sampler = Sampler(recipe, family, examples, folder=folder)
     if sampler.prompts and is_rank_zero():
         watcher.say("making samples without the LoRA")
-        with _memory_errors(recipe, "the samples", way_out=f"add samples.count=0, or {SMALLER}"):
+        with _memory_errors(recipe, "the samples", way_out=f"add samples.count=0, or {OUT_OF_MEMORY_HINT}"):
             sampler.make(0, None)
     for number, expert in enumerate(run.experts):
         if (label := expert.label) in unfinished:
@@ -116,17 +116,17 @@ def _parts(run: Run, watcher: Watcher) -> Generator[PartToTrain]:
             yield PartToTrain(label, title, folder / label, recipe.steps, number * recipe.steps, train)
     if is_rank_zero():
         if sampler.prompts:  # they may be new since the last step
-            with _memory_errors(recipe, "the samples", way_out=f"add samples.count=0, or {SMALLER}"):
+            with _memory_errors(recipe, "the samples", way_out=f"add samples.count=0, or {OUT_OF_MEMORY_HINT}"):
                 sampler.make(recipe.steps, _as_served(run), expert=run.experts[-1].label)
         _report(run, sampler)
         if recipe.kind != "full":
-            offer(recipe, family, folder=folder)
+            register_loras(recipe, family, folder=folder)
 
 
-def _as_served(run: Run) -> Trained:
+def _as_served(run: Run) -> TrainedModel:
     if run.recipe.kind == "full":
-        return Trained(with_weights(run.family, COMPONENT, run.folder))
-    return Trained(replace(run.family, lora_folder=run.folder), tuple(file.stem for file in reversed(run.results)))
+        return TrainedModel(with_weights(run.family, COMPONENT, run.folder))
+    return TrainedModel(replace(run.family, lora_folder=run.folder), tuple(file.stem for file in reversed(run.results)))
 
 
 @contextmanager
@@ -142,7 +142,7 @@ def _memory_errors(recipe: TuningRecipe, what: str, *, way_out: str) -> Iterator
 
 def _has_ended(run: Run, expert: Expert[Family], file: Path) -> bool:
     """Return whether a result is that of the last step. Whole weights of fewer steps stay until they are replaced."""
-    is_current = run.recipe.kind != "full" or (run.folder / EXPORTED).is_file()
+    is_current = run.recipe.kind != "full" or (run.folder / EXPORTED_MARKER).is_file()
     return is_current and file.is_file() and saved_step(run.folder / expert.label) == run.recipe.steps
 
 
@@ -161,17 +161,17 @@ def _train(
     placement = Placement(torch.device(recipe.device), recipe.checkpointing, recipe.offloads_weights, _is_sharded(recipe))
     network = hooks_of(run.family).network(trained_family(recipe, expert.family), placement)
     adapters = None if recipe.kind == "full" else _attach_adapters(run, network, prompts)
-    if adapters is not None and not saved_step(own) and (first := first_lora(recipe, run.family, expert)):
+    if adapters is not None and not saved_step(own) and (first := load_initial_lora(recipe, run.family, expert)):
         adapters.set_lora(first)
-    flow = Flow(recipe, run.family, network, examples, prompts, adapters, expert.levels)
+    flow = FlowLoss(recipe, run.family, network, examples, prompts, adapters, expert.levels)
     result = _Result(run, expert, flow, network, adapters)
-    loop = make_loop(recipe, flow, result.trained, folder=own, observer=observer, seen=seen_by_steps(recipe, run.family))
+    loop = make_loop(recipe, flow, result.trained, folder=own, observer=observer, seen=describe_step_inputs(recipe, run.family))
 
     def watch_step(step: int, figures: StepMetrics | None) -> None:
         show(step)
         if sampler.prompts and (step % recipe.samples.every == 0 or step == recipe.steps):
             with loop.averaged():
-                trained = result.export(run.folder / CHECKPOINTS / ("latest" if recipe.kind == "full" else name_of_step(step, label)))
+                trained = result.export(run.folder / CHECKPOINTS / ("latest" if recipe.kind == "full" else step_folder_name(step, label)))
             if is_rank_zero():  # for which the others' next step waits
                 with _out_of_the_way(network.module, recipe):
                     sampler.make(step, trained, expert=label, is_new=True)
@@ -185,14 +185,14 @@ def _train(
         result.trained.zero_grad()
         loop.connect()  # or DDP would expect the first step to use all layers that this pass has used
     if is_rank_zero():
-        (run.folder / EXPORTED).unlink(missing_ok=True)
-        result.set_aside(run.folder / CHECKPOINTS / name_of_step(loop.step, label))
+        (run.folder / EXPORTED_MARKER).unlink(missing_ok=True)
+        result.set_aside(run.folder / CHECKPOINTS / step_folder_name(loop.step, label))
     with bar as show:
         loop.run(watch=watch_step)
     with loop.averaged():
         result.export(run.folder)
     if recipe.kind == "full" and is_rank_zero():
-        write_file(run.folder / EXPORTED, "")
+        write_file(run.folder / EXPORTED_MARKER, "")
 
 
 def _report(run: Run, sampler: Sampler) -> None:
@@ -201,7 +201,7 @@ def _report(run: Run, sampler: Sampler) -> None:
 
 def make_loop(
     recipe: TuningRecipe,
-    flow: Flow,
+    flow: FlowLoss,
     trained: nn.Module,
     *,
     folder: Path,
@@ -220,7 +220,7 @@ def make_loop(
         torch.device(recipe.device),
         getattr(torch, recipe.precision),
         fills_gradients=recipe.sound,  # silent clips do not use the audio layers
-        extra_state={SEEN: seen},
+        extra_state={STEP_INPUTS_KEY: seen},
         accumulation=recipe.accumulation,
         masters=masters,
         observer=observer or Observer(),
@@ -264,7 +264,7 @@ def _encode(run: Run, watcher: Watcher) -> tuple[list[Example], dict[str, Path]]
     """Return the clips as they are trained, and the file of each encoded caption."""
     reference, cache = run.recipe.reference, Cache(default_cache(), run.family, device=torch.device(run.recipe.device))
     control = None if reference is None else Control(reference.control, reference.downscale)
-    texts = texts_of(run.recipe, (caption for clip in run.used for caption in clip.row.captions))
+    texts = training_prompts(run.recipe, (caption for clip in run.used for caption in clip.row.captions))
     if count_ranks() > 1:  # each encodes some, and then all find everything
         with watcher.counted("encoding clips", len(own_shard(run.used))) as watch:
             cache.encode_clips(own_shard(run.used), control=control, watch=watch)
@@ -294,7 +294,7 @@ def _attach_adapters(run: Run, network: TrainedNetwork, prompts: Mapping[str, Pa
 class _Result:
     """Holds and exports what is trained: the network's adapters, or the network itself."""
 
-    def __init__(self, run: Run, expert: Expert[Family], flow: Flow, network: TrainedNetwork, adapters: Adapters | None) -> None:
+    def __init__(self, run: Run, expert: Expert[Family], flow: FlowLoss, network: TrainedNetwork, adapters: Adapters | None) -> None:
         self._run, self._flow, self._network, self._adapters = run, flow, network.module, adapters
         self._expert, self._name = expert, f"{expert.lora_name(run.recipe.name)}.safetensors"
         self.trained = network.module.requires_grad_(True) if adapters is None else adapters
@@ -311,7 +311,7 @@ class _Result:
             place.mkdir(parents=True, exist_ok=True)
             file.replace(place / self._name)
 
-    def export(self, place: Path) -> Trained:
+    def export(self, place: Path) -> TrainedModel:
         """Write it into a folder, checked, and return it as it is served.
 
         All ranks must take part, since the check asks the network. What others than the first write is removed.
@@ -321,24 +321,24 @@ class _Result:
         with TemporaryDirectory() as elsewhere:
             return self._export(Path(elsewhere))
 
-    def _export(self, place: Path) -> Trained:
+    def _export(self, place: Path) -> TrainedModel:
         recipe, family = self._run.recipe, self._run.family
         if self._adapters is None:
-            return Trained(export_weights(self._network, place, family=family))
+            return TrainedModel(export_weights(self._network, place, family=family))
         place.mkdir(parents=True, exist_ok=True)
         export_lora(self._adapters, place / self._name, expert=self._expert, reference=recipe.reference, predict=self._predict)
         partners = [file for file in self._run.results if file.name != self._name and file.is_file()]
         for file in partners if place != self._run.folder else ():  # samples show both transformers' LoRAs
             with replacing(place / file.name) as partial_file:
                 shutil.copyfile(file, partial_file)
-        return Trained(replace(family, lora_folder=place), (Path(self._name).stem, *(file.stem for file in partners)))
+        return TrainedModel(replace(family, lora_folder=place), (Path(self._name).stem, *(file.stem for file in partners)))
 
     def _predict(self) -> Tensor:
         with torch.no_grad(), autocast(self._run.recipe.device, getattr(torch, self._run.recipe.precision)):
             return self._flow.velocity_of(self._flow.batches.largest[:1])
 
 
-def _try_largest(recipe: TuningRecipe, flow: Flow, watcher: Watcher) -> None:
+def _try_largest(recipe: TuningRecipe, flow: FlowLoss, watcher: Watcher) -> None:
     """Compute the step that needs most memory, so that a run fails now or not at all, and say how long all steps take."""
     began = time.monotonic()
     with _memory_errors(recipe, "the largest clips", way_out="lower size.num_frames, size.width and size.height, or batch"):
@@ -346,4 +346,4 @@ def _try_largest(recipe: TuningRecipe, flow: Flow, watcher: Watcher) -> None:
             errors = flow.errors_of(flow.batches.largest, step_rng(recipe.seed, 0))
         errors.each.mean().backward()
     seconds = (time.monotonic() - began) * recipe.accumulation
-    watcher.say(f"a step takes up to {seconds:.2g} s, all {recipe.steps} up to {duration(recipe.steps * seconds)}")
+    watcher.say(f"a step takes up to {seconds:.2g} s, all {recipe.steps} up to {format_duration(recipe.steps * seconds)}")

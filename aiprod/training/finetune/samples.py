@@ -10,7 +10,7 @@ import torch
 
 from aiprod.training.data.cache import Example
 from aiprod.training.data.check import Clip
-from aiprod.training.data.triggers import fill_in
+from aiprod.training.data.triggers import replace_placeholder
 from aiprod.training.finetune.recipe import TuningRecipe
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.base import Family
@@ -25,14 +25,14 @@ from aiprod_components.plan import Plan, fill
 from aiprod_components.stages import make_stage
 from aiprod_components.values import Footage, InputImage
 
-FOLDER, WITHOUT = "samples", "without"  # a run's folder of samples, and its subfolder for those made without the LoRA
-FOLLOWING = "ic_lora"  # the pipeline of LoRAs that follow a reference video
+SAMPLES_FOLDER, WITHOUT_LORA_FOLDER = "samples", "without"  # a run's folder of samples, and its subfolder for those made without the LoRA
+IC_LORA_PIPELINE = "ic_lora"  # the pipeline of LoRAs that follow a reference video
 # Maps a request's fields to the recipe's fields that set them, for error messages.
-SETTINGS = {"num_inference_steps": "samples.steps", "prompt": "samples.prompts"}
+RECIPE_FIELDS = {"num_inference_steps": "samples.steps", "prompt": "samples.prompts"}
 
 
 @dataclass(frozen=True)
-class Trained:
+class TrainedModel:
     """Describes how to generate with a training result: the family that loads it, and the LoRAs' names (none after
     full fine-tuning).
     """
@@ -41,7 +41,7 @@ class Trained:
     loras: tuple[str, ...] = ()
 
 
-def name_of_step(step: int, expert: str = "") -> str:
+def step_folder_name(step: int, expert: str = "") -> str:
     """Return the name of the subfolders for a step's samples and LoRA. `expert` labels the denoiser, if the model has two."""
     return f"{expert}-{step:06}" if expert else f"{step:06}"
 
@@ -52,7 +52,7 @@ def prompt_of(video: Path) -> str | None:
     return text.read_bytes().decode(errors="replace") if video.is_file() and text.is_file() else None
 
 
-def for_samples(family: Family, recipe: TuningRecipe) -> Family:
+def with_sampling_options(family: Family, recipe: TuningRecipe) -> Family:
     """Return the family with memory-saving options, so that samples fit on any GPU on which the training fits."""
     # A model with two transformers runs them as separate stages, since the GPU may have memory for only one.
     options: dict[str, Any] = {"split": True} if family.can_split else {}
@@ -70,7 +70,7 @@ def check_samples(recipe: TuningRecipe, family: Family, clips: Sequence[Clip]) -
     try:
         Sampler(recipe, family, examples, folder=unused).plan(family)
     except InvalidRequestError as error:
-        setting = SETTINGS.get(error.field or "", "samples.pipeline")
+        setting = RECIPE_FIELDS.get(error.field or "", "samples.pipeline")
         message = f"{recipe.samples.pipeline} cannot make the samples ({error.problem})"
         raise InvalidRequestError(f"{message}; leave {setting} out, or add samples.count=0", field=setting) from error
 
@@ -79,9 +79,9 @@ class Sampler:
     """Makes the sample videos of a run. `prompts` are what they show."""
 
     def __init__(self, recipe: TuningRecipe, family: Family, examples: Sequence[Example], *, folder: Path) -> None:
-        self._family, self._folder, self._device = family, folder / FOLDER, torch.device(recipe.device)
+        self._family, self._folder, self._device = family, folder / SAMPLES_FOLDER, torch.device(recipe.device)
         self._recipe, self._follows = recipe, recipe.reference is not None
-        count, pipeline = recipe.samples.count, FOLLOWING if self._follows else recipe.samples.pipeline
+        count, pipeline = recipe.samples.count, IC_LORA_PIPELINE if self._follows else recipe.samples.pipeline
         if self._follows:
             examples = [
                 each for each in examples if each.video.num_frames > 1 and each.follows and each.follows.stat().st_size <= MAX_BYTES
@@ -94,23 +94,23 @@ class Sampler:
             if all(example.video.pixels < largest.video.pixels for example in chosen):
                 chosen[0] = largest
         if recipe.samples.prompts and count:
-            prompts = (fill_in(prompt, recipe.trigger) for prompt in recipe.samples.prompts)
+            prompts = (replace_placeholder(prompt, recipe.trigger) for prompt in recipe.samples.prompts)
             chosen = [replace(chosen[index % count], caption=prompt) for index, prompt in enumerate(prompts)]
         self._examples = chosen
         self._pipeline, self._steps = recipe.samples.pipeline, recipe.samples.steps
         self.prompts = tuple(example.caption for example in chosen)
 
-    def make(self, step: int, trained: Trained | None, *, expert: str = "", is_new: bool = False) -> None:
+    def make(self, step: int, trained: TrainedModel | None, *, expert: str = "", is_new: bool = False) -> None:
         """Write the videos of a step: with what was trained so far, or with the model as it was.
 
         Those of these prompts stay, unless the step `is_new`: an earlier start may have taken it with other clips or settings.
         """
-        folder = self._folder / (WITHOUT if trained is None else name_of_step(step, expert))
+        folder = self._folder / (WITHOUT_LORA_FOLDER if trained is None else step_folder_name(step, expert))
         files = [folder / f"{number}.mp4" for number in range(1, len(self._examples) + 1)]
         if not is_new and tuple(map(prompt_of, files)) == self.prompts:
             return
         family, loras = (self._family, ()) if trained is None else (trained.family, trained.loras)
-        family = for_samples(family, self._recipe)
+        family = with_sampling_options(family, self._recipe)
         plans = self.plan(family, loras)
         with torch.random.fork_rng():  # the run's random numbers stay as they are
             videos = self._run(plans, family)

@@ -10,10 +10,10 @@ from aiprod.training.engine.starts import is_run
 from aiprod.training.finetune.planner import CHECKPOINTS
 from aiprod.training.finetune.recipe import TuningRecipe, lora_files
 from aiprod_components.families.base import Family
-from aiprod_components.lora.trained import holder_of, publish, published
+from aiprod_components.lora.trained import owner_of, publish, published_loras
 
 
-def offer(recipe: TuningRecipe, family: Family, *, folder: Path, takes_name: bool = False) -> Path | None:
+def register_loras(recipe: TuningRecipe, family: Family, *, folder: Path, takes_name: bool = False) -> Path | None:
     """Register this run's LoRAs under their name, and return None. With `takes_name`, do so even if another run holds the name.
 
     Otherwise, if another run holds the name, register nothing, and return that run's folder, or its registered file
@@ -26,25 +26,25 @@ def offer(recipe: TuningRecipe, family: Family, *, folder: Path, takes_name: boo
         versions = ((served[file.stem], file) for file in files if file.stem in served and not takes_name)
         return [version for version, file in versions if not _is_own(version, file)]
 
-    if held := [version for version in held_by_others(family.trained_lora_files) if _fits(version, family)]:
-        holder = holder_of(held[0])
+    if held := [version for version in held_by_others(family.trained_lora_files) if _is_usable(version, family)]:
+        holder = owner_of(held[0])
         return holder if holder is not None and holder != folder.resolve() and is_run(holder) else held[0]
     # A family may be registered under several keys. Under each, leave alone what another run has registered, such as
     # a LoRA for other weights with the same model name.
     for key in family.lora_keys:
-        for file in () if held_by_others(published(key)) else files:
+        for file in () if held_by_others(published_loras(key)) else files:
             publish(file, family=key, run=folder)
     return None
 
 
-def _fits(version: Path, family: Family) -> bool:
+def _is_usable(version: Path, family: Family) -> bool:
     """Return whether the family can use a served file, which may be for other weights of the same name."""
     return not any(lora.path == version and lora.fault for lora in family.loras.values())
 
 
 def _is_own(version: Path, file: Path) -> bool:
     """Return whether a served file is this result, or an earlier one of its run. A copy of a run's folder is another run."""
-    folder, holder = file.parent, holder_of(version)
+    folder, holder = file.parent, owner_of(version)
     if holder is not None and holder != folder.resolve() and is_run(holder):
         return False
     return any(filecmp.cmp(version, own, shallow=False) for own in (file, *folder.glob(f"{CHECKPOINTS}/*/{file.name}")))

@@ -9,7 +9,7 @@ import torch
 from jaxtyping import UInt8
 from torch import Tensor
 
-from aiprod.training.miniature.dataset import scenes_of
+from aiprod.training.miniature.dataset import scenes_from_seeds
 from aiprod.training.miniature.world.render import Clip, render
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.media.control_images import draw_nearness, draw_poses, draw_tracks
@@ -43,7 +43,7 @@ def _pose(clip: Clip, frame_rate: float) -> UInt8[Tensor, "1 T H W 3"]:
 
 
 # The function that draws each control from a clip's ground truth.
-VIEWS: dict[str, Callable[[Clip, float], UInt8[Tensor, "1 T H W 3"]]] = {
+CONTROL_RENDERERS: dict[str, Callable[[Clip, float], UInt8[Tensor, "1 T H W 3"]]] = {
     "flow": _flow,
     "tracks": _tracks,
     "depth": lambda clip, frame_rate: draw_nearness(1 - clip.depth),
@@ -56,7 +56,7 @@ def control_clips(
 ) -> UInt8[Tensor, "B T H W 3"]:
     """Render the control videos of the scenes with these seeds. Several controls, as in flow+tracks, alternate."""
     names, shown = control.split("+"), list[Tensor]()
-    for seed, scene in zip(seeds, scenes_of(seeds, mix=mix), strict=True):
+    for seed, scene in zip(seeds, scenes_from_seeds(seeds, mix=mix), strict=True):
         clip, name = render([scene], num_frames=num_frames, height=size, width=size, frame_rate=frame_rate), names[seed % len(names)]
-        shown.append(VIEWS[name](clip, frame_rate) if name in VIEWS else CONTROLS[name](clip.frames))
+        shown.append(CONTROL_RENDERERS[name](clip, frame_rate) if name in CONTROL_RENDERERS else CONTROLS[name](clip.frames))
     return torch.cat(shown)

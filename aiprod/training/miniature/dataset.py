@@ -15,7 +15,7 @@ FRAME_RATE = 16.0  # frames per second
 FIRST_HELD_OUT_SEED = 1_000_000_000
 
 
-def scenes_of(seeds: Sequence[int], *, mix: SceneMix) -> list[Scene]:
+def scenes_from_seeds(seeds: Sequence[int], *, mix: SceneMix) -> list[Scene]:
     """Return the scene of each seed. `mix` gives the probabilities of the kinds of scene."""
     return [sample_scene(random.Random(seed), mix=mix) for seed in seeds]
 
@@ -25,19 +25,19 @@ def draw_seeds(rng: random.Random, count: int) -> list[int]:
     return [rng.randrange(FIRST_HELD_OUT_SEED) for _ in range(count)]
 
 
-def clips_of(scenes: Sequence[Scene], *, num_frames: int, size: int, frame_rate: float = FRAME_RATE) -> UInt8[Tensor, "B T H W 3"]:
+def render_clips(scenes: Sequence[Scene], *, num_frames: int, size: int, frame_rate: float = FRAME_RATE) -> UInt8[Tensor, "B T H W 3"]:
     """Render square clips of the scenes."""
     return render_frames(scenes, num_frames=num_frames, height=size, width=size, frame_rate=frame_rate)
 
 
-def stills_of(scenes: Sequence[Scene], *, frames: Sequence[int], size: int) -> UInt8[Tensor, "B K H W 3"]:
+def render_frames_at(scenes: Sequence[Scene], *, frames: Sequence[int], size: int) -> UInt8[Tensor, "B K H W 3"]:
     """Render only the frames with these numbers."""
     return render_stills(scenes, seconds=[frame / FRAME_RATE for frame in frames], height=size, width=size)
 
 
-def crops_of(scenes: Sequence[Scene], *, num_frames: int, size: int, crop: int) -> UInt8[Tensor, "B T crop crop 3"]:
+def render_crops(scenes: Sequence[Scene], *, num_frames: int, size: int, crop: int) -> UInt8[Tensor, "B T crop crop 3"]:
     """Render each clip, and cut a square of `crop` pixels around its last object, since most of a frame is background."""
-    clips = clips_of(scenes, num_frames=num_frames, size=size)
+    clips = render_clips(scenes, num_frames=num_frames, size=size)
     # Each object's mean position over the clip, and the top left corner of a crop that is centred there.
     centres = positions_of(scenes, num_frames=num_frames, height=size, width=size, frame_rate=FRAME_RATE).mean(dim=1)
     corners = (centres - crop / 2).round().clamp(0, size - crop).int().tolist()

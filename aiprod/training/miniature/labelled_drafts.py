@@ -10,12 +10,12 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod.training.engine.loop import step_rng
-from aiprod.training.miniature.dataset import FRAME_RATE, scenes_of
+from aiprod.training.miniature.dataset import FRAME_RATE, scenes_from_seeds
 from aiprod.training.miniature.judge.background import read_background
-from aiprod.training.miniature.judge.reader import UNEXPLAINED
-from aiprod.training.miniature.judge.segmentation import find_objects, keep_largest_blob, pool
-from aiprod.training.miniature.judge.tracker import match_shapes, track_things
-from aiprod.training.miniature.latent_cache import open_sampled
+from aiprod.training.miniature.judge.reader import UNEXPLAINED_DISTANCE
+from aiprod.training.miniature.judge.segmentation import downscale_frames, find_objects, keep_largest_blob
+from aiprod.training.miniature.judge.tracker import match_shapes, track_objects
+from aiprod.training.miniature.latent_cache import load_or_sample
 from aiprod.training.miniature.quality.examiner import Examiner, judge_clip
 from aiprod.training.miniature.world.captions import Caption, write_caption
 from aiprod.training.miniature.world.scenes import SHAPES, SceneMix
@@ -26,7 +26,7 @@ from aiprod_components.media.frames import to_bytes
 from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 
-BATCH = 8  # drafts that are generated together, and cached in one file
+DRAFTS_PER_FILE = 8  # drafts that are generated together, and cached in one file
 
 
 @dataclass(frozen=True)
@@ -50,7 +50,7 @@ class DraftSet:
     def caption(self, row: int) -> Caption:
         """Return the caption of the draft with the index `row`."""
         seed = self.first + row // self.each
-        return write_caption(scenes_of([seed], mix=SceneMix())[0], language="en", rng=step_rng(13, seed))
+        return write_caption(scenes_from_seeds([seed], mix=SceneMix())[0], language="en", rng=step_rng(13, seed))
 
 
 def open_drafts(folder: Path, wanted: DraftSet, *, count: int, weights: Path) -> LabelledDrafts:
@@ -58,9 +58,9 @@ def open_drafts(folder: Path, wanted: DraftSet, *, count: int, weights: Path) ->
     examiner = Examiner(make_family("miniature", weights=str(weights)))
 
     def make(rows: range) -> dict[str, Tensor]:
-        return label(_make_drafts(examiner, wanted, rows), [wanted.caption(row) for row in rows])
+        return label_drafts(_make_drafts(examiner, wanted, rows), [wanted.caption(row) for row in rows])
 
-    return LabelledDrafts(**open_sampled(folder / "drafts", wanted, make, count=count, batch=BATCH, weights=weights))
+    return LabelledDrafts(**load_or_sample(folder / "drafts", wanted, make, count=count, batch=DRAFTS_PER_FILE, weights=weights))
 
 
 @torch.inference_mode()
@@ -75,7 +75,7 @@ def _make_drafts(examiner: Examiner, wanted: DraftSet, rows: range) -> UInt8[Ten
     return torch.cat([to_bytes(examiner.vae.decode(draft)) for draft in examiner.denoise(map(call_of, rows)).split(1)])
 
 
-def label(clips: UInt8[Tensor, "N T H W 3"], captions: list[Caption]) -> dict[str, Tensor]:
+def label_drafts(clips: UInt8[Tensor, "N T H W 3"], captions: list[Caption]) -> dict[str, Tensor]:
     """Return the fields of `LabelledDrafts`."""
     cover, faults = (torch.stack(part) for part in zip(*map(measure_frames, clips), strict=True))
     right = [fmean(judge_clip(clip, caption).right.values()) for clip, caption in zip(clips, captions, strict=True)]
@@ -88,12 +88,12 @@ def measure_frames(frames: UInt8[Tensor, "T H W 3"]) -> tuple[Float[Tensor, "T H
     The defects are the wrong pixels of its outline, the pixels of no known colour, and its distance from each shape. Without an
     object all are 1.
     """
-    pixels = pool(frames)
+    pixels = downscale_frames(frames)
     background = read_background(pixels, t=torch.arange(len(frames)) / FRAME_RATE)
     masks, unexplained = ([], pixels) if background.defect else find_objects(pixels, background)
     if not masks:
         return torch.zeros(pixels.shape[:3]), torch.ones(len(frames), 2 + len(SHAPES))
-    (track,) = track_things(masks[:1])
-    stray = (unexplained > UNEXPLAINED).sum((1, 2)) / track.mass.clamp(min=20)
+    (track,) = track_objects(masks[:1])
+    stray = (unexplained > UNEXPLAINED_DISTANCE).sum((1, 2)) / track.mass.clamp(min=20)
     faults = torch.column_stack([track.misfit, stray, match_shapes(keep_largest_blob(masks[0].alpha)).distances])
     return masks[0].alpha, faults.nan_to_num(1.0).clamp(0, 1)

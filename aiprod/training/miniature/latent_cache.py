@@ -12,10 +12,10 @@ from jaxtyping import Float, UInt8
 from safetensors.torch import load_file
 from torch import Tensor
 
-from aiprod.training.data.entries import save_whole
+from aiprod.training.data.entries import save_atomically
 from aiprod.training.engine.precision import autocast, fastest_dtype
 from aiprod.training.miniature.control_clips import control_clips
-from aiprod.training.miniature.dataset import FRAME_RATE, clips_of, scenes_of
+from aiprod.training.miniature.dataset import FRAME_RATE, render_clips, scenes_from_seeds
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.media.frames import to_unit
@@ -23,7 +23,7 @@ from aiprod_components.miniature import palette, vocabulary
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
 
-CHUNK = 8  # clips that are rendered and encoded at a time
+CLIPS_PER_CHUNK = 8  # clips that are rendered and encoded at a time
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ class ClipSet:
     def render(self, seeds: Sequence[int]) -> UInt8[Tensor, "B T H W 3"]:
         shape: Any = {"num_frames": self.num_frames, "size": self.size, "frame_rate": self.frame_rate}
         if self.control is None:
-            return clips_of(scenes_of(seeds, mix=self.mix), **shape)
+            return render_clips(scenes_from_seeds(seeds, mix=self.mix), **shape)
         return control_clips(self.control, seeds, mix=self.mix, **shape)
 
     @property
@@ -50,7 +50,7 @@ class ClipSet:
         return f"{self.control or 'latents'}_{self.size}x{self.num_frames}{rate}x{self.count}"
 
 
-def open_cache(folder: Path, clips: ClipSet, *, weights: Path, device: str) -> Float[Tensor, "N C T H W"]:
+def load_or_encode(folder: Path, clips: ClipSet, *, weights: Path, device: str) -> Float[Tensor, "N C T H W"]:
     """Read the normalized latents from `folder`, or create them with the VAE in `weights`.
 
     The file name contains a digest of the encoder, the mix of scenes and the code that renders them.
@@ -60,15 +60,15 @@ def open_cache(folder: Path, clips: ClipSet, *, weights: Path, device: str) -> F
         vae = load_model(VideoVAE, VideoVAEConfig, weights / "vae").to(device).to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
         chunks = list[Tensor]()
         with autocast("cpu", torch.float32):  # a training step may be the caller, and under its autocast torch.cat refuses float16
-            for start in range(0, clips.count, CHUNK):
-                frames = to_unit(clips.render(range(start, min(start + CHUNK, clips.count))))
+            for start in range(0, clips.count, CLIPS_PER_CHUNK):
+                frames = to_unit(clips.render(range(start, min(start + CLIPS_PER_CHUNK, clips.count))))
                 with torch.inference_mode(), autocast(device, fastest_dtype(device)):
                     chunks.append(vae.encode(frames.to(device)).half().cpu().contiguous())
-            save_whole({"latents": torch.cat(chunks)}, file)
+            save_atomically({"latents": torch.cat(chunks)}, file)
     return load_file(file)["latents"]
 
 
-def open_sampled(
+def load_or_sample(
     stem: Path, settings: object, make: Callable[[range], dict[str, Tensor]], *, count: int, batch: int, weights: Path
 ) -> dict[str, Tensor]:
     """Read `count` rows that the networks in `weights` sample with these settings, and `make` those that are not there.
@@ -80,9 +80,9 @@ def open_sampled(
         rows = range(start, min(start + batch, count))
         file = Path(f"{stem}_{digest}_{rows.start}_{rows.stop}.safetensors")
         if not file.is_file():
-            save_whole(make(rows), file)
+            save_atomically(make(rows), file)
         parts.append(load_file(file))
-    with autocast("cpu", torch.float32):  # as in `open_cache`
+    with autocast("cpu", torch.float32):  # as in `load_or_encode`
         return {key: torch.cat([part[key] for part in parts]) for key in parts[0]}
 
 

@@ -26,7 +26,7 @@ def aligned_ideas(language: str) -> list[str | None]:
     return list((dict.fromkeys(IDEAS["en"]) | IDEAS[language]).values())
 
 
-def write_ideas(language: str) -> list[str]:
+def ideas_of(language: str) -> list[str]:
     """Return the ideas that are offered in a language."""
     return list(IDEAS[language].values())
 
@@ -42,11 +42,11 @@ def make_examples() -> str:
     an introduction.
     """
     intros = {language: {"intro": texts["intro"]} for language, texts in GREETINGS.items() if language != "en"}
-    return f"{_json({language: intros.get(language, {}) | {'idea': write_ideas(language)[0]} for language in LANGUAGES})}\n"
+    return f"{_json({language: intros.get(language, {}) | {'idea': ideas_of(language)[0]} for language in LANGUAGES})}\n"
 
 
 def _texts(language: str) -> dict[str, object]:
-    is_rtl = any(unicodedata.bidirectional(letter) in ("R", "AL") for letter in write_ideas(language)[0])
+    is_rtl = any(unicodedata.bidirectional(letter) in ("R", "AL") for letter in ideas_of(language)[0])
     return {"lang": language, "dir": "rtl" if is_rtl else "ltr", **GREETINGS.get(language, {}), "ideas": aligned_ideas(language)}
 
 

@@ -9,7 +9,7 @@ from typing import NotRequired, TypedDict
 
 from aiprod.training.miniature.world.audio import render_audio
 from aiprod.training.miniature.world.render import render_frames, render_stills
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from aiprod_components.media.output.encode import encode_chunks, encode_still
 from aiprod_components.tensors import Waveform
 from deployments.api.playground import STATIC
@@ -39,26 +39,26 @@ SAMPLES: dict[str, Sample] = {
     "motion": {"files": {"reference_video": "orange-ball.mp4"}},
     "hear": {"files": {"sound": "orange-ball.mp4"}},
 }
-TABLE = f"export default {json.dumps(SAMPLES)};\n"  # the content of tasks.js, by which the playground reads SAMPLES
+TASKS_JS = f"export default {json.dumps(SAMPLES)};\n"  # the content of tasks.js, by which the playground reads SAMPLES
 
 
 def make_files() -> dict[str, bytes]:
     """Return the content of every file by its name."""
-    ball = Thing("ball", "orange", "big", "moves right", "slowly", start=(-0.15, 0.0))
+    ball = SceneObject("ball", "orange", "big", "moves right", "slowly", start=(-0.15, 0.0))
     moving = Scene((ball,), "navy")
     pink = Scene((replace(ball, colour="pink"),), "teal")
     left, right = render_stills([moving], seconds=[0, (FRAMES - 1) / RATE], height=IMAGE_SIDE, width=IMAGE_SIDE)[0]
     return {
-        "tasks.js": TABLE.encode(),
+        "tasks.js": TASKS_JS.encode(),
         "ball-left.png": encode_still(left, format="png"),
         "ball-right.png": encode_still(right, format="png"),
-        "orange-ball.mp4": _film(moving, side=RETAKE_SIDE),
+        "orange-ball.mp4": _render_mp4(moving, side=RETAKE_SIDE),
         # A video that follows a clip loses its audio, and a warning would say so.
-        "pink-ball.mp4": _film(pink, side=CLIP_SIDE, has_audio=False),
+        "pink-ball.mp4": _render_mp4(pink, side=CLIP_SIDE, has_audio=False),
     }
 
 
-def _film(scene: Scene, *, side: int, has_audio: bool = True) -> bytes:
+def _render_mp4(scene: Scene, *, side: int, has_audio: bool = True) -> bytes:
     frames = render_frames([scene], num_frames=FRAMES, height=side, width=side, frame_rate=RATE)
     if not has_audio:
         return encode_chunks([frames], frame_rate=RATE)

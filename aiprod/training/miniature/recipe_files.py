@@ -14,7 +14,7 @@ from aiprod_components.files.config_files import read_yaml
 from aiprod_components.files.written_values import correct_slips, validate_file
 
 
-class _Head(BaseModel):
+class _ComponentField(BaseModel):
     """Holds `component`, the name of the network to train. This field decides which class validates the rest of a recipe."""
 
     component: str
@@ -26,7 +26,7 @@ def read_recipe(path: str | Path, overrides: Iterable[str] = ()) -> tuple[Any, A
     Raises InvalidRequestError naming the file, the line and the field that is wrong.
     """
     file = read_yaml(path)
-    correct_slips(file.content, _Head)  # corrects unambiguous slips in place, before `component` is looked up
+    correct_slips(file.content, _ComponentField)  # corrects unambiguous slips in place, before `component` is looked up
     component = file.content.get("component") if isinstance(file.content, dict) else None
     if component not in COMPONENTS:
         other = "; if this is another trainer's config, name the folder of your clips instead" if component is None else ""
@@ -38,12 +38,12 @@ def read_recipe(path: str | Path, overrides: Iterable[str] = ()) -> tuple[Any, A
         if override.startswith("data="):
             way_out = "this recipe renders its clips; to train on your own, run: aiprod train CLIPS --new-model tiny --output FOLDER"
             raise InvalidRequestError(missing_labels_error(component) or way_out, field="data")
-        _replace(file.content, override)
+        _apply_override(file.content, override)
     recipe_class, objective_class = COMPONENTS[component]
     return validate_file(file, recipe_class), objective_class
 
 
-def _replace(record: Any, override: str) -> None:
+def _apply_override(record: Any, override: str) -> None:
     place, equals, value = override.partition("=")
     *parents, leaf = place.split(".")
     for parent in parents:

@@ -13,12 +13,14 @@ from jaxtyping import Float, Int
 from torch import Tensor
 
 from aiprod.training.miniature.world.captions import write_caption
-from aiprod.training.miniature.world.grammar import LANGUAGES, SECOND, SLOTS, WORD_SLOTS
+from aiprod.training.miniature.world.grammar import LANGUAGES, SECOND_SUFFIX, SLOTS, WORD_SLOTS
 from aiprod.training.miniature.world.scenes import Scene
 from aiprod_components.models.aiprod_v2.known_words import words_in
 
 # The index of each (attribute, value) pair in a meaning.
-VALUES = {(slot, value): number for number, (slot, value) in enumerate((slot, value) for slot in WORD_SLOTS for value in SLOTS[slot])}
+VALUE_INDICES = {
+    (slot, value): number for number, (slot, value) in enumerate((slot, value) for slot in WORD_SLOTS for value in SLOTS[slot])
+}
 
 
 class Meanings(NamedTuple):
@@ -36,12 +38,12 @@ def find_meanings(scenes: Iterable[Scene], *, count: int, drop: float, rng: rand
     scenes = list(scenes)
     # Each vector counts captions: index 0 counts all of them, and index 1 + k those that state the value k. `totals`
     # covers all captions, and `by_word` those that contain a given word.
-    totals, by_word = torch.zeros(1 + len(VALUES)), dict[int, Tensor]()
+    totals, by_word = torch.zeros(1 + len(VALUE_INDICES)), dict[int, Tensor]()
     for language in LANGUAGES:
         for scene in scenes:
             caption = write_caption(scene, language=language, rng=rng, drop=drop)
             states = torch.zeros_like(totals)
-            states[[0, *(1 + VALUES[slot.removesuffix(SECOND), value] for slot, value in caption.attributes.items())]] = 1.0
+            states[[0, *(1 + VALUE_INDICES[slot.removesuffix(SECOND_SUFFIX), value] for slot, value in caption.attributes.items())]] = 1.0
             totals += states
             for word in {word.hash for word in words_in(caption.text)}:
                 by_word[word] = by_word[word] + states if word in by_word else states

@@ -8,8 +8,8 @@ from jaxtyping import Float
 from pydantic import Field, PositiveInt
 from torch import Tensor
 
-from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
-from aiprod.training.objectives.sources import Samples, Source
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_metrics
+from aiprod.training.objectives.sources import Source, Waveforms
 from aiprod_components.media.mel import log_mel, mel_filters
 from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
 from aiprod_components.models.aiprod_v2.vocoder import MIN_LOG_MAGNITUDE, Vocoder
@@ -48,7 +48,7 @@ class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
     `recipe.kept` skips them.
     """
 
-    def __init__(self, recipe: AudioVAERecipe, workspace: Workspace, source: Source[Samples], *, new_rows: int = 0) -> None:
+    def __init__(self, recipe: AudioVAERecipe, workspace: Workspace, source: Source[Waveforms], *, new_rows: int = 0) -> None:
         super().__init__(recipe, workspace)
         self.source = source
         self.known_rows = slice(new_rows, None)
@@ -62,7 +62,7 @@ class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
         return self._errors(self._spectrogram(self.source.draw(step, self.rng(step))), seed=step)
 
     def held_out(self) -> dict[str, Tensor]:
-        errors = mean_figures(self._errors(self._spectrogram(waveforms), seed=0) for waveforms in self.source.held_out())
+        errors = mean_metrics(self._errors(self._spectrogram(waveforms), seed=0) for waveforms in self.source.held_out())
         return {"held_out": errors["loss"]} if errors else {}
 
     def finish(self) -> None:
@@ -89,24 +89,24 @@ class AudioVAEObjective(Objective[AudioVAERecipe, AudioVAE]):
         moved = ((mu[self.known_rows] - wanted) / self.known.std[:, None]).square().mean()
         return {"loss": loss + self.recipe.kept * moved, "l1": l1, "mse": mse, "kl": kl, "moved": moved}
 
-    def _spectrogram(self, waveforms: Samples) -> Float[Tensor, "B 2 T bands"]:
+    def _spectrogram(self, waveforms: Waveforms) -> Float[Tensor, "B 2 T bands"]:
         return self.model.spectrogram(waveforms).to(self.device)
 
 
 class VocoderObjective(Objective[VocoderRecipe, Vocoder]):
-    def __init__(self, recipe: VocoderRecipe, workspace: Workspace, source: Source[Samples]) -> None:
+    def __init__(self, recipe: VocoderRecipe, workspace: Workspace, source: Source[Waveforms]) -> None:
         super().__init__(recipe, workspace)
         self.source = source
-        self.begin(Vocoder(recipe.model), recipe.start_from)
+        self.set_model(Vocoder(recipe.model), recipe.start_from)
 
     def loss(self, step: int) -> dict[str, Tensor]:
         return self._errors(self.source.draw(step, self.rng(step)), seed=step)
 
     def held_out(self) -> dict[str, Tensor]:
-        errors = mean_figures(self._errors(waveforms, seed=0) for waveforms in self.source.held_out())
+        errors = mean_metrics(self._errors(waveforms, seed=0) for waveforms in self.source.held_out())
         return {"held_out": errors["loss"]} if errors else {}
 
-    def _errors(self, samples: Samples, *, seed: int) -> dict[str, Tensor]:
+    def _errors(self, samples: Waveforms, *, seed: int) -> dict[str, Tensor]:
         config, waveforms = self.recipe.model, samples.flatten(0, 1)
         filters = mel_filters(rate=config.sample_rate, window=config.window, bands=config.bands)
         spectrogram = log_mel(waveforms, window=config.window, hop=config.hop, filters=filters)

@@ -20,13 +20,13 @@ from aiprod.training.objectives.backbones import (
     Latents,
     NoiseLevels,
     as_latents,
-    generator_of,
     load_backbone,
-    tokens_in,
+    make_tokens,
+    seeded_generator,
 )
-from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
-from aiprod.training.objectives.prompts import Prompts
-from aiprod.training.objectives.sources import Clips, Samples, Source
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_metrics
+from aiprod.training.objectives.prompts import PromptEncoder
+from aiprod.training.objectives.sources import Clips, Source, Waveforms
 from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.models.aiprod_v2.audio_stream import SoundStream, audio_tokens_of
 from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
@@ -55,7 +55,7 @@ class ClipsWithAudio(NamedTuple):
 
     batch: Clips
     captions: list[str]
-    samples: Samples
+    samples: Waveforms
     noise: Latents
     levels: Float[Tensor, " B"]
     audio_levels: Float[Tensor, " B"]
@@ -63,12 +63,12 @@ class ClipsWithAudio(NamedTuple):
 
 
 class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
-    def __init__(self, recipe: AudioStreamRecipe, workspace: Workspace, source: Source[Clips], prompts: Prompts) -> None:
+    def __init__(self, recipe: AudioStreamRecipe, workspace: Workspace, source: Source[Clips], prompts: PromptEncoder) -> None:
         super().__init__(recipe, workspace)
         self.source = source
         self.prompts = prompts
         self.prefetcher = self._batches = Prefetcher(self.draw)
-        self.begin(SoundStream(recipe.model), recipe.start_from)
+        self.set_model(SoundStream(recipe.model), recipe.start_from)
         self.model.requires_grad_(not recipe.listening)
         self.model.listen.requires_grad_(recipe.listening)
         self.backbone = load_backbone(workspace.weights / "denoiser").to(self.device)
@@ -86,10 +86,10 @@ class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
     def held_out(self) -> dict[str, Tensor]:
         """Return the error on held-out clips, with the same noise every time."""
         batches = enumerate(self.source.held_out())
-        return mean_figures({"held_out": self.velocity_error(batch, rng=random.Random(number))} for number, batch in batches)
+        return mean_metrics({"held_out": self.velocity_error(batch, rng=random.Random(number))} for number, batch in batches)
 
     def _with_noise(self, batch: Clips, rng: random.Random) -> ClipsWithAudio:
-        recipe, config, generator = self.recipe, self.vae.config, generator_of(rng.getrandbits(62))
+        recipe, config, generator = self.recipe, self.vae.config, seeded_generator(rng.getrandbits(62))
         levels = torch.sigmoid(recipe.sigmas.mean + recipe.sigmas.std * torch.randn(len(batch.latents), generator=generator))
         audio_levels = torch.zeros_like(levels) if recipe.listening else recipe.model.lagging(levels)
         if not recipe.listening:
@@ -111,7 +111,7 @@ class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
         clean = batch.latents.to(self.device)
         noise = noise.to(self.device)
         of_latents = rearrange(levels, "b -> b 1 1 1 1").to(self.device).expand_as(noise[:, :1])
-        video = tokens_in(add_noise(clean, noise=noise, sigma=of_latents), of_latents, video=batch.video)
+        video = make_tokens(add_noise(clean, noise=noise, sigma=of_latents), of_latents, video=batch.video)
         clean_audio = self._encode(samples)
         if recipe.listening:
             audio, _ = self._noisy(clean_audio, audio_levels, generator)
@@ -126,7 +126,7 @@ class AudioStreamObjective(Objective[AudioStreamRecipe, SoundStream]):
         return torch.stack(errors).mean()
 
     @torch.no_grad()
-    def _encode(self, samples: Samples) -> Float[Tensor, "B L A"]:
+    def _encode(self, samples: Waveforms) -> Float[Tensor, "B L A"]:
         spectrogram = self.vae.spectrogram(samples)
         return rearrange(self.vae.encode(spectrogram.to(self.device)).float().to(spectrogram.device), "b a l 1 -> b l a")
 

@@ -48,7 +48,7 @@ def load_backbone(path: Path) -> HybridBackbone:
     return load_model(HybridBackbone, BackboneConfig, path)
 
 
-def tokens_in(noisy: Latents, levels: Levels, *, video: VideoShape, guides: GuideTokens | None = None) -> Tokens:
+def make_tokens(noisy: Latents, levels: Levels, *, video: VideoShape, guides: GuideTokens | None = None) -> Tokens:
     """Turn noisy latents, and any guide tokens such as keyframes, into the backbone's input, on the device of `noisy`.
 
     All tokens of a frame have one noise level, and so do all guides. `group` is set so that such a level is embedded
@@ -61,11 +61,11 @@ def tokens_in(noisy: Latents, levels: Levels, *, video: VideoShape, guides: Guid
     return replace(tokens, group=math.gcd(noisy.shape[3] * noisy.shape[4], 0 if guides is None else guides.values.shape[1]))
 
 
-def predict(
+def predict_velocity(
     backbone: HybridBackbone, noisy: Latents, levels: Levels, context: Context, *, video: VideoShape, guides: GuideTokens | None = None
 ) -> Latents:
     """Return the velocity, on the device of the context."""
-    tokens = tokens_in(noisy.to(context.mask.device), levels, video=video, guides=guides)
+    tokens = make_tokens(noisy.to(context.mask.device), levels, video=video, guides=guides)
     return as_latents(backbone(tokens, context), like=noisy)
 
 
@@ -73,5 +73,5 @@ def as_latents(velocity: Float[Tensor, "B G C"], *, like: Latents) -> Latents:
     return rearrange(velocity.float(), "b (t h w) c -> b c t h w", t=like.shape[2], h=like.shape[3])
 
 
-def generator_of(seed: int) -> torch.Generator:
+def seeded_generator(seed: int) -> torch.Generator:
     return torch.Generator().manual_seed(seed)

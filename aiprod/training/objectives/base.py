@@ -122,7 +122,7 @@ class Objective(Generic[R, M]):
     def rng(self, step: int) -> random.Random:
         return step_rng(self.recipe.seed, step)
 
-    def begin(self, model: Any, component: str | None) -> None:
+    def set_model(self, model: Any, component: str | None) -> None:
         """Take this network to train, with the weights of a component if one is named."""
         self.model = model
         if component is not None:
@@ -259,7 +259,7 @@ class Objective(Generic[R, M]):
         return Loss(figures["loss"], figures, self.name_clips(step))
 
 
-def mean_figures(of_batches: Iterable[dict[str, Tensor]]) -> dict[str, Tensor]:
+def mean_metrics(of_batches: Iterable[dict[str, Tensor]]) -> dict[str, Tensor]:
     """Return the mean of each figure over some batches; nothing if there are none."""
     found = list(of_batches)
     return {name: torch.stack([figures[name].float() for figures in found]).mean() for name in (found[0] if found else ())}

@@ -18,13 +18,13 @@ from jaxtyping import Float
 from pydantic import Field, PositiveInt
 from torch import Tensor
 
-from aiprod.training.data.entries import is_cached, read_entry, save_whole
+from aiprod.training.data.entries import is_cached, read_cache_entry, save_atomically
 from aiprod.training.data.prefetcher import Prefetcher
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.loop import step_rng
-from aiprod.training.objectives.backbones import load_backbone, predict
-from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
-from aiprod.training.objectives.prompts import Prompts
+from aiprod.training.objectives.backbones import load_backbone, predict_velocity
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_metrics
+from aiprod.training.objectives.prompts import PromptEncoder
 from aiprod.training.objectives.sources import Clips, Source
 from aiprod.training.objectives.trajectories import Teacher, Trajectories
 from aiprod_components.lora.files import read_lora
@@ -47,7 +47,7 @@ class DistillationRecipe(BaseRecipe):
     pinned_share: float = Field(ge=0, le=1)  # fraction of the trajectories whose first frame is given, as in image-to-video
 
 
-class Lesson(NamedTuple):
+class TeacherBatch(NamedTuple):
     """Holds the trajectories that the teacher has sampled for a batch of captions."""
 
     trajectories: Trajectories
@@ -63,7 +63,7 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
         recipe: DistillationRecipe,
         workspace: Workspace,
         source: Source[Clips],
-        prompts: Prompts,
+        prompts: PromptEncoder,
         *,
         sigmas: Sequence[float],
         guidance_scale: float,
@@ -83,7 +83,7 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
             self.lora.set_lora(read_lora(workspace.weights / "loras" / f"{recipe.start_from}.safetensors"))
         self.teacher = Teacher(self.model, prompts, sigmas, recipe.pace, guidance_scale, recipe.pinned_share)
 
-    def draw(self, step: int) -> tuple[Callable[[], Lesson], random.Random]:
+    def draw(self, step: int) -> tuple[Callable[[], TeacherBatch], random.Random]:
         rng = self.rng(step)
         return self._numbered(rng.randrange(ceil(self.recipe.count / self.recipe.batch))), rng
 
@@ -102,41 +102,41 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
             lesson = self._open(f"held-out-{number}", batch, random.Random(number))()
             levels = [(number + row) % (len(self.sigmas) - 1) for row in range(len(lesson.captions))]
             figures.append({"held_out": self.velocity_error(lesson, levels=levels)})
-        return mean_figures(figures)
+        return mean_metrics(figures)
 
     def finish(self) -> None:
         self.write_lora(self.lora.as_lora(self.recipe.component), component=self.recipe.teacher)
 
-    def lesson(self, number: int) -> Lesson:
+    def lesson(self, number: int) -> TeacherBatch:
         return self._numbered(number)()
 
-    def _numbered(self, number: int) -> Callable[[], Lesson]:
+    def _numbered(self, number: int) -> Callable[[], TeacherBatch]:
         rng = step_rng(self.recipe.seed + 1, number)  # not the numbers of the step that has this number
         return self._open(str(number), self.source.draw(number, rng), rng)
 
-    def _open(self, name: str, batch: Clips, rng: random.Random) -> Callable[[], Lesson]:
+    def _open(self, name: str, batch: Clips, rng: random.Random) -> Callable[[], TeacherBatch]:
         """Return a function that gives a lesson. A stored one is read now; the teacher walks only in that function's thread."""
         captions = batch.captions(rng)
         # By its captions too, since a run's clips may change.
         digest = hashlib.sha256(repr((captions, batch.video)).encode()).hexdigest()
         file = self.cache / f"{name}-{digest[:16]}.safetensors"
 
-        def walk_and_read() -> Lesson:
+        def walk_and_read() -> TeacherBatch:
             if not is_cached(file):
                 with self.lora.switched_off():
-                    walked = self.teacher.walk(batch, captions, rng)
-                save_whole({"latents": walked.latents.half().contiguous(), "free": walked.free.contiguous()}, file)
+                    walked = self.teacher.sample(batch, captions, rng)
+                save_atomically({"latents": walked.latents.half().contiguous(), "free": walked.free.contiguous()}, file)
             return read()
 
-        def read() -> Lesson:
-            return Lesson(Trajectories(**read_entry(file, name="a trajectory")), captions, batch.video)
+        def read() -> TeacherBatch:
+            return TeacherBatch(Trajectories(**read_cache_entry(file, name="a trajectory")), captions, batch.video)
 
         if not is_cached(file):
             return walk_and_read
         lesson = read()
         return lambda: lesson
 
-    def velocity_error(self, lesson: Lesson, *, levels: list[int]) -> Float[Tensor, ""]:
+    def velocity_error(self, lesson: TeacherBatch, *, levels: list[int]) -> Float[Tensor, ""]:
         """Return the student's error, each row at its own one of the noise levels."""
         latents, free = lesson.trajectories.latents, lesson.trajectories.free.to(self.device)
         rows, following = list(range(len(levels))), [level + 1 for level in levels]
@@ -144,7 +144,7 @@ class DistillationObjective(Objective[DistillationRecipe, HybridBackbone]):
         sigmas = rearrange(torch.tensor(self.sigmas), "k -> k 1 1 1 1")
         sigma, next_sigma = (sigmas[each].to(self.device) for each in (levels, following))
         context = self.prompts.encode(lesson.captions, video=lesson.video)
-        velocity = predict(self.model, here, free * sigma, context, video=lesson.video)
+        velocity = predict_velocity(self.model, here, free * sigma, context, video=lesson.video)
         target = (there - here) / (next_sigma - sigma)
         errors = (velocity - target).square().mean(dim=1, keepdim=True)
         return (errors * free).sum() / free.sum()

@@ -29,12 +29,12 @@ from aiprod.training.objectives.backbones import (
     Latents,
     Levels,
     NoiseLevels,
-    generator_of,
-    predict,
+    predict_velocity,
+    seeded_generator,
 )
-from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
-from aiprod.training.objectives.own_steps import learn_steps
-from aiprod.training.objectives.prompts import Prompts
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_metrics
+from aiprod.training.objectives.own_steps import trajectory_loss
+from aiprod.training.objectives.prompts import PromptEncoder
 from aiprod.training.objectives.sources import Clips, Source
 from aiprod_components.diffusion.conditioning import GuideTokens, add_noise, guide_tokens, join_guides
 from aiprod_components.diffusion.positions import guide_positions
@@ -46,12 +46,12 @@ from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
 from aiprod_components.models.aiprod_v2.upsampler import LatentUpsampler, UpsamplerConfig
 from aiprod_components.models.checkpoint import load_model, save_model
 
-LONGEST_BEGINNING = 4  # max number of latent frames that are given at the start of a clip
-MAX_STILLS = 3  # max number of keyframes per clip
-EVEN = Stress()  # the default loss weighting, which emphasizes nothing
+MAX_GIVEN_LATENT_FRAMES = 4  # max number of latent frames that are given at the start of a clip
+MAX_KEYFRAMES = 3  # max number of keyframes per clip
+UNIFORM_WEIGHTING = Stress()  # the default loss weighting, which emphasizes nothing
 HELD_OUT_LEVELS = (0.6, 0.85)  # noise levels of the validation loss; a refiner's are scaled by its highest first sigma
 
-ByClip = Float[Tensor, "B 1 1 1 1"]  # one value per clip
+PerClip = Float[Tensor, "B 1 1 1 1"]  # one value per clip
 
 
 class Given(Strict):
@@ -110,7 +110,7 @@ class NoisedClips(NamedTuple):
     """Holds a batch and its noise, in RAM. `halves` are the half-resolution latents for a refiner, and `rng` draws the captions."""
 
     batch: Clips
-    first: ByClip
+    first: PerClip
     noise: Latents
     levels: Levels
     halves: Latents | None
@@ -122,13 +122,19 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
     """Trains a backbone or its LoRA by flow matching. `distilled_sigmas` is the schedule for a control with `own_steps`."""
 
     def __init__(
-        self, recipe: FlowRecipe, workspace: Workspace, source: Source[Clips], prompts: Prompts, *, distilled_sigmas: Sequence[float] = ()
+        self,
+        recipe: FlowRecipe,
+        workspace: Workspace,
+        source: Source[Clips],
+        prompts: PromptEncoder,
+        *,
+        distilled_sigmas: Sequence[float] = (),
     ) -> None:
         super().__init__(recipe, workspace)
         self.source = source
         self.prompts = prompts
         self.distilled_sigmas = distilled_sigmas
-        self.begin(HybridBackbone(recipe.model), recipe.start_from)
+        self.set_model(HybridBackbone(recipe.model), recipe.start_from)
         if recipe.checkpointing:
             recompute_blocks(self.model, offloaded=recipe.offloaded)
         if recipe.control is not None and recipe.control.own_steps:
@@ -157,12 +163,12 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
     def _draw_clips(self, step: int) -> tuple[Clips, random.Random, torch.Generator]:
         rng = self.rng(step)
         batch = self.source.draw(step, rng)
-        return batch, rng, generator_of(rng.getrandbits(62))
+        return batch, rng, seeded_generator(rng.getrandbits(62))
 
     def loss(self, step: int) -> dict[str, Tensor]:
         if self.recipe.control is not None and self.recipe.control.own_steps:
             batch, rng, generator = self._draw_clips(step)
-            return {"loss": self.walk(batch, generator, rng=rng)[0]}
+            return {"loss": self.sample_with_loss(batch, generator, rng=rng)[0]}
         batch, first, noise, levels, halves, appended, rng = self._batches.take(step)
         noise = self._with_draft_error(batch, noise, halves, first=first, levels=levels)
         stress = self.recipe.stress
@@ -170,12 +176,12 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
 
     def held_out(self) -> dict[str, Tensor]:
         """Return the loss on held-out clips at two noise levels; it rises when the network memorizes its clips."""
-        return mean_figures(map(self._held_out_errors, self.source.held_out()))
+        return mean_metrics(map(self._held_out_errors, self.source.held_out()))
 
     def _held_out_errors(self, batch: Clips) -> dict[str, Tensor]:
-        generator, drafts = generator_of(0), self.recipe.drafts
+        generator, drafts = seeded_generator(0), self.recipe.drafts
         if self.recipe.control is not None and self.recipe.control.own_steps:
-            return {"held_out": (self.walk(batch, generator)[1] - batch.latents).square().mean()}
+            return {"held_out": (self.sample_with_loss(batch, generator)[1] - batch.latents).square().mean()}
         first = torch.full((len(batch.latents), 1, 1, 1, 1), 1.0 if drafts is None else drafts.highest)
         noise = self.add_draft_error(batch, torch.randn(batch.latents.shape, generator=generator), generator, first=first)
         highest = first.expand_as(noise[:, :1])
@@ -204,7 +210,14 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         save_model(self.model, self.workspace.output / recipe.component, dtype=getattr(torch, recipe.stored_as))
 
     def velocity_error(
-        self, batch: Clips, *, noise: Latents, levels: Levels, appended: GuideTokens | None, rng: random.Random, stress: Stress = EVEN
+        self,
+        batch: Clips,
+        *,
+        noise: Latents,
+        levels: Levels,
+        appended: GuideTokens | None,
+        rng: random.Random,
+        stress: Stress = UNIFORM_WEIGHTING,
     ) -> Float[Tensor, ""]:
         context = self.prompts.encode(batch.captions(rng), video=batch.video)
         clean = batch.latents.to(self.device)
@@ -213,7 +226,7 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         noisy = add_noise(clean, noise=noise, sigma=levels.to(self.device))
         target = noise - clean
         del clean, noise  # the forward pass needs their memory
-        velocity = predict(self.model, noisy, levels, context, video=batch.video, guides=appended)
+        velocity = predict_velocity(self.model, noisy, levels, context, video=batch.video, guides=appended)
         errors = (velocity - target).square().mean(dim=1, keepdim=True)
         # Not relative to the other clips of the batch, which a small GPU computes one at a time.
         hardness = _mean_by_clip(errors.detach(), counted=weights > 0) ** stress.hard_clips
@@ -223,7 +236,9 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         """Return how much each token counts in the loss."""
         return (levels > 0).float()
 
-    def walk(self, batch: Clips, generator: torch.Generator, *, rng: random.Random | None = None) -> tuple[Float[Tensor, ""], Latents]:
+    def sample_with_loss(
+        self, batch: Clips, generator: torch.Generator, *, rng: random.Random | None = None
+    ) -> tuple[Float[Tensor, ""], Latents]:
         """Take all steps of a request; return their error and where they lead. References are clean without `rng`."""
         noise = torch.randn(batch.latents.shape, generator=generator)
         context = self.prompts.encode(batch.captions(rng or random.Random(0)), video=batch.video)
@@ -232,9 +247,9 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         free[torch.rand(len(noise), generator=generator) < (0 if rng is None else self.recipe.given.first), :, 0] = 0
 
         def velocity_at(latents: Tensor, levels: Tensor) -> Tensor:
-            return predict(self.model, latents, levels, context, video=batch.video, guides=guides).cpu()
+            return predict_velocity(self.model, latents, levels, context, video=batch.video, guides=guides).cpu()
 
-        return learn_steps(velocity_at, batch.latents, noise, free, self.distilled_sigmas)
+        return trajectory_loss(velocity_at, batch.latents, noise, free, self.distilled_sigmas)
 
     def draw_halves(self, batch: Clips, generator: torch.Generator) -> Latents | None:
         """Return the blurred latents at half resolution, for a refiner."""
@@ -243,11 +258,11 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         halves = batch.halved()
         return halves + self.recipe.drafts.blur * torch.randn(halves.shape, generator=generator)
 
-    def add_draft_error(self, batch: Clips, plain: Latents, generator: torch.Generator, *, first: ByClip) -> Latents:
+    def add_draft_error(self, batch: Clips, plain: Latents, generator: torch.Generator, *, first: PerClip) -> Latents:
         """Add the draft's error to the noise of a refiner, where no frame is given."""
         return self._with_draft_error(batch, plain, self.draw_halves(batch, generator), first=first, levels=first.expand_as(plain[:, :1]))
 
-    def _with_draft_error(self, batch: Clips, plain: Latents, halves: Latents | None, *, first: ByClip, levels: Levels) -> Latents:
+    def _with_draft_error(self, batch: Clips, plain: Latents, halves: Latents | None, *, first: PerClip, levels: Levels) -> Latents:
         if halves is None or self.upsampler is None:
             return plain
         plain, first, levels, clean = (each.to(self.device) for each in (plain, first, levels, batch.latents))
@@ -257,20 +272,20 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         given_in_part = levels < levels.amax(dim=(2, 3, 4), keepdim=True)
         return torch.where(given_in_part, plain, plain + (1 - first) / first * (draft - clean))
 
-    def draw_first_sigmas(self, count: int, generator: torch.Generator) -> ByClip:
+    def draw_first_sigmas(self, count: int, generator: torch.Generator) -> PerClip:
         if self.recipe.drafts is None:
             return torch.ones(count, 1, 1, 1, 1)
         lowest, highest = self.recipe.drafts.lowest, self.recipe.drafts.highest
         return lowest + (highest - lowest) * torch.rand(count, 1, 1, 1, 1, generator=generator)
 
-    def draw_noise_levels(self, batch: Clips, rng: random.Random, generator: torch.Generator, *, first: ByClip) -> Levels:
+    def draw_noise_levels(self, batch: Clips, rng: random.Random, generator: torch.Generator, *, first: PerClip) -> Levels:
         sigmas, given = self.recipe.sigmas, self.recipe.given
         mean = sigmas.mean + self.recipe.stress.composition
         drawn = torch.sigmoid(mean + sigmas.std * torch.randn(first.shape, generator=generator)) * first
         if sigmas.highest:
             drawn = torch.where(torch.rand(first.shape, generator=generator) < sigmas.highest, first, drawn)
         levels = drawn.expand(-1, 1, *batch.latents.shape[2:]).clone()
-        longest = min(LONGEST_BEGINNING, levels.shape[2] - 1)  # one latent frame must be left to learn from
+        longest = min(MAX_GIVEN_LATENT_FRAMES, levels.shape[2] - 1)  # one latent frame must be left to learn from
         for row in range(len(levels)):
             lot = rng.random()
             if lot < given.first and longest >= 1:
@@ -294,14 +309,14 @@ class FlowObjective(Objective[FlowRecipe, HybridBackbone]):
         if rng.random() >= self.recipe.given.stills or batch.video.num_frames == 1:
             return None
         still, parts = replace(batch.video, num_frames=1), list[GuideTokens]()
-        for frame, latents in batch.keyframes(rng.randint(1, MAX_STILLS), rng).items():
+        for frame, latents in batch.keyframes(rng.randint(1, MAX_KEYFRAMES), rng).items():
             positions = guide_positions(still, video=batch.video, frame=frame, grid=GRID)
             parts.append(guide_tokens(latents, positions, patch=self.recipe.model.patch))
         stills = join_guides(parts)
         return stills if rng.random() < 0.8 else _noisy(stills, rng)
 
 
-def _mean_by_clip(errors: Float[Tensor, "B 1 T H W"], *, counted: Bool[Tensor, "B 1 T H W"]) -> ByClip:
+def _mean_by_clip(errors: Float[Tensor, "B 1 T H W"], *, counted: Bool[Tensor, "B 1 T H W"]) -> PerClip:
     within = (2, 3, 4)
     return (errors * counted).sum(dim=within, keepdim=True) / counted.sum(dim=within, keepdim=True).clamp(min=1)
 
@@ -309,7 +324,7 @@ def _mean_by_clip(errors: Float[Tensor, "B 1 T H W"], *, counted: Bool[Tensor, "
 def _noisy(guides: GuideTokens, rng: random.Random) -> GuideTokens:
     """Add noise of a random level."""
     level = rng.random()
-    noise = torch.randn(guides.values.shape, generator=generator_of(rng.getrandbits(62)))
+    noise = torch.randn(guides.values.shape, generator=seeded_generator(rng.getrandbits(62)))
     return replace(
         guides, values=add_noise(guides.values, noise=noise, sigma=torch.tensor(level)), levels=torch.full_like(guides.levels, level)
     )

@@ -7,7 +7,7 @@ from jaxtyping import Float
 from torch import Tensor
 
 # Batches are joined until they have this many rows; for fewer, adding a product to the sums costs more than computing it.
-ROWS_AT_ONCE = 4096
+MIN_JOINED_ROWS = 4096
 
 Rows = Float[Tensor, "N D"]  # N samples of D features
 
@@ -15,7 +15,7 @@ Rows = Float[Tensor, "N D"]  # N samples of D features
 def principal_components(batches: Iterable[Rows], *, count: int) -> tuple[Float[Tensor, " D"], Float[Tensor, "D K"], Float[Tensor, " K"]]:
     """Return the mean of all rows, the `count` directions in which they vary most, and their standard deviation in each."""
     total, sums, squares = 0, torch.zeros(()), torch.zeros(())
-    for (rows,) in _joined((batch,) for batch in batches):
+    for (rows,) in _join_batches((batch,) for batch in batches):
         total += len(rows)
         sums = sums + rows.sum(dim=0).cpu().double()
         squares = (rows.T @ rows).cpu().double().add_(squares)
@@ -25,25 +25,25 @@ def principal_components(batches: Iterable[Rows], *, count: int) -> tuple[Float[
     return mean.float(), directions[:, :count].float(), variances[:count].sqrt().float()
 
 
-def fit_map(batches: Iterable[tuple[Rows, Rows]], *, ridge: float) -> Float[Tensor, "I O"]:
+def fit_linear_map(batches: Iterable[tuple[Rows, Rows]], *, ridge: float) -> Float[Tensor, "I O"]:
     """Fit a linear map by ridge regression. Each batch is a pair (inputs, targets), and inputs @ result approximates targets.
 
     The penalty `ridge` is relative to the mean square of the inputs.
     """
     squares, products = torch.zeros(()), torch.zeros(())
-    for given, wanted in _joined(batches):
+    for given, wanted in _join_batches(batches):
         squares = (given.T @ given).cpu().double().add_(squares)
         products = (given.T @ wanted).cpu().double().add_(products)
     penalty = ridge * squares.diagonal().mean().clamp(min=1e-12)
     return torch.linalg.solve(squares + penalty * torch.eye(len(squares), dtype=torch.double), products).float()
 
 
-def _joined(batches: Iterable[Sequence[Rows]]) -> Iterator[list[Rows]]:
+def _join_batches(batches: Iterable[Sequence[Rows]]) -> Iterator[list[Rows]]:
     """Join consecutive batches until they have enough rows."""
     waiting = list[Sequence[Rows]]()
     for batch in batches:
         waiting.append(batch)
-        if sum(len(each[0]) for each in waiting) >= ROWS_AT_ONCE:
+        if sum(len(each[0]) for each in waiting) >= MIN_JOINED_ROWS:
             yield [torch.cat(parts) for parts in zip(*waiting, strict=True)]
             waiting = []
     if waiting:

@@ -16,7 +16,7 @@ MIN_WEIGHTED_SIGMA = 0.3  # errors are weighted by 1 / sigma², with sigma clamp
 Predict = Callable[[Tensor, Tensor], Tensor]  # returns the velocity for noisy latents and their noise levels
 
 
-def learn_steps(
+def trajectory_loss(
     predict: Predict,
     clean: Float[Tensor, "B C T H W"],
     noise: Float[Tensor, "B C T H W"],

@@ -28,7 +28,7 @@ from aiprod_components.models.checkpoint import load_model, save_model
 from aiprod_components.models.preview import LatentPreview, PreviewConfig, with_border
 from aiprod_components.values import LatentGrid
 
-SHOWN = 2  # index of the frame, among a latent frame's four, that the preview shows; this one gives the best PSNR
+SHOWN_FRAME = 2  # index of the frame, among a latent frame's four, that the preview shows; this one gives the best PSNR
 
 
 class PreviewRecipe(Strict):
@@ -110,6 +110,6 @@ def preview_target(latents: Float[Tensor, "1 C T h w"], *, vae: VideoVAE, patch:
     """Return what a preview should show: one decoded frame per latent frame, reduced in size."""
     frames = vae.decode(latents)
     grid = LatentGrid(time=4, space=16, channels=vae.config.latent_channels)
-    picked = [0, *range(1 + SHOWN, frames.shape[2], grid.time)]
+    picked = [0, *range(1 + SHOWN_FRAME, frames.shape[2], grid.time)]
     side = grid.space // patch
     return reduce(frames[:, :, picked], "b c t (h i) (w j) -> b c t h w", "mean", i=side, j=side)

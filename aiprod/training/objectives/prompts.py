@@ -12,7 +12,7 @@ from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import VideoShape
 
 
-class Prompts(Protocol):
+class PromptEncoder(Protocol):
     """Encodes captions for a backbone.
 
     `learnt` holds the text encoder's layers that are trained together with the backbone, or is None if the encoder is
@@ -29,7 +29,7 @@ class Prompts(Protocol):
         ...
 
 
-class FrozenPrompts:
+class FrozenPromptEncoder:
     """Runs a frozen text encoder on every batch, without caching, for captions that never repeat."""
 
     learnt = None

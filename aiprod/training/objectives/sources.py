@@ -16,7 +16,7 @@ from aiprod_components.values import VideoShape
 T_co = TypeVar("T_co", covariant=True)
 
 Pixels = UInt8[Tensor, "B T H W 3"]
-Samples = Float[Tensor, "B 2 N"]  # stereo waveforms
+Waveforms = Float[Tensor, "B 2 N"]  # stereo waveforms
 
 
 class Source(Protocol[T_co]):
@@ -74,6 +74,6 @@ class Clips(Protocol):
         """Return the latents of the clips' control videos, such as their edges."""
         ...
 
-    def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Samples:
+    def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Waveforms:
         """Return the first `seconds` of each clip's audio, at the sample rate `rate`."""
         ...

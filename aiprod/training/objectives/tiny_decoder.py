@@ -6,7 +6,7 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_metrics
 from aiprod.training.objectives.sources import Pixels, Source
 from aiprod_components.architectures import make_family
 from aiprod_components.families.model_file import FAMILY
@@ -36,7 +36,7 @@ class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
     def __init__(self, recipe: TinyDecoderRecipe, workspace: Workspace, source: Source[Pixels]) -> None:
         super().__init__(recipe, workspace)
         self.source = source
-        self.begin(TinyDecoder(recipe.model), None)
+        self.set_model(TinyDecoder(recipe.model), None)
         self.vae = load_model(VideoVAE, VideoVAEConfig, workspace.weights / "vae").to(self.device)
 
     def prepare(self) -> None:
@@ -56,7 +56,7 @@ class TinyDecoderObjective(Objective[TinyDecoderRecipe, TinyDecoder]):
         return self._errors(latents + rng.uniform(0, self.recipe.noise) * noise)
 
     def held_out(self) -> dict[str, Tensor]:
-        errors = mean_figures(self._errors(self._encoded(pixels)) for pixels in self.source.held_out())
+        errors = mean_metrics(self._errors(self._encoded(pixels)) for pixels in self.source.held_out())
         return {"held_out": errors["loss"]} if errors else {}
 
     def finish(self) -> None:

@@ -9,8 +9,8 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod.training.objectives.backbones import GRID, Levels, generator_of, predict
-from aiprod.training.objectives.prompts import Prompts
+from aiprod.training.objectives.backbones import GRID, Levels, predict_velocity, seeded_generator
+from aiprod.training.objectives.prompts import PromptEncoder
 from aiprod.training.objectives.sources import Clips
 from aiprod_components.models.aiprod_v2.backbone import Context, HybridBackbone
 
@@ -28,17 +28,17 @@ class Teacher:
     """Samples with the undistilled denoiser, taking `pace` guided Euler steps between each two of the student's `sigmas`."""
 
     backbone: HybridBackbone
-    prompts: Prompts
+    prompts: PromptEncoder
     sigmas: Sequence[float]
     pace: int
     guidance_scale: float
     pinned_share: float  # fraction of the clips whose first frame is given, as in image-to-video
 
     @torch.no_grad()
-    def walk(self, batch: Clips, captions: list[str], rng: random.Random) -> Trajectories:
+    def sample(self, batch: Clips, captions: list[str], rng: random.Random) -> Trajectories:
         """Sample a trajectory from noise for each caption. `batch` supplies the video's shape and the given first frames."""
         shape = (len(captions), self.backbone.config.latent_channels, *GRID.shape_of(batch.video)[1:])
-        x = torch.randn(shape, generator=generator_of(rng.getrandbits(62)))
+        x = torch.randn(shape, generator=seeded_generator(rng.getrandbits(62)))
         free = torch.ones_like(x[:, :1])
         pinned = [row for row in range(len(x)) if rng.random() < self.pinned_share and shape[2] > 1]
         if pinned:
@@ -56,5 +56,5 @@ class Teacher:
         return Trajectories(torch.stack(seen, dim=1), free)
 
     def _guided(self, x: Tensor, levels: Levels, contexts: Sequence[Context], batch: Clips) -> Tensor:
-        prompted, unprompted = (predict(self.backbone, x, levels, context, video=batch.video) for context in contexts)
+        prompted, unprompted = (predict_velocity(self.backbone, x, levels, context, video=batch.video) for context in contexts)
         return torch.lerp(unprompted, prompted, self.guidance_scale)

@@ -14,8 +14,8 @@ from jaxtyping import Float
 from torch import Tensor
 
 from aiprod.training.objectives.backbones import Latents
-from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
-from aiprod.training.objectives.least_squares import fit_map
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_metrics
+from aiprod.training.objectives.least_squares import fit_linear_map
 from aiprod.training.objectives.sources import Pair, Source
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.models.aiprod_v2.linear_code import NEIGHBOURHOOD_SIZE, LinearCode, with_neighbours
@@ -43,7 +43,7 @@ class UpsamplerObjective(Objective[UpsamplerRecipe, LatentUpsampler]):
     def __init__(self, recipe: UpsamplerRecipe, workspace: Workspace, source: Source[Pair]) -> None:
         super().__init__(recipe, workspace)
         self.source = source
-        self.begin(LatentUpsampler(recipe.model), recipe.start_from)
+        self.set_model(LatentUpsampler(recipe.model), recipe.start_from)
 
     def prepare(self) -> None:
         """Fit the linear map, if the upsampler has one and is trained from scratch."""
@@ -60,7 +60,7 @@ class UpsamplerObjective(Objective[UpsamplerRecipe, LatentUpsampler]):
         return self._errors(self._blurred(step))
 
     def held_out(self) -> dict[str, Tensor]:
-        errors = mean_figures(map(self._errors, self.source.held_out()))
+        errors = mean_metrics(map(self._errors, self.source.held_out()))
         return {"held_out": errors["loss"]} if errors else {}
 
     def _errors(self, pair: Pair) -> dict[str, Tensor]:
@@ -90,4 +90,4 @@ def interpolating_map(code: LinearCode, lows: Sequence[Latents]) -> Float[Tensor
         return with_neighbours(low).flatten(end_dim=-2), high
 
     wanted = SAMPLES_PER_INPUT * NEIGHBOURHOOD_SIZE * code.basis.shape[1]
-    return fit_map(map(rows, range(max(ceil(wanted / lows[0][:, 0].numel()), len(lows)))), ridge=RIDGE)
+    return fit_linear_map(map(rows, range(max(ceil(wanted / lows[0][:, 0].numel()), len(lows)))), ridge=RIDGE)

@@ -12,8 +12,8 @@ from einops import rearrange
 from pydantic import PositiveInt
 from torch import Tensor
 
-from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_figures
-from aiprod.training.objectives.least_squares import fit_map, principal_components
+from aiprod.training.objectives.base import BaseRecipe, Objective, Workspace, mean_metrics
+from aiprod.training.objectives.least_squares import fit_linear_map, principal_components
 from aiprod.training.objectives.sources import Pixels, Source
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.aiprod_v2.linear_code import LinearCode, with_neighbours
@@ -21,7 +21,7 @@ from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfi
 
 RIDGE = 1e-4  # L2 penalty of the linear code's fit
 STATISTICS_STRIDE = 4  # the latents' mean and deviation are measured on every nth batch, since consecutive batches share clips
-FAINTEST = 1e-2  # floor on a principal component's standard deviation, since simple clips leave many components near zero
+MIN_COMPONENT_DEVIATION = 1e-2  # floor on a principal component's standard deviation, since simple clips leave many components near zero
 
 
 class VAERecipe(BaseRecipe):
@@ -49,7 +49,7 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
         super().__init__(recipe, workspace)
         self.source = source
         self.varied = varied
-        self.begin(VideoVAE(recipe.model), recipe.start_from)
+        self.set_model(VideoVAE(recipe.model), recipe.start_from)
         self.model.to(memory_format=torch.channels_last_3d)  # pyright: ignore[reportCallIssue]  # missing in torch's stubs
         self.model.encoder.requires_grad_(not recipe.frozen_encoder)
 
@@ -61,7 +61,7 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
         return self._errors(self._batch(self.source, step), seed=step)
 
     def held_out(self) -> dict[str, Tensor]:
-        errors = mean_figures(self._errors(to_unit(pixels).to(self.device), seed=0) for pixels in self.source.held_out())
+        errors = mean_metrics(self._errors(to_unit(pixels).to(self.device), seed=0) for pixels in self.source.held_out())
         return {"held_out": errors["loss"]} if errors else {}
 
     def finish(self) -> None:
@@ -71,7 +71,9 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
             self.model.mean.copy_(latents.mean(dim=1))
             deviations = latents.std(dim=1)
             # One scale keeps what `_fit` has chosen for the channels of a linear code.
-            self.model.std.copy_(deviations if self.model.linear is None else deviations.square().mean().sqrt().clamp(min=FAINTEST))
+            self.model.std.copy_(
+                deviations if self.model.linear is None else deviations.square().mean().sqrt().clamp(min=MIN_COMPONENT_DEVIATION)
+            )
         super().finish()
 
     def _errors(self, frames: Tensor, *, seed: int) -> dict[str, Tensor]:
@@ -113,8 +115,8 @@ class VAEObjective(Objective[VAERecipe, VideoVAE]):
 
         blocks = (moving(code.blocks_of(frames)) for frames in batches())
         centre, directions, deviations = principal_components(blocks, count=self.recipe.model.latent_channels)
-        deviations = deviations.clamp(min=FAINTEST)
+        deviations = deviations.clamp(min=MIN_COMPONENT_DEVIATION)
         code.centre.copy_(centre)
         code.basis.copy_(directions / (deviations * deviations.mean()).sqrt())
         pairs = ((with_neighbours(code.encode(frames)), code.blocks_of(frames) - code.centre) for frames in batches())
-        code.synthesis.copy_(fit_map(((moving(codes), moving(wanted)) for codes, wanted in pairs), ridge=RIDGE))
+        code.synthesis.copy_(fit_linear_map(((moving(codes), moving(wanted)) for codes, wanted in pairs), ridge=RIDGE))

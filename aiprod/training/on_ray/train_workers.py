@@ -18,7 +18,7 @@ from aiprod.training.engine.checkpoints import CHECKPOINT
 from aiprod.training.engine.ranks import is_rank_zero
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.finetune.planner import Run
-from aiprod.training.finetune.run import result_of, tuning_of
+from aiprod.training.finetune.run import as_training, result_path
 from aiprod.training.on_ray.worker_cluster import MAX_WORKER_FAILURES, enter_directory, worker_cluster
 from aiprod.training.pretrain.progress import RESULT
 from aiprod.training.runs import Training
@@ -34,9 +34,9 @@ EVENT_LOG = "workers.jsonl"  # the file in the run's folder through which worker
 
 
 def finetune_on_workers(run: Run, *, workers: int, watcher: Watcher) -> Path:
-    """Fine-tune with several workers, and return the LoRA's file or the folder of the weights, as `finetune.run.carry_out` does."""
-    train_on_workers(tuning_of(run), workers=workers, watcher=watcher)
-    return result_of(run)
+    """Fine-tune with several workers, and return the LoRA's file or the folder of the weights, as `finetune.run.train_run` does."""
+    train_on_workers(as_training(run), workers=workers, watcher=watcher)
+    return result_path(run)
 
 
 def train_on_workers(training: Training, *, workers: int, watcher: Watcher) -> None:

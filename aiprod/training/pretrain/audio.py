@@ -16,10 +16,10 @@ from safetensors import SafetensorError, safe_open
 from scipy.signal import resample_poly
 from torch import Tensor
 
-from aiprod.training.data.entries import is_cached, read_entry, save_whole
+from aiprod.training.data.entries import is_cached, read_cache_entry, save_atomically
 from aiprod.training.data.prefetcher import prefetching
-from aiprod.training.objectives.sources import Samples
-from aiprod.training.pretrain.footage import Span, names_of, spread
+from aiprod.training.objectives.sources import Waveforms
+from aiprod.training.pretrain.footage import Span, names_of, pick_varied_spans
 from aiprod.training.pretrain.pixels import HELD_OUT_SPANS
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.media.films import SAMPLE_RATE, stream_film_audio
@@ -39,7 +39,7 @@ class AudioStore:
     def read(self, span: Span, *, seconds: float, start: float = 0.0) -> Float[Tensor, "2 N"]:
         """Return `seconds` of a span's audio from the second `start` on, padded with silence if the span ends earlier."""
         first, count = round(start * self.rate), round(seconds * self.rate)
-        samples = read_entry(self._file(span), name=f"the sound of {span.file.name}")["samples"][:, first : first + count].float()
+        samples = read_cache_entry(self._file(span), name=f"the sound of {span.file.name}")["samples"][:, first : first + count].float()
         return F.pad(samples, (0, count - samples.shape[1]))
 
     def is_damaged(self, span: Span) -> bool:
@@ -69,7 +69,7 @@ class AudioStore:
         times = [(span.start / span.video.frame_rate, span.start / span.video.frame_rate + span.video.seconds) for span in spans]
         for span, samples in zip(spans, _audio_until_damage(spans[0].file, times, warn), strict=True):
             resampled = torch.as_tensor(resample_poly(samples, self.rate, SAMPLE_RATE, axis=1) if samples.size else samples)
-            save_whole({"samples": resampled.half().contiguous()}, self._file(span))
+            save_atomically({"samples": resampled.half().contiguous()}, self._file(span))
 
     def _file(self, span: Span) -> Path:
         return self.folder / span.digest[:2] / f"{span.name}.safetensors"
@@ -98,14 +98,14 @@ class AudioSource:
     seconds: float
     rows: int
 
-    def draw(self, number: int, rng: random.Random) -> Samples:
+    def draw(self, number: int, rng: random.Random) -> Waveforms:
         return torch.stack([self._piece(span, rng) for span in rng.choices(self.trained, k=self.rows)])
 
     def name_clips(self, number: int, rng: random.Random) -> tuple[str, ...]:
         return names_of(rng.choices(self.trained, k=self.rows))
 
-    def held_out(self) -> list[Samples]:
-        return [self.store.read(span, seconds=self.seconds)[None] for span in spread(self.unseen, HELD_OUT_SPANS)]
+    def held_out(self) -> list[Waveforms]:
+        return [self.store.read(span, seconds=self.seconds)[None] for span in pick_varied_spans(self.unseen, HELD_OUT_SPANS)]
 
     def _piece(self, span: Span, rng: random.Random) -> Float[Tensor, "2 N"]:
         start = rng.uniform(0, max(span.video.seconds - self.seconds, 0))

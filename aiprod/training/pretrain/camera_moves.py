@@ -28,7 +28,7 @@ CROPS: Mapping[str, tuple[Box, Box]] = {
     "jib_down": (TOP, BOTTOM),
     "static": (WHOLE, WHOLE),
 }
-STILL = 0.1  # a camera counts as still if it moves at most this fraction of the frame's side during a span
+MAX_STILL_MOTION = 0.1  # a camera counts as still if it moves at most this fraction of the frame's side during a span
 MIN_STILL_FRACTION = 0.25  # at least this fraction of the spans is used: those with the least camera motion, even if not still
 
 
@@ -44,7 +44,7 @@ class CameraMotion(NamedTuple):
         return max(map(abs, self))
 
 
-def with_move(frames: Frames, move: str) -> Frames:
+def simulate_move(frames: Frames, move: str) -> Frames:
     """Simulate a camera move by sliding or zooming a crop over the frames. The result has half their resolution."""
     _, height, width, _ = frames.shape
     boxes = np.linspace(*CROPS[move], len(frames)) * (width, height, width, height)
@@ -70,5 +70,5 @@ def camera_motion(flow: Float[Tensor, "T 2 H W"]) -> CameraMotion:
 def still_spans(spans: Sequence[Span], motion_of: Callable[[Span], CameraMotion]) -> list[Span]:
     """Return the spans whose camera stands still, in their order."""
     distances = [motion_of(span).distance for span in spans]
-    limit = max(STILL, sorted(distances)[int(MIN_STILL_FRACTION * len(spans))]) if spans else STILL
+    limit = max(MAX_STILL_MOTION, sorted(distances)[int(MIN_STILL_FRACTION * len(spans))]) if spans else MAX_STILL_MOTION
     return [span for span, distance in zip(spans, distances, strict=True) if distance <= limit]

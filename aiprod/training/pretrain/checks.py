@@ -8,7 +8,7 @@ from pathlib import Path
 import torch
 
 from aiprod.training.engine import starts
-from aiprod.training.pretrain.progress import NAMES, SET_ASIDE, UNTRAINED, WEIGHTS, Progress
+from aiprod.training.pretrain.progress import INITIAL_WEIGHTS, RUN_ENTRIES, SET_ASIDE, WEIGHTS, Progress
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError, InvalidRequestError
@@ -36,9 +36,9 @@ def check_output(output: Path, progress: Progress, *, former: Path | None, is_co
         message = f"the run's folder {folder} has your captions, and lies in the model's; name another --folder"
         raise InvalidRequestError(message, field="folder")
     if former is None:
-        check_folder(folder, names=(*starts.RUN_FILES, *NAMES), field="folder")
+        check_folder(folder, names=(*starts.RUN_FILES, *RUN_ENTRIES), field="folder")
     # The output must not lie in a subfolder that the run uses itself, unless it already did.
-    own = next((name for name in (*starts.RUN_FILES, *NAMES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
+    own = next((name for name in (*starts.RUN_FILES, *RUN_ENTRIES) if output.resolve().is_relative_to(folder.resolve() / name)), None)
     if own is not None and (former is None or former.resolve() != output.resolve()):
         raise InvalidRequestError(f"the run needs {folder / own} for itself; name another --output or --folder", field="output")
     # A begun run may get another output folder only if its model is no longer in the former one, or if the run is a copy.
@@ -58,7 +58,9 @@ def _has_model_of(output: Path, progress: Progress) -> bool:
     if not (output / MODEL_FILE).is_file():
         return False
     there = output / "vae.safetensors"
-    parts = (folder for part in ("vae", UNTRAINED) for place in (part, f"{SET_ASIDE}/*/{part}") for folder in progress.folder.glob(place))
+    parts = (
+        folder for part in ("vae", INITIAL_WEIGHTS) for place in (part, f"{SET_ASIDE}/*/{part}") for folder in progress.folder.glob(place)
+    )
     own = (file for folder in parts for file in folder.glob(f"**/{WEIGHTS}/vae.safetensors"))
     return not there.is_file() or any(filecmp.cmp(there, file) for file in own)
 

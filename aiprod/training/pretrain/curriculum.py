@@ -21,10 +21,10 @@ from aiprod_components.media.frames import to_unit
 # hardest ten hours of the phase before.
 PHASE_RANGES = {"simple": (0.0, 0.3), "compound": (0.2, 0.5), "complex": (0.4, 0.8), "edge_cases": (0.8, 1.0)}
 BEST_FRACTION = 0.15  # fraction of the spans that the fifth phase trains on: those that the VAE reconstructs best
-CELLS = 4  # light is measured on a grid with this many cells per side
+LIGHT_GRID_CELLS = 4  # light is measured on a grid with this many cells per side
 
 
-class Measures(NamedTuple):
+class Difficulty(NamedTuple):
     """Measures how hard a span is: how much its pixels change, how much its light varies in space and time, and the VAE's error."""
 
     motion: float
@@ -32,12 +32,12 @@ class Measures(NamedTuple):
     error: float
 
 
-def measure(frames: Frames, decoded: Float[Tensor, "1 3 t H W"]) -> Measures:
+def measure_difficulty(frames: Frames, decoded: Float[Tensor, "1 3 t H W"]) -> Difficulty:
     """Measure a span's difficulty. `decoded` is the VAE's reconstruction of its first frames, and decides the device."""
     pixels = to_unit(frames[None].to(decoded.device))
     brightness = pixels[0].mean(dim=0)
-    cells = F.adaptive_avg_pool2d(brightness, CELLS)
-    return Measures(
+    cells = F.adaptive_avg_pool2d(brightness, LIGHT_GRID_CELLS)
+    return Difficulty(
         motion=brightness.diff(dim=0).abs().mean().item() if len(frames) > 1 else 0.0,
         # The brightness varies among the grid's cells, and within each cell over time.
         light=(cells.mean(dim=0).std() + cells.std(dim=0, correction=0).mean()).item(),
@@ -45,16 +45,16 @@ def measure(frames: Frames, decoded: Float[Tensor, "1 3 t H W"]) -> Measures:
     )
 
 
-def has_folders(folders: Mapping[str, frozenset[str]]) -> bool:
+def has_phase_folders(folders: Mapping[str, frozenset[str]]) -> bool:
     """Return whether the user has a folder for each of the first four phases. A single folder with such a name may be a coincidence."""
     return PHASE_RANGES.keys() <= folders.keys()
 
 
 def spans_of_phase(
-    phase: str, spans: Sequence[Span], *, folders: Mapping[str, frozenset[str]], measures: Callable[[Span], Measures]
+    phase: str, spans: Sequence[Span], *, folders: Mapping[str, frozenset[str]], measures: Callable[[Span], Difficulty]
 ) -> list[Span]:
     """Return the spans that a phase focuses on, at least one. `folders` has the digests of the clips in each phase's folder."""
-    if has_folders(folders) and (own := [span for span in spans if span.digest in folders.get(phase, ())]):
+    if has_phase_folders(folders) and (own := [span for span in spans if span.digest in folders.get(phase, ())]):
         return own
     measured = torch.tensor([measures(span) for span in spans])
     if phase in PHASE_RANGES:

@@ -19,14 +19,14 @@ from jaxtyping import Float
 from safetensors import safe_open
 from torch import Tensor
 
-from aiprod.training.data.entries import are_finite, is_cached, read_entry, save_whole
+from aiprod.training.data.entries import are_finite, is_cached, read_cache_entry, save_atomically
 from aiprod.training.data.prefetcher import prefetching
 from aiprod.training.engine.ranks import is_rank_zero
-from aiprod.training.pretrain.camera_moves import CameraMotion, camera_motion, with_move
-from aiprod.training.pretrain.curriculum import Measures, measure
+from aiprod.training.pretrain.camera_moves import CameraMotion, camera_motion, simulate_move
+from aiprod.training.pretrain.curriculum import Difficulty, measure_difficulty
 from aiprod.training.pretrain.footage import Span
 from aiprod.training.pretrain.parts import CAMERAS
-from aiprod.training.pretrain.pixels import FrameReader, Frames, halved, resized
+from aiprod.training.pretrain.pixels import FrameReader, Frames, half_resolution, resized
 from aiprod.training.pretrain.recipe import ESTIMATORS
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
@@ -51,7 +51,7 @@ FULL = "full"  # the view at full resolution
 CAMERA_MOTION = "camera motion"  # a view that stores only the camera's measured motion, and no latents
 FLOW_STRIDE = 4  # the camera's motion is measured on every nth frame
 KEYFRAMES = 4  # frames per span that are also encoded as still images
-MEASURED = 3  # number of a span's first latent frames that are decoded again, to measure the VAE's error
+MEASURED_LATENT_FRAMES = 3  # number of a span's first latent frames that are decoded again, to measure the VAE's error
 
 
 class Encoded(NamedTuple):
@@ -59,7 +59,7 @@ class Encoded(NamedTuple):
 
     latents: Float[Tensor, "C T H W"]
     stills: Float[Tensor, "K C 1 H W"] | None = None  # the frames that `keyframe_numbers` returns, each encoded as an image
-    # The span's `Measures` in the view HALF, or its `CameraMotion` in CAMERA_MOTION.
+    # The span's `Difficulty` in the view HALF, or its `CameraMotion` in CAMERA_MOTION.
     measures: Float[Tensor, " 3"] | None = None
 
 
@@ -84,18 +84,18 @@ def decode(vae: VideoVAE, latents: Float[Tensor, "1 C T H W"]) -> Float[Tensor, 
     return torch.cat([chunk.cpu() for chunk in decode_stream(vae, latents, tiling=tiling)], dim=2)
 
 
-def seen_as(view: str, frames: Frames) -> Frames:
+def frames_for_view(view: str, frames: Frames) -> Frames:
     """Return a span's frames as prepared for a view on the CPU. Optical flow, depth and pose are computed later, on the device.
 
     Optical flow needs sides of at least 128 pixels, so small frames are not halved for it.
     """
     if view == CAMERA_MOTION:
-        return seen_as("flow", frames[::FLOW_STRIDE])
+        return frames_for_view("flow", frames[::FLOW_STRIDE])
     if view in CAMERAS:
-        return with_move(frames, CAMERAS[view])
+        return simulate_move(frames, CAMERAS[view])
     if view == FULL or (view == "flow" and min(frames.shape[1:3]) < 256):
         return frames
-    return halved(frames) if view in (HALF, "flow", *ESTIMATORS) else CONTROLS[view](halved(frames)[None])[0]
+    return half_resolution(frames) if view in (HALF, "flow", *ESTIMATORS) else CONTROLS[view](half_resolution(frames)[None])[0]
 
 
 class LatentStore:
@@ -126,15 +126,15 @@ class LatentStore:
                 shutil.rmtree(other)
 
     def read(self, view: str, span: Span) -> Encoded:
-        tensors = read_entry(self._file(view, span), name=span.file.name)
+        tensors = read_cache_entry(self._file(view, span), name=span.file.name)
         return Encoded(**{name: tensor.float() for name, tensor in tensors.items()})
 
-    def measures(self, span: Span) -> Measures:
+    def measures(self, span: Span) -> Difficulty:
         with safe_open(self._file(HALF, span), "pt") as file:
-            return Measures(*file.get_tensor("measures").tolist())
+            return Difficulty(*file.get_tensor("measures").tolist())
 
     def camera_motion(self, span: Span) -> CameraMotion:
-        return CameraMotion(*read_entry(self._file(CAMERA_MOTION, span), name=span.file.name)["measures"].tolist())
+        return CameraMotion(*read_cache_entry(self._file(CAMERA_MOTION, span), name=span.file.name)["measures"].tolist())
 
     def missing(self, view: str, spans: Sequence[Span]) -> list[Span]:
         return [span for span in spans if not is_cached(self._file(view, span))]
@@ -143,7 +143,7 @@ class LatentStore:
     def add(self, view: str, spans: Sequence[Span], *, watch: Callable[[int], None]) -> None:
         """Encode spans. Raises InvalidRequestError naming a clip whose latents are not finite."""
         encoder = _Encoder(self._weights, self._device, self._estimators.get(view))
-        with prefetching(lambda span: seen_as(view, self._reader.frames(span)), spans, threads=self._reader.threads) as coming:
+        with prefetching(lambda span: frames_for_view(view, self._reader.frames(span)), spans, threads=self._reader.threads) as coming:
             for done, (span, frames) in enumerate(coming, 1):
                 self._save(encoder.encode(view, frames.result(), video=span.video), view, span)
                 watch(done)
@@ -153,7 +153,7 @@ class LatentStore:
         if not are_finite(tensors):
             way_out = "take that clip away, or add --part vae --anew and a lower vae.learning_rate"
             raise InvalidRequestError(f"the latents of {span.file} are not finite; {way_out}", field="data")
-        save_whole(tensors, self._file(view, span))
+        save_atomically(tensors, self._file(view, span))
 
     def _file(self, view: str, span: Span) -> Path:
         if view in self._estimators:
@@ -175,7 +175,7 @@ class _Encoder:
         self._vae = load_model(VideoVAE, VideoVAEConfig, weights / "vae").to(device)
 
     def encode(self, view: str, frames: Frames, *, video: VideoShape) -> Encoded:
-        """Encode what `seen_as` has made of a span of this shape."""
+        """Encode what `frames_for_view` has made of a span of this shape."""
         if view == CAMERA_MOTION:
             flow = self._flow_stage.flow_of(frames[None], both_ways=False, progress=NoProgress())
             return Encoded(torch.empty(0), measures=torch.tensor(camera_motion(flow.forward[0])))
@@ -187,7 +187,11 @@ class _Encoder:
         if view in (*CONTROLS, *ESTIMATORS):
             return Encoded(latents[0])
         stills = [self._latents(frames[number : number + 1]) for number in keyframe_numbers(len(frames))]
-        measures = None if view != HALF else torch.tensor(measure(frames, decode(self._vae, latents[:, :, :MEASURED]).to(self._device)))
+        measures = (
+            None
+            if view != HALF
+            else torch.tensor(measure_difficulty(frames, decode(self._vae, latents[:, :, :MEASURED_LATENT_FRAMES]).to(self._device)))
+        )
         return Encoded(latents[0], torch.cat(stills) if stills else None, measures)
 
     def _latents(self, frames: Frames) -> Tensor:

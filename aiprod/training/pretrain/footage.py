@@ -12,14 +12,14 @@ from math import ceil
 from pathlib import Path
 from typing import Any
 
-from aiprod.training.data.buckets import frames_at, make_buckets
-from aiprod.training.data.cache import default_facts
-from aiprod.training.data.check import Clip, check_clips, has_note, warn_of
-from aiprod.training.data.files import readable
+from aiprod.training.data.buckets import count_frames_at_rate, make_buckets
+from aiprod.training.data.cache import default_inspection_cache
+from aiprod.training.data.check import Clip, check_clips, defect_warnings, has_note
+from aiprod.training.data.files import printable_name
 from aiprod.training.data.prompts import as_prompt
-from aiprod.training.data.rows import UNTRANSLATED, Row, check_decoded, read_rows
+from aiprod.training.data.rows import UNTRANSLATED_NOTE, Row, check_text_encoding, read_rows
 from aiprod.training.data.triggers import PLACEHOLDER
-from aiprod.training.finetune.dataset import Watcher, check_captions, without_noted_parts
+from aiprod.training.finetune.dataset import Watcher, allow_recorded_files, check_captions
 from aiprod.training.pretrain.parts import PHASES
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.architectures import make_family
@@ -29,15 +29,15 @@ from aiprod_components.families.model_file import FAMILY
 from aiprod_components.models.text.languages import find_language
 from aiprod_components.values import VideoShape
 
-LEFT_OVER = 0.25  # the frames left after a clip's whole spans get another span only if they exceed this fraction of a span
+MIN_REMAINDER_FRACTION = 0.25  # the frames left after a clip's whole spans get another span only if they exceed this fraction of a span
 MIN_UNCROPPED_FRACTION = 2 / 3  # warn if cropping leaves less than this fraction of a frame
 HELD_OUT_FRACTION = 0.1  # fraction of the videos that are held out
 MAX_HELD_OUT = 64  # max clips that are held out
 LANGUAGE_FRACTION = 0.1  # a language is listed in the model card if this fraction of the clips has a caption in it
 LANGUAGE_SAMPLE = 1000  # max clips that are sampled to find the captions' languages
-NUMBERED = re.compile(r"^\d+[-_ .]*")  # a number at the start of a phase's folder name, as in 4-edge-cases
-SHORTENED = "its caption is too long"  # the note on a clip whose caption was shortened
-OTHER_NAMES = {"best": "refinement"}  # accepted aliases in the names of the phases' folders
+LEADING_NUMBER = re.compile(r"^\d+[-_ .]*")  # a number at the start of a phase's folder name, as in 4-edge-cases
+SHORTENED_NOTE = "its caption is too long"  # the note on a clip whose caption was shortened
+PHASE_ALIASES = {"best": "refinement"}  # accepted aliases in the names of the phases' folders
 
 
 @dataclass(frozen=True)
@@ -58,7 +58,7 @@ class Span:
 
 def names_of(spans: Iterable[Span]) -> tuple[str, ...]:
     """Return the files of spans, as messages show them."""
-    return tuple(readable(span.file) for span in spans)
+    return tuple(printable_name(span.file) for span in spans)
 
 
 @dataclass(frozen=True)
@@ -113,10 +113,10 @@ def check_footage(recipe: ModelRecipe, watcher: Watcher, *, noted: Sequence[Mapp
         new = [clip for clip in used if clip.digest not in known and _is_video(clip)]
         unseen = _set_apart(new if len({clip.digest for clip in new}) > 1 else used, recipe.data)
     digests = frozenset(clip.digest for clip in (*unseen, *earlier))
-    trained = spans_of((clip for clip in used if clip.digest not in digests), max_spans=recipe.max_spans)
+    trained = cut_into_spans((clip for clip in used if clip.digest not in digests), max_spans=recipe.max_spans)
     if all(span.video.num_frames == 1 for span in trained):
         raise InvalidRequestError(f"{recipe.data} has no video that is not held out, and pictures teach no motion; add clips", field="data")
-    measured = spans_of(unseen[:MAX_HELD_OUT], max_spans=recipe.max_spans)
+    measured = cut_into_spans(unseen[:MAX_HELD_OUT], max_spans=recipe.max_spans)
     return Footage([*given, *apart], trained, measured, _phase_folders(given, Path(recipe.data)), digests, recipe.max_spans)
 
 
@@ -126,7 +126,7 @@ def _still_held_out(clips: Sequence[Clip], noted: Sequence[Mapping[str, Any]]) -
     digests = {row["digest"] for row in held_out}
     known, present = {row["digest"] for row in noted}, {clip.digest for clip in clips}
     replaced = {row["video"] for row in held_out if row["digest"] not in present}
-    found = (clip for clip in clips if clip.digest in digests or (clip.digest not in known and readable(clip.row.name) in replaced))
+    found = (clip for clip in clips if clip.digest in digests or (clip.digest not in known and printable_name(clip.row.name) in replaced))
     return list({clip.digest: clip for clip in found if clip.bucket is not None}.values())
 
 
@@ -134,7 +134,7 @@ def _is_video(clip: Clip) -> bool:
     return clip.bucket is not None and clip.bucket.num_frames > 1
 
 
-def warnings_of(footage: Footage) -> list[str]:
+def footage_warnings(footage: Footage) -> list[str]:
     """Say what is lost of the clips that are used."""
 
     def is_too_long(clip: Clip) -> bool:
@@ -144,10 +144,10 @@ def warnings_of(footage: Footage) -> list[str]:
     losses: Mapping[str, Callable[[Clip], bool]] = {
         f"are trained only up to {footage.max_spans} times the model's length; max_spans=null trains all of them": is_too_long,
         "lose over a third of each frame to cropping; size.width and size.height choose another shape": _is_cropped,
-        "have a caption of which only the beginning is trained; shorten it": partial(has_note, beginning=SHORTENED),
-        "have translations that are left out; `aiprod data check` says why": partial(has_note, beginning=UNTRANSLATED),
+        "have a caption of which only the beginning is trained; shorten it": partial(has_note, beginning=SHORTENED_NOTE),
+        "have translations that are left out; `aiprod data check` says why": partial(has_note, beginning=UNTRANSLATED_NOTE),
     }
-    return warn_of(footage.clips, losses)
+    return defect_warnings(footage.clips, losses)
 
 
 def _is_cropped(clip: Clip) -> bool:
@@ -156,20 +156,20 @@ def _is_cropped(clip: Clip) -> bool:
     return min(ratio, 1 / ratio) < MIN_UNCROPPED_FRACTION
 
 
-def spans_of(clips: Iterable[Clip], *, max_spans: int | None = None) -> list[Span]:
+def cut_into_spans(clips: Iterable[Clip], *, max_spans: int | None = None) -> list[Span]:
     """Cover each clip with evenly spaced spans of its bucket's length, which overlap as little as possible."""
     spans = list[Span]()
     for clip in sorted(clips, key=lambda clip: (clip.digest, clip.row.captions)):  # not by name, which may change during a run
         assert clip.bucket is not None
         length = clip.bucket.num_frames
         frames = _frames_of(clip) if max_spans is None else min(_frames_of(clip), max_spans * length)
-        count = ceil(frames / length - LEFT_OVER)
+        count = ceil(frames / length - MIN_REMAINDER_FRACTION)
         starts = dict.fromkeys(round(index * (frames - length) / max(count - 1, 1)) for index in range(count))
         spans += [Span(clip.row.video, clip.digest, clip.row.captions, start, clip.bucket, clip.with_audio) for start in starts]
     return spans
 
 
-def spread(spans: Sequence[Span], maximum: int) -> list[Span]:
+def pick_varied_spans(spans: Sequence[Span], maximum: int) -> list[Span]:
     """Return at most so many spans, in their order. Each caption gets a second one only when all have their first."""
     seen, repeats = Counter[tuple[str, ...]](), list[int]()
     for span in spans:
@@ -181,7 +181,7 @@ def spread(spans: Sequence[Span], maximum: int) -> list[Span]:
 def _frames_of(clip: Clip) -> int:
     """Count a clip's frames at the trained rate. The last one, which may be missing, counts only where the bucket needs it."""
     assert clip.film is not None and clip.bucket is not None
-    return max(frames_at(clip.film, clip.bucket.frame_rate) - 1, clip.bucket.num_frames) if clip.bucket.num_frames > 1 else 1
+    return max(count_frames_at_rate(clip.film, clip.bucket.frame_rate) - 1, clip.bucket.num_frames) if clip.bucket.num_frames > 1 else 1
 
 
 def _check(place: Path, recipe: ModelRecipe, watcher: Watcher, *, noted: Sequence[Mapping[str, Any]]) -> list[Clip]:
@@ -192,13 +192,13 @@ def _check(place: Path, recipe: ModelRecipe, watcher: Watcher, *, noted: Sequenc
         written = row.captions or ((recipe.caption,) if recipe.caption else ())
         first, *others = [as_prompt(caption, family, trigger=None) for caption in written] or [""]
         is_shortened = any(len(caption.encode()) > family.limits.max_prompt_bytes for caption in written)
-        return replace(row, caption=first, other_captions=tuple(others), notes=(*row.notes, *([SHORTENED] if is_shortened else [])))
+        return replace(row, caption=first, other_captions=tuple(others), notes=(*row.notes, *([SHORTENED_NOTE] if is_shortened else [])))
 
-    rows = [captioned(row) for row in without_noted_parts(read_rows(place, encoding=recipe.encoding), noted)]
-    check_decoded(rows, noted=noted)
+    rows = [captioned(row) for row in allow_recorded_files(read_rows(place, encoding=recipe.encoding), noted)]
+    check_text_encoding(rows, noted=noted)
     buckets = [each for each in make_buckets(family, largest=video) if (each.width, each.height) == (video.width, video.height)]
     with watcher.counted("checking clips", len(rows)) as watch:
-        clips = check_clips(rows, buckets, facts=default_facts(), audio=recipe.sound, with_images=False, watch=watch)
+        clips = check_clips(rows, buckets, inspection_cache=default_inspection_cache(), audio=recipe.sound, with_images=False, watch=watch)
     if unfilled := next((row.name for row in rows if any(map(PLACEHOLDER.search, row.captions))), None):
         raise InvalidRequestError(f"the caption of {unfilled} has [trigger], which is for a LoRA; write the word instead", field="caption")
     check_captions(clips)
@@ -233,7 +233,7 @@ def _phase_folders(clips: Sequence[Clip], data: Path) -> dict[str, frozenset[str
     for clip in clips:
         place = clip.row.video.parent
         for folder in place.relative_to(data).parts if place.is_relative_to(data) else place.parts[-1:]:
-            name = re.sub(r"[- ]", "_", NUMBERED.sub("", folder.lower()))
-            if (phase := OTHER_NAMES.get(name, name)) in PHASES and clip.digest:
+            name = re.sub(r"[- ]", "_", LEADING_NUMBER.sub("", folder.lower()))
+            if (phase := PHASE_ALIASES.get(name, name)) in PHASES and clip.digest:
                 found[phase].add(clip.digest)
     return {phase: frozenset(digests) for phase, digests in found.items()}

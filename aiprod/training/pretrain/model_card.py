@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Sequence
 
-from aiprod.training.finetune.estimate import duration
+from aiprod.training.finetune.estimate import format_duration
 from aiprod.training.markdown import as_block, as_code, as_model_card, as_sample, as_table, as_text
 from aiprod.training.model_upload import PLACEHOLDER
 from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS
@@ -35,7 +35,7 @@ def make_model_card(run: ModelRun, quality: Quality, videos: Sequence[str]) -> s
         f"# {size.model.title}",
         (
             f"A video diffusion model {'with' if recipe.sound else 'without'} sound, trained with AIPROD on "
-            f"{len({span.digest for span in spans})} clips of {duration(run.footage.seconds)} in all{beginning}. "
+            f"{len({span.digest for span in spans})} clips of {format_duration(run.footage.seconds)} in all{beginning}. "
             f"It has learnt videos of {recipe.video.describe()} at {recipe.size.frame_rate:g} a second, and makes longer ones in chunks. "
             f"It knows only what its clips show{'' if recipe.weights is None else ', and what that model knew'}."
         ),

@@ -12,14 +12,14 @@ from collections.abc import Iterable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
-from aiprod.training.pretrain.progress import INSTALLED, SAMPLES, SET_ASIDE, WEIGHTS, Progress
+from aiprod.training.pretrain.progress import INSTALLED_FILE, SAMPLES, SET_ASIDE, WEIGHTS, Progress
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import MAGNITUDES_FILE, MODEL_FILE
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.files.user_files import PARTIAL_FILE_NAME, remove_partials, replacing, sync, write_file, write_new
 
 # Glob patterns, relative to a run's folder, of the folders in which parts have saved weights.
-ROUNDS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/round-*")
+ROUND_FOLDER_GLOBS = ("*", "*/round-*", f"{SET_ASIDE}/*/*", f"{SET_ASIDE}/*/*/round-*")
 
 
 def files_in(folders: Iterable[Path]) -> dict[Path, Path]:
@@ -55,7 +55,7 @@ class ModelFolder:
     def __init__(self, output: Path, progress: Progress) -> None:
         self._output = output
         self._progress = progress
-        self._record = progress.folder / INSTALLED
+        self._record = progress.folder / INSTALLED_FILE
         self._digests: dict[str, str] = json.loads(self._record.read_bytes()) if self._record.is_file() else {}
 
     def adopt(self) -> None:
@@ -67,7 +67,7 @@ class ModelFolder:
         """Return whether the output has a file of this name that the run did not write, or that was edited since."""
         if not (file := self._output / name).exists():
             return False
-        of_rounds = (own for place in ROUNDS for own in self._progress.folder.glob(f"{place}/{WEIGHTS}/{glob.escape(name)}"))
+        of_rounds = (own for place in ROUND_FOLDER_GLOBS for own in self._progress.folder.glob(f"{place}/{WEIGHTS}/{glob.escape(name)}"))
         own = (each for each in (self._progress.model / name, *of_rounds) if each.is_file())
         return not (file.is_file() and (any(filecmp.cmp(file, each) for each in own) or digest_of_file(file) == self._digests.get(name)))
 

@@ -24,15 +24,15 @@ from aiprod.training.pretrain.audio import AudioSource, AudioStore
 from aiprod.training.pretrain.camera_moves import still_spans
 from aiprod.training.pretrain.curriculum import spans_of_phase
 from aiprod.training.pretrain.encoded import CAMERA_MOTION, FULL, HALF, LatentStore
-from aiprod.training.pretrain.footage import Footage, Span, spread
+from aiprod.training.pretrain.footage import Footage, Span, pick_varied_spans
 from aiprod.training.pretrain.part_recipes import recipe_of_round
 from aiprod.training.pretrain.parts import CAMERAS, OPTIONAL_CONTROLS, PARTS, PHASES
-from aiprod.training.pretrain.pixels import FITTED_WINDOWS_A_SPAN, HELD_OUT_SPANS, CropSource, FrameReader
+from aiprod.training.pretrain.pixels import FITTED_CROPS_PER_SPAN, HELD_OUT_SPANS, CropSource, FrameReader
 from aiprod.training.pretrain.progress import TRAJECTORIES, Round
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import Crop
-from aiprod.training.pretrain.sources import PairSource, Pool, SpanSource, Stores
-from aiprod.training.pretrain.text import StateStore, StoredPrompts
+from aiprod.training.pretrain.sources import PairSource, SpanPool, SpanSource, Stores
+from aiprod.training.pretrain.text import CachedPromptEncoder, HiddenStateCache
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
 from aiprod_components.models.checkpoint import load_model
@@ -42,11 +42,11 @@ CAPTION_DROPOUT = 0.1  # fraction of the clips that are trained with an empty ca
 CONTROL_DROPOUT = 0.5
 # Fraction of the upsampler's batches whose crops may be whole frames, as its inputs are when serving.
 WHOLE_FRAME_FRACTION = 0.5
-FULL_TOKENS = 4  # a clip has this many times more tokens at full resolution than at half resolution
+FULL_RESOLUTION_TOKEN_FACTOR = 4  # a clip has this many times more tokens at full resolution than at half resolution
 AUDIO_LATENTS = 32  # latent frames per training example of the audio VAE and the vocoder
 # Ranks wait for each other after encoding this many spans; with one barrier at the end, a fast rank would time out.
-ENCODED_TOGETHER = 1000
-PREFETCHED = 4  # max batches that are prefetched
+SPANS_PER_BARRIER = 1000
+MAX_PREFETCHED_BATCHES = 4  # max batches that are prefetched
 
 
 class Trainable(Protocol):
@@ -71,9 +71,9 @@ class PartObjectives:
         self._watcher = watcher
         self._size = recipe.sized
         self._device = torch.device(recipe.device)
-        self._unseen = spread(footage.held_out, HELD_OUT_SPANS)  # the validation spans
+        self._unseen = pick_varied_spans(footage.held_out, HELD_OUT_SPANS)  # the validation spans
         # The spans that the denoiser's phases train on. A short run encodes no more spans than its steps will see.
-        self._seen = spread(footage.trained, sum(recipe.parts[phase].steps * recipe.parts[phase].batch for phase in PHASES))
+        self._seen = pick_varied_spans(footage.trained, sum(recipe.parts[phase].steps * recipe.parts[phase].batch for phase in PHASES))
         self._audio_store = AudioStore(cache / "sounds", self._size.audio_vae.sample_rate)
 
     def count_steps(self, left: Round) -> int:
@@ -102,12 +102,12 @@ class PartObjectives:
         goes_on = (workspace.weights / f"{PARTS[left.part].network}.safetensors").is_file()
         objective = makers[left.part](left.part, recipe_of_round(self.recipe, left, goes_on=goes_on), workspace)
         if isinstance(objective, Objective):
-            objective.prefetch_threads = min(torch.get_num_threads(), PREFETCHED)
+            objective.prefetch_threads = min(torch.get_num_threads(), MAX_PREFETCHED_BATCHES)
         return objective
 
     def _vae(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         crops = self._crops(part, self._size.vae_crop, seed=made.seed, half_fraction=0.3)
-        return VAEObjective(made, workspace, crops, varied=replace(crops, windows_a_span=FITTED_WINDOWS_A_SPAN))
+        return VAEObjective(made, workspace, crops, varied=replace(crops, windows_a_span=FITTED_CROPS_PER_SPAN))
 
     def _phase(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         trained, rows = self._seen, self.recipe.parts[part].rows
@@ -117,9 +117,9 @@ class PartObjectives:
         self._encoded(workspace, FULL, full)
         own = spans_of_phase(part, trained, folders=self.footage.folders, measures=stores.latents.measures)
         pools = [
-            (Pool(HALF, own, rows=rows), (1 - full_fraction) * self.recipe.phase_share),
-            (Pool(HALF, trained, rows=rows), (1 - full_fraction) * (1 - self.recipe.phase_share)),
-            (Pool(FULL, full, rows=max(rows // FULL_TOKENS, 1)), full_fraction),
+            (SpanPool(HALF, own, rows=rows), (1 - full_fraction) * self.recipe.phase_share),
+            (SpanPool(HALF, trained, rows=rows), (1 - full_fraction) * (1 - self.recipe.phase_share)),
+            (SpanPool(FULL, full, rows=max(rows // FULL_RESOLUTION_TOKEN_FACTOR, 1)), full_fraction),
         ]
         source = SpanSource(stores, pools, self._unseen, CAPTION_DROPOUT, made.accumulation)
         return FlowObjective(made, workspace, source, self._prompts(workspace, [*trained, *full], learns=part != "refinement"))
@@ -149,14 +149,14 @@ class PartObjectives:
 
     def _control(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         spans = self._subset(part=part, limit=self._size.spans_of(part), moving=True)
-        unseen = spread(_moving(self._unseen), max(len(spans) // 8, 1))
+        unseen = pick_varied_spans(_moving(self._unseen), max(len(spans) // 8, 1))
         self._encoded(workspace, part, [*spans, *unseen])
         source = self._source(part, workspace, HALF, spans, unseen, dropout=CONTROL_DROPOUT)
         return FlowObjective(made, workspace, source, self._prompts(workspace, spans))
 
     def _camera(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         spans = self._subset(part=part, limit=self._size.spans_of(part), moving=True)
-        unseen = spread(_moving(self._unseen), max(len(spans) // 8, 1))
+        unseen = pick_varied_spans(_moving(self._unseen), max(len(spans) // 8, 1))
         motion_of = self._encoded(workspace, CAMERA_MOTION, [*spans, *unseen]).latents.camera_motion
         still = still_spans(spans, motion_of)
         return FlowObjective(
@@ -165,7 +165,7 @@ class PartObjectives:
 
     def _preview(self, part: str, made: Any, workspace: Workspace) -> Trainable:
         crops = self._crops(part, self._size.vae_crop, seed=0, half_fraction=0.5)
-        source = replace(crops, rows=self.recipe.parts[part].batch, windows_a_span=FITTED_WINDOWS_A_SPAN)
+        source = replace(crops, rows=self.recipe.parts[part].batch, windows_a_span=FITTED_CROPS_PER_SPAN)
         return PreviewObjective(made, workspace, source, batches=self.recipe.parts[part].steps)
 
     def _tiny_decoder(self, part: str, made: Any, workspace: Workspace) -> Trainable:
@@ -185,7 +185,9 @@ class PartObjectives:
     def _subset(self, *, part: str, limit: int, moving: bool = False) -> list[Span]:
         """Return the spans that are encoded for a part: no more than it will see."""
         settings = self.recipe.parts[part]
-        return spread(_moving(self.footage.trained) if moving else self.footage.trained, min(limit, settings.steps * settings.batch))
+        return pick_varied_spans(
+            _moving(self.footage.trained) if moving else self.footage.trained, min(limit, settings.steps * settings.batch)
+        )
 
     def _crops(self, part: str, crop: Crop, *, seed: int, half_fraction: float = 0.0) -> CropSource:
         trained, rows = self.footage.trained, self.recipe.parts[part].rows
@@ -196,7 +198,7 @@ class PartObjectives:
         self, part: str, workspace: Workspace, view: str, spans: Sequence[Span], unseen: Sequence[Span], *, dropout: float = CAPTION_DROPOUT
     ) -> SpanSource:
         stores = self._encoded(workspace, view, [*spans, *unseen])
-        return SpanSource(stores, [(Pool(view, spans, rows=self.recipe.parts[part].rows), 1.0)], unseen, dropout)
+        return SpanSource(stores, [(SpanPool(view, spans, rows=self.recipe.parts[part].rows), 1.0)], unseen, dropout)
 
     def _pieces(self, part: str) -> AudioSource:
         return AudioSource(
@@ -206,8 +208,8 @@ class PartObjectives:
     def _spans_with_audio(self, part: str) -> tuple[list[Span], list[Span]]:
         """Return the trained and the held-out spans that have audio."""
         trained, unseen = ([span for span in spans if span.has_audio] for spans in (self.footage.trained, self.footage.held_out))
-        trained = spread(trained, self.recipe.parts[part].steps * self.recipe.parts[part].batch)
-        unseen = spread(unseen, HELD_OUT_SPANS)
+        trained = pick_varied_spans(trained, self.recipe.parts[part].steps * self.recipe.parts[part].batch)
+        unseen = pick_varied_spans(unseen, HELD_OUT_SPANS)
         if missing := self._audio_store.missing(_own_clips([*trained, *unseen])):
             with self._watcher.counted("reading sounds", len(missing)) as watch:
                 self._audio_store.add(missing, watch=watch, warn=self._watcher.say, threads=torch.get_num_threads())
@@ -229,19 +231,19 @@ class PartObjectives:
         missing = store.missing(view, _own_clips(spans))
         if maximum := max(all_gather_items([len(missing)])):
             with self._watcher.counted(f"encoding clips ({view})", len(missing)) as watch:
-                for first in range(0, maximum, ENCODED_TOGETHER):
-                    store.add(view, missing[first : first + ENCODED_TOGETHER], watch=lambda done, first=first: watch(first + done))
+                for first in range(0, maximum, SPANS_PER_BARRIER):
+                    store.add(view, missing[first : first + SPANS_PER_BARRIER], watch=lambda done, first=first: watch(first + done))
                     wait_for_all()
         return Stores(store, self._audio_store)
 
-    def _prompts(self, workspace: Workspace, spans: Sequence[Span], *, learns: bool = False) -> StoredPrompts:
-        store = StateStore(self._cache / "captions")
+    def _prompts(self, workspace: Workspace, spans: Sequence[Span], *, learns: bool = False) -> CachedPromptEncoder:
+        store = HiddenStateCache(self._cache / "captions")
         captions = (caption for span in (*spans, *self._unseen) for caption in span.captions)
         if missing := store.missing(own_shard(list(dict.fromkeys(["", *captions])))):
             with self._watcher.counted("encoding captions", len(missing)) as watch:
                 store.add(missing, weights=workspace.weights, device=self._device, watch=watch)
         wait_for_all()
-        return StoredPrompts(store, workspace.weights, learns=learns, device=self._device)
+        return CachedPromptEncoder(store, workspace.weights, learns=learns, device=self._device)
 
 
 def _own_clips(spans: Sequence[Span]) -> list[Span]:

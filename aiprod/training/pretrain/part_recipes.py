@@ -20,14 +20,14 @@ from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod_components.models.configs import PreviewConfig
 from aiprod_components.models.tiny_decoder_file import TinyDecoderConfig
 
-GIVEN = Given(first=0.15, beginning=0.15, stills=0.2)  # how often frames are given as conditioning
+CONDITIONING_PROBABILITIES = Given(first=0.15, beginning=0.15, stills=0.2)  # how often frames are given as conditioning
 # Regex for the layers of a LoRA that covers the whole backbone; `leave` is its output layer.
 ALL_LAYERS = "attention|feed_forward|convolution|leave"
-FITTED_WINDOWS = 4096  # max crops on which the VAE's linear code is fitted
-STATISTICS_WINDOWS = 256  # max crops on which the latents' mean and deviation are measured
-TEACHER_PACE = 3  # in distillation, the teacher's steps per step of the student
+MAX_FITTED_CROPS = 4096  # max crops on which the VAE's linear code is fitted
+MAX_STATISTICS_CROPS = 256  # max crops on which the latents' mean and deviation are measured
+TEACHER_STEPS_PER_STEP = 3  # in distillation, the teacher's steps per step of the student
 # Added to the seed for each further round of training a part, so that the round draws other clips and noise.
-ROUND_SEEDS = 1_000_000
+ROUND_SEED_OFFSET = 1_000_000
 # The VAE's KL weight. The 0.1 of AIPROD v2's specification would pull the VAE's linear code (its PCA path) towards
 # zero, and the encoder would learn to cancel that path.
 KL_WEIGHT = 1e-6
@@ -41,9 +41,9 @@ def vae_recipe(recipe: ModelRecipe, part: str) -> VAERecipe:
         start_from=None,
         l1_weight=0.05,
         kl_weight=KL_WEIGHT,
-        statistics_clips=min(STATISTICS_WINDOWS, _clips_seen(recipe, part)),
+        statistics_clips=min(MAX_STATISTICS_CROPS, _clips_seen(recipe, part)),
         fitted_batches=_fitted_batches(recipe, part),
-        **_common(recipe, part),
+        **_common_fields(recipe, part),
     )
 
 
@@ -59,16 +59,16 @@ def phase_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
         model=size.backbone,
         start_from=None if part == "simple" else "denoiser",
         sigmas=size.sigmas,
-        given=GIVEN,
+        given=CONDITIONING_PROBABILITIES,
         stress=PHASES[part],
         merged=Factors(rank=size.rank, modules=ALL_LAYERS) if is_last else None,
         stored_as="float16" if is_last else "float32",
-        **_common(recipe, part),
+        **_common_fields(recipe, part),
     )
 
 
 def upsampler_recipe(recipe: ModelRecipe, part: str) -> UpsamplerRecipe:
-    return UpsamplerRecipe(component=part, model=recipe.sized.upsampler, blur=0.03, **_common(recipe, part))
+    return UpsamplerRecipe(component=part, model=recipe.sized.upsampler, blur=0.03, **_common_fields(recipe, part))
 
 
 def refiner_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
@@ -77,9 +77,9 @@ def refiner_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
         model=recipe.sized.backbone,
         start_from="denoiser",
         sigmas=NoiseLevels(mean=1.0, std=1.2, highest=0.2),
-        given=GIVEN,
+        given=CONDITIONING_PROBABILITIES,
         drafts=recipe.sized.drafts,
-        **_common(recipe, part),
+        **_common_fields(recipe, part),
     )
 
 
@@ -91,9 +91,9 @@ def distillation_recipe(recipe: ModelRecipe, part: str) -> DistillationRecipe:
         modules=ALL_LAYERS,
         count=min(recipe.sized.trajectories, _clips_seen(recipe, part)),
         batch=recipe.parts[part].rows,
-        pace=TEACHER_PACE,
+        pace=TEACHER_STEPS_PER_STEP,
         pinned_share=0.2,
-        **_common(recipe, part),
+        **_common_fields(recipe, part),
     )
 
 
@@ -103,9 +103,9 @@ def control_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
         model=recipe.sized.backbone,
         start_from="denoiser",
         sigmas=recipe.sized.sigmas,
-        given=GIVEN,
+        given=CONDITIONING_PROBABILITIES,
         control=Control(name=part, rank=recipe.sized.rank, modules="attention_blocks", noisy=0.1),
-        **_common(recipe, part),
+        **_common_fields(recipe, part),
     )
 
 
@@ -115,9 +115,9 @@ def camera_recipe(recipe: ModelRecipe, part: str) -> FlowRecipe:
         model=recipe.sized.backbone,
         start_from="denoiser",
         sigmas=recipe.sized.sigmas,
-        given=GIVEN,
+        given=CONDITIONING_PROBABILITIES,
         camera=Camera(move=CAMERAS[part], rank=recipe.sized.rank, modules=ALL_LAYERS),
-        **_common(recipe, part),
+        **_common_fields(recipe, part),
     )
 
 
@@ -134,16 +134,16 @@ def tiny_decoder_config(recipe: ModelRecipe) -> TinyDecoderConfig:
 
 def tiny_decoder_recipe(recipe: ModelRecipe, part: str) -> TinyDecoderRecipe:
     return TinyDecoderRecipe(
-        component="tiny_decoder", model=tiny_decoder_config(recipe), l1_weight=0.05, noise=0.1, **_common(recipe, part)
+        component="tiny_decoder", model=tiny_decoder_config(recipe), l1_weight=0.05, noise=0.1, **_common_fields(recipe, part)
     )
 
 
 def audio_vae_recipe(recipe: ModelRecipe, part: str) -> AudioVAERecipe:
-    return AudioVAERecipe(component="audio_vae", model=recipe.sized.audio_vae, kl_weight=1e-4, **_common(recipe, part))
+    return AudioVAERecipe(component="audio_vae", model=recipe.sized.audio_vae, kl_weight=1e-4, **_common_fields(recipe, part))
 
 
 def vocoder_recipe(recipe: ModelRecipe, part: str) -> VocoderRecipe:
-    return VocoderRecipe(component="vocoder", model=recipe.sized.vocoder, blur=0.05, **_common(recipe, part))
+    return VocoderRecipe(component="vocoder", model=recipe.sized.vocoder, blur=0.05, **_common_fields(recipe, part))
 
 
 def audio_recipe(recipe: ModelRecipe, part: str) -> AudioStreamRecipe:
@@ -156,7 +156,7 @@ def audio_recipe(recipe: ModelRecipe, part: str) -> AudioStreamRecipe:
         sigmas=NoiseLevels(mean=0.3, std=1.3),
         given=0.35,
         apart=0.15,
-        **_common(recipe, part),
+        **_common_fields(recipe, part),
     )
 
 
@@ -184,7 +184,10 @@ def recipe_of_round(recipe: ModelRecipe, left: Round, *, goes_on: bool) -> Any:
     made = RECIPES[left.part](recipe, left.part)
     if isinstance(made, PreviewRecipe):  # which is fitted whole
         return made
-    changes = {"schedule": made.schedule.model_copy(update={"steps": left.steps}), "seed": made.seed + ROUND_SEEDS * (left.number - 1)}
+    changes = {
+        "schedule": made.schedule.model_copy(update={"steps": left.steps}),
+        "seed": made.seed + ROUND_SEED_OFFSET * (left.number - 1),
+    }
     return made.model_copy(update=changes | (_going_on(made, left.part) if goes_on else {}))
 
 
@@ -197,7 +200,7 @@ def _going_on(made: BaseRecipe, part: str) -> dict[str, Any]:
     return {"start_from": made.component, **steady.get(part, {})}
 
 
-def _common(recipe: ModelRecipe, part: str) -> dict[str, Any]:
+def _common_fields(recipe: ModelRecipe, part: str) -> dict[str, Any]:
     settings = recipe.parts[part]
     schedule = RecipeSchedule(
         steps=settings.steps, learning_rate=settings.learning_rate, warmup=0.03, checkpoint_every_seconds=recipe.save_every_seconds
@@ -216,4 +219,4 @@ def _clips_seen(recipe: ModelRecipe, part: str) -> int:
 
 
 def _fitted_batches(recipe: ModelRecipe, part: str) -> int:
-    return max(min(FITTED_WINDOWS, _clips_seen(recipe, part)) // recipe.parts[part].rows, 1)
+    return max(min(MAX_FITTED_CROPS, _clips_seen(recipe, part)) // recipe.parts[part].rows, 1)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from aiprod.training.engine.loss_weights import Stress
 from aiprod_components.families.cameras import MOVES
 
-DENOISER = ("simple", "compound", "complex", "edge_cases", "refinement")  # the denoiser's five phases, in order
+DENOISER_PHASES = ("simple", "compound", "complex", "edge_cases", "refinement")  # the denoiser's five phases, in order
 OPTIONAL_CONTROLS = ("depth", "pose", "detail")  # control LoRAs that are trained only on request
 CAMERAS = {f"camera_{move}": move for move in MOVES}  # the name of each camera LoRA's part, and its camera move
 
@@ -26,7 +26,7 @@ class Part:
 
 
 def _optional_lora(name: str, title: str) -> Part:
-    return Part(title, f"loras/{name}", ("refinement",), 8, 1e-4, runs_with=DENOISER, is_optional=True)
+    return Part(title, f"loras/{name}", ("refinement",), 8, 1e-4, runs_with=DENOISER_PHASES, is_optional=True)
 
 
 PARTS: Mapping[str, Part] = {
@@ -39,14 +39,16 @@ PARTS: Mapping[str, Part] = {
     "refinement": Part("phase 5, the best clips, by a LoRA", "denoiser", ("edge_cases",), 4, 1e-6),
     "upsampler": Part("the upsampler", "upsampler", ("vae",), 8, 1e-4),
     # The refiner must adapt to the phases, since they also train the text encoder's last layers, whose output it gets.
-    "refiner": Part("stage 2", "refiner", ("refinement", "upsampler"), 4, 5e-5, runs_with=(*DENOISER, "upsampler")),
-    "distilled": Part("the distilled variant", "loras/distilled", ("refinement",), 12, 5e-5, runs_with=DENOISER),
-    "canny": Part("the control for edges", "loras/canny", ("refinement",), 8, 1e-4, runs_with=DENOISER),
-    "flow": Part("the control for motion", "loras/flow", ("refinement",), 8, 1e-4, runs_with=DENOISER),
+    "refiner": Part("stage 2", "refiner", ("refinement", "upsampler"), 4, 5e-5, runs_with=(*DENOISER_PHASES, "upsampler")),
+    "distilled": Part("the distilled variant", "loras/distilled", ("refinement",), 12, 5e-5, runs_with=DENOISER_PHASES),
+    "canny": Part("the control for edges", "loras/canny", ("refinement",), 8, 1e-4, runs_with=DENOISER_PHASES),
+    "flow": Part("the control for motion", "loras/flow", ("refinement",), 8, 1e-4, runs_with=DENOISER_PHASES),
     "preview": Part("the previews", "preview", ("vae",), 4, 1e-4, runs_with=("vae",)),
     "audio_vae": Part("the audio VAE", "audio_vae", (), 16, 1e-4, is_audio=True),
     "vocoder": Part("the vocoder", "vocoder", (), 8, 1e-4, is_audio=True),
-    "sound": Part("the sound", "sound_stream", ("refinement", "audio_vae"), 8, 1e-4, runs_with=(*DENOISER, "audio_vae"), is_audio=True),
+    "sound": Part(
+        "the sound", "sound_stream", ("refinement", "audio_vae"), 8, 1e-4, runs_with=(*DENOISER_PHASES, "audio_vae"), is_audio=True
+    ),
     "listening": Part("following a given sound", "sound_stream", ("sound",), 8, 5e-5, runs_with=("sound",), is_audio=True),
     "tiny_decoder": Part("the tiny decoder", "tiny_decoder", ("vae",), 8, 3e-4, runs_with=("vae",), is_optional=True),
     **{name: _optional_lora(name, f"the control for {name}") for name in OPTIONAL_CONTROLS},
@@ -61,10 +63,10 @@ PHASES: Mapping[str, Stress] = {
     "edge_cases": Stress(hard_clips=0.5),
     "refinement": Stress(composition=-0.5),
 }
-GROUPS: Mapping[str, tuple[str, ...]] = {"denoiser": DENOISER, "cameras": tuple(CAMERAS)}  # other names for `--part`
+GROUPS: Mapping[str, tuple[str, ...]] = {"denoiser": DENOISER_PHASES, "cameras": tuple(CAMERAS)}  # other names for `--part`
 
 
-def built_on(parts: Collection[str]) -> list[str]:
+def dependent_parts(parts: Collection[str]) -> list[str]:
     """Return the other parts that need one of these, directly or through others."""
     found = list[str]()
     for name, part in PARTS.items():

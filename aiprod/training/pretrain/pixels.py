@@ -16,10 +16,10 @@ from einops import rearrange
 from jaxtyping import UInt8
 from torch import Tensor
 
-from aiprod.training.data.cache import default_facts
-from aiprod.training.data.inspection import checked_again_on_failure
+from aiprod.training.data.cache import default_inspection_cache
+from aiprod.training.data.inspection import drop_inspection_on_failure
 from aiprod.training.objectives.sources import Pixels
-from aiprod.training.pretrain.footage import Span, names_of, spread
+from aiprod.training.pretrain.footage import Span, names_of, pick_varied_spans
 from aiprod.training.pretrain.sizes import Crop
 from aiprod_components.byte_cache import ByteCache
 from aiprod_components.media.films import read_film
@@ -27,18 +27,18 @@ from aiprod_components.media.films import read_film
 FRAME_CACHE_BYTES = 4 * 2**30  # size of the cache of decoded frames
 # The number of crops ("windows") that are cut from a span, on average, before it makes way for another in the cache.
 # It is high, because decoding a span takes as long as 50 steps of the VAE on an H100.
-WINDOWS_A_SPAN = 128
-FITTED_WINDOWS_A_SPAN = 16  # the same for least-squares fits, which use few crops and so must change spans sooner
+CROPS_PER_SPAN = 128
+FITTED_CROPS_PER_SPAN = 16  # the same for least-squares fits, which use few crops and so must change spans sooner
 HELD_OUT_SPANS = 16  # max number of spans that validation uses
-READ_TOGETHER = 16  # max neighbouring spans of a clip that are decoded together
+MAX_SPANS_PER_DECODE = 16  # max neighbouring spans of a clip that are decoded together
 # Crops are usually at least this many pixels smaller than the frame, so that their position varies. This is the width
 # of one latent at half resolution.
-MARGIN = 32
+CROP_MARGIN = 32
 
 Frames = UInt8[Tensor, "T H W 3"]
 
 
-def spans_at_once(pixels: int) -> int:
+def max_cached_spans(pixels: int) -> int:
     """Return how many spans of `pixels` pixels, over all frames, fit in half of the cache. The other half is for decoding ahead."""
     return max(FRAME_CACHE_BYTES // 2 // (3 * pixels), 1)
 
@@ -52,7 +52,7 @@ class FrameReader:
     def __init__(self, spans: Sequence[Span], *, threads: int = 1) -> None:
         self._cache = ByteCache[str, Frames](FRAME_CACHE_BYTES)
         self._groups = _group_spans(spans)
-        self.threads = min(threads, spans_at_once(max(span.video.pixels for span in spans)))
+        self.threads = min(threads, max_cached_spans(max(span.video.pixels for span in spans)))
         self._decoders = ThreadPoolExecutor(self.threads, thread_name_prefix="decoder")
         # Running decodes, by the group's first span; a failed one stays here, so that it is not retried for each batch.
         self._decoding: dict[str, Future[dict[str, Frames]]] = {}
@@ -88,7 +88,7 @@ class FrameReader:
         group = self._groups[span.name]
         start = group[0].start
         video = replace(span.video, num_frames=group[-1].start - start + span.video.num_frames)
-        with self._reserve_memory(3 * video.pixels), checked_again_on_failure(span.digest, default_facts()):
+        with self._reserve_memory(3 * video.pixels), drop_inspection_on_failure(span.digest, default_inspection_cache()):
             decoded = _cut_spans(read_film(span.file, video, start=start), group)
             for name, frames in decoded.items():
                 self._cache.put(name, frames, nbytes=frames.nbytes, needed=self._needed)
@@ -116,7 +116,7 @@ def _group_spans(spans: Sequence[Span]) -> dict[str, Sequence[Span]]:
     for span in sorted(spans, key=lambda span: span.start):
         clips[span.digest][span.start] = span
     ordered = (list(clip.values()) for clip in clips.values())
-    groups = (own[first : first + READ_TOGETHER] for own in ordered for first in range(0, len(own), READ_TOGETHER))
+    groups = (own[first : first + MAX_SPANS_PER_DECODE] for own in ordered for first in range(0, len(own), MAX_SPANS_PER_DECODE))
     return {span.name: group for group in groups for span in group}
 
 
@@ -131,7 +131,7 @@ def resized(frames: Frames, *, height: int, width: int) -> Frames:
     return rearrange(scaled, "t c h w -> t h w c").contiguous()
 
 
-def halved(frames: Frames) -> Frames:
+def half_resolution(frames: Frames) -> Frames:
     """Return frames as stage 1 sees them."""
     return resized(frames, height=frames.shape[1] // 2, width=frames.shape[2] // 2)
 
@@ -151,14 +151,14 @@ class CropSource:
     rows: int
     half_fraction: float = 0.0
     whole_frame_fraction: float = 0.0
-    windows_a_span: int = WINDOWS_A_SPAN
+    windows_a_span: int = CROPS_PER_SPAN
     first_span: int = 0  # of the first pool, so that each round sees other clips of a large archive
 
     def draw(self, number: int, rng: random.Random) -> Pixels:
         is_half, margin, spans = self._choose(number, rng)
         following = self._following(number)
         if following:  # with the rest of the last one's clip
-            self.reader.keep(self._rotated(number, range(self._pool_size + len(following) + READ_TOGETHER - 1)))
+            self.reader.keep(self._rotated(number, range(self._pool_size + len(following) + MAX_SPANS_PER_DECODE - 1)))
         self.reader.decode_ahead([*spans, *following])
         return torch.stack([self._window(span, rng, is_half=is_half, margin=margin) for span in spans])
 
@@ -167,7 +167,7 @@ class CropSource:
 
     def _choose(self, number: int, rng: random.Random) -> tuple[bool, int, list[Span]]:
         is_half = rng.random() < self.half_fraction
-        margin = 0 if rng.random() < self.whole_frame_fraction else MARGIN
+        margin = 0 if rng.random() < self.whole_frame_fraction else CROP_MARGIN
         return is_half, margin, rng.choices(self._pool(number), k=self.rows)
 
     def held_out(self) -> list[Pixels]:
@@ -176,7 +176,7 @@ class CropSource:
     @cached_property
     def _held_out(self) -> list[Pixels]:
         """Copies, so that no checkpoint decodes their clips again."""
-        spans = spread([span for span in self.unseen if span.video.num_frames >= self._length], HELD_OUT_SPANS)
+        spans = pick_varied_spans([span for span in self.unseen if span.video.num_frames >= self._length], HELD_OUT_SPANS)
         self.reader.decode_ahead(spans)
         return [self._window(span, random.Random(number), is_half=False, margin=0)[None].clone() for number, span in enumerate(spans)]
 
@@ -205,7 +205,7 @@ class CropSource:
 
     @cached_property
     def _pool_size(self) -> int:
-        return spans_at_once(max(span.video.pixels for span in self._shuffled))
+        return max_cached_spans(max(span.video.pixels for span in self._shuffled))
 
     def _window(self, span: Span, rng: random.Random, *, is_half: bool, margin: int) -> Frames:
         scale = 2 if is_half else 1
@@ -215,4 +215,4 @@ class CropSource:
         left = rng.randint(0, span.video.width - width)
         window = self.reader.frames(span)[first : first + self._length, top : top + height, left : left + width]
         window = window.flip(2) if rng.random() < 0.5 else window
-        return halved(window) if is_half else window
+        return half_resolution(window) if is_half else window

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from aiprod.training.data.files import readable
+from aiprod.training.data.files import printable_name
 from aiprod.training.engine.checkpoints import list_checkpoints
 from aiprod.training.engine.devices import check_device
 from aiprod.training.engine.starts import (
@@ -31,11 +31,11 @@ from aiprod.training.labels import missing_labels_error
 from aiprod.training.model_upload import MODEL_CARD_FILE
 from aiprod.training.pretrain.checks import check_estimators, check_output, check_report
 from aiprod.training.pretrain.first_weights import check_fits, fields_of_model
-from aiprod.training.pretrain.footage import Footage, check_footage, warnings_of
+from aiprod.training.pretrain.footage import Footage, check_footage, footage_warnings
 from aiprod.training.pretrain.model_folder import ModelFolder
-from aiprod.training.pretrain.parts import GROUPS, PARTS, PHASES, built_on
+from aiprod.training.pretrain.parts import GROUPS, PARTS, PHASES, dependent_parts
 from aiprod.training.pretrain.progress import PATH_FILE, Progress, Round
-from aiprod.training.pretrain.recipe import ESTIMATORS, SHORTEST_SIDE, ModelRecipe, PartSettings, default_fields, with_wishes
+from aiprod.training.pretrain.recipe import ESTIMATORS, MIN_SIDE, ModelRecipe, PartSettings, apply_user_settings, default_fields
 from aiprod.training.pretrain.text import NAME as TEXT_ENCODER
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.files.config_files import read_yaml
@@ -46,14 +46,14 @@ from aiprod_components.hub.repositories import pinned
 from aiprod_components.models.aiprod_v2.text_encoder import frozen_config
 
 # The fields that cannot change once a run has begun, since all parts depend on them.
-FIXED = ("new_model", "weights", "text_encoder", "size", "patch", "design", "seed", "sound", "time")
+FIXED_FIELDS = ("new_model", "weights", "text_encoder", "size", "patch", "design", "seed", "sound", "time")
 # The parts that are trained on videos together with their captions.
-CAPTIONED = {name for name, part in PARTS.items() if part.network in ("denoiser", "refiner") or part.network.startswith("loras/")}
-GONE = "is gone"  # the reason that is recorded for a held-out clip that is no longer in the dataset
-ANEW = "begin another model with another --output"  # the advice in errors about a run that cannot be changed
+CAPTIONED_PARTS = {name for name, part in PARTS.items() if part.network in ("denoiser", "refiner") or part.network.startswith("loras/")}
+GONE_REASON = "is gone"  # the reason that is recorded for a held-out clip that is no longer in the dataset
+NEW_RUN_HINT = "begin another model with another --output"  # the advice in errors about a run that cannot be changed
 
 # Adapts a recipe to a GPU, given the footage and the user's settings.
-Fit = Callable[[ModelRecipe, Footage, Mapping[str, Any]], ModelRecipe]
+FitRecipe = Callable[[ModelRecipe, Footage, Mapping[str, Any]], ModelRecipe]
 
 
 @dataclass(frozen=True)
@@ -93,7 +93,7 @@ def plan_model(
     parts: Sequence[str],
     folder: Path | None,
     watcher: Watcher,
-    fit: Fit = lambda recipe, footage, wishes: recipe,
+    fit: FitRecipe = lambda recipe, footage, wishes: recipe,
     anew: bool = False,
     workers: int = 1,
 ) -> ModelRun:
@@ -117,7 +117,7 @@ def plan_model(
     # If a start saved nothing, a later command may ignore its settings.
     begun = noted if has_begun or folder == source else None
     fields = _first_fields(wishes) if begun is None else begun.model_dump(mode="json")
-    recipe = with_wishes(fields, wishes, chosen=named)
+    recipe = apply_user_settings(fields, wishes, chosen=named)
     check_device(recipe.device, gpu_is_elsewhere=True)
     original = None if noted is None else _original_of(folder, noted)
     check_output(Path(recipe.output), progress, former=None if noted is None else Path(noted.output), is_copy=original is not None)
@@ -171,12 +171,12 @@ def _check_repeated(run: ModelRun, begun: ModelRecipe, wishes: Mapping[str, Any]
     rows = [row for row in _rows_of(run.footage) if row["reason"] is None]
     check_same_dataset(rows, folder, data=recipe.data, begun_on=begun.data)
     if begun.weights is not None and "weights" not in wishes:
-        message = f"{folder} was begun with --weights {begun.weights}; add that, or {ANEW}"
+        message = f"{folder} was begun with --weights {begun.weights}; add that, or {NEW_RUN_HINT}"
         raise InvalidRequestError(message, field="weights")
     sets_steps = "steps" in wishes or any(isinstance(wish, Mapping) and "steps" in wish for wish in wishes.values())
     is_trial = all(recipe.parts[part].steps < recipe.sized.steps[part] for part in recipe.trained_parts)
     if is_trial and recipe.time is None and not sets_steps and not run.rounds:
-        raise InvalidRequestError(f"{run.output} is a trial, which has ended after fewer steps than usual; {ANEW}", field="output")
+        raise InvalidRequestError(f"{run.output} is a trial, which has ended after fewer steps than usual; {NEW_RUN_HINT}", field="output")
 
 
 def _check_seen(run: ModelRun, begun: ModelRecipe) -> None:
@@ -184,7 +184,7 @@ def _check_seen(run: ModelRun, begun: ModelRecipe) -> None:
     recipe, rounds, rows = run.recipe, run.rounds, _rows_of(run.footage)
     trained = {row["video"] for row in rows if row["reason"] is None and not row["is_held_out"]}
     unseen = unseen_clips(rows, run.folder, steps=_steps_taken(run.progress))
-    readers = {"new": {*CAPTIONED, "vae", "upsampler", "tiny_decoder", *run.named}, "changed": CAPTIONED}
+    readers = {"new": {*CAPTIONED_PARTS, "vae", "upsampler", "tiny_decoder", *run.named}, "changed": CAPTIONED_PARTS}
     unlearnt = {kind: sorted(trained.intersection(unseen.get(kind, ()))) for kind, parts in readers.items() if parts.isdisjoint(rounds)}
     changes = [describe_unseen({kind: names}) for kind, names in unlearnt.items() if names]
     for name, parts in (("phase_share", set(PHASES)), ("max_spans", set(PARTS))):
@@ -193,7 +193,8 @@ def _check_seen(run: ModelRun, begun: ModelRecipe) -> None:
     if changes:
         more = f"complex.steps={2 * recipe.parts['complex'].steps}"
         raise InvalidRequestError(
-            f"the denoiser of {run.folder} has ended, and since then {changes[0]}; give it more steps, as by adding {more}, or {ANEW}",
+            f"the denoiser of {run.folder} has ended, and since then {changes[0]}; "
+            f"give it more steps, as by adding {more}, or {NEW_RUN_HINT}",
             field="steps",
         )
 
@@ -209,13 +210,15 @@ def _steps_taken(progress: Progress) -> dict[str, int]:
     return {part: progress.steps_taken(part) for part in PARTS if progress.has_begun(part)}
 
 
-def note_run(run: ModelRun) -> list[str]:
+def record_run(run: ModelRun) -> list[str]:
     """Write the recipe and the clips into the run's folder, and return sentences about what has changed."""
     steps = _steps_taken(run.progress)
     rows = _rows_of(run.footage)
     if steps or run.outdated:  # a held-out clip stays so when it comes back
         present = {row["digest"] for row in rows}
-        rows += [row | {"reason": GONE} for row in read_recorded_clips(run.folder) if row["is_held_out"] and row["digest"] not in present]
+        rows += [
+            row | {"reason": GONE_REASON} for row in read_recorded_clips(run.folder) if row["is_held_out"] and row["digest"] not in present
+        ]
     changes = record_start(run.recipe.model_dump(mode="json"), rows, run.folder, steps=steps)
     write_file(run.folder / PATH_FILE, os.fsencode(run.folder.resolve()))
     return changes
@@ -293,18 +296,18 @@ def _check_clips_are_there(recipe: ModelRecipe, folder: Path) -> None:
 
 
 def _with_footage(
-    recipe: ModelRecipe, wishes: Mapping[str, Any], *, named: Sequence[str], noted: Sequence[Row], watcher: Watcher, fit: Fit
+    recipe: ModelRecipe, wishes: Mapping[str, Any], *, named: Sequence[str], noted: Sequence[Row], watcher: Watcher, fit: FitRecipe
 ) -> tuple[ModelRecipe, Footage]:
     """Check the clips, and suit the recipe to them and to the GPU."""
     is_requested = wishes.get("sound") is True or any(PARTS[part].is_audio for part in named)
     size = recipe.size
     if "time" in wishes and "size" not in wishes:  # the time chooses the size, and smaller clips may do for that
-        size = size.model_copy(update={"width": SHORTEST_SIDE, "height": SHORTEST_SIDE})
+        size = size.model_copy(update={"width": MIN_SIDE, "height": MIN_SIDE})
     footage = check_footage(recipe.model_copy(update={"size": size}), watcher, noted=noted)
     fitted = fit(_with_audio(recipe, footage, is_requested=is_requested), footage, wishes)
     if fitted.size != size:
         footage = check_footage(recipe.model_copy(update={"size": fitted.size}), watcher, noted=noted)
-    for warning in warnings_of(footage):
+    for warning in footage_warnings(footage):
         watcher.say(f"warning: {warning}")
     return _with_audio(fitted, footage, is_requested=is_requested), footage
 
@@ -321,11 +324,11 @@ def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, na
     started, folder = [part for part in PARTS if progress.has_begun(part)], progress.folder
     if not started:
         return []
-    for name in FIXED:
+    for name in FIXED_FIELDS:
         if (now := getattr(recipe, name)) != (then := getattr(begun, name)):
-            raise InvalidRequestError(f"{folder} was begun with {name} {then}, and not {now}; leave it out, or {ANEW}", field=name)
+            raise InvalidRequestError(f"{folder} was begun with {name} {then}, and not {now}; leave it out, or {NEW_RUN_HINT}", field=name)
     changed = [part for part in started if anew and part in named]
-    preserved = set(started).difference(changed, built_on(changed))
+    preserved = set(started).difference(changed, dependent_parts(changed))
     if "refiner" in preserved:
         _check_first_sigma(recipe, begun)
     for part in sorted(preserved & recipe.estimators.keys() & begun.estimators.keys()):
@@ -340,7 +343,7 @@ def _outdated(recipe: ModelRecipe, begun: ModelRecipe, progress: Progress, *, na
                     field=f"{part}.{field}",
                 )
             changed.append(part)
-    return [part for part in started if part in (*changed, *built_on(changed))]
+    return [part for part in started if part in (*changed, *dependent_parts(changed))]
 
 
 def _check_first_sigma(recipe: ModelRecipe, begun: ModelRecipe) -> None:
@@ -369,7 +372,7 @@ def _contradicted(recipe: ModelRecipe, begun: ModelRecipe, part: str, progress: 
 def _rows_of(footage: Footage) -> list[dict[str, Any]]:
     return [
         {
-            "video": readable(clip.row.name),
+            "video": printable_name(clip.row.name),
             "digest": clip.digest,
             "captions": list(clip.row.captions),
             "is_held_out": clip.digest in footage.unseen,

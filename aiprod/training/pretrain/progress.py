@@ -28,15 +28,15 @@ SAMPLES = "samples"
 MODEL = "model"
 SET_ASIDE = "set-aside"  # folder for parts that were started over
 CACHE = "cache"
-CACHED = ("latents", "captions", "sounds")  # subfolders of the cache
+CACHE_SUBFOLDERS = ("latents", "captions", "sounds")  # subfolders of the cache
 TRAJECTORIES = "trajectories"  # folder of the teacher's trajectories, beside the distilled part's weights
 NEW_MODEL_CARD = "card"  # folder for a new model card, used if the user has edited the one in the output folder
-INSTALLED = "installed.json"  # digests of the files that the run has written into the model's folder
+INSTALLED_FILE = "installed.json"  # digests of the files that the run has written into the model's folder
 PATH_FILE = ".place"  # holds the run's own path at its last start, so that a copy of the folder can be recognized
-ANEW = "anew.txt"  # lists the parts of the last `--anew`
-UNTRAINED = "text"  # folder of the initial weights: the text encoder, or a whole model
+ANEW_FILE = "anew.txt"  # lists the parts of the last `--anew`
+INITIAL_WEIGHTS = "text"  # folder of the initial weights: the text encoder, or a whole model
 # Everything that pretraining adds to a run's folder.
-NAMES = (*PARTS, UNTRAINED, MODEL, CACHE, SET_ASIDE, ANEW, NEW_MODEL_CARD, INSTALLED, PATH_FILE)
+RUN_ENTRIES = (*PARTS, INITIAL_WEIGHTS, MODEL, CACHE, SET_ASIDE, ANEW_FILE, NEW_MODEL_CARD, INSTALLED_FILE, PATH_FILE)
 ADAPTING_FRACTION = 0.1  # fraction of its steps for which a part is retrained after a network that it works with has changed
 
 
@@ -113,7 +113,7 @@ class Progress:
 
     def latest_weights(self) -> list[Path]:
         """Return the folders of weights of all rounds that have ended, the latest last."""
-        folders = [folder for part in (UNTRAINED, *PARTS) for folder in self._ended(part)]
+        folders = [folder for part in (INITIAL_WEIGHTS, *PARTS) for folder in self._ended(part)]
         return [folder / WEIGHTS for folder in sorted(folders, key=lambda folder: _read_result(folder).serial)]
 
     def end(self, folder: Path, result: Result) -> None:
@@ -126,7 +126,7 @@ class Progress:
 
     def is_beginning_anew(self, named: Sequence[str]) -> bool:
         """Return whether these parts were the last to begin anew, and have not all ended since: the command is repeated after a crash."""
-        file = self.folder / ANEW
+        file = self.folder / ANEW_FILE
         return file.is_file() and set(file.read_text().split()) == set(named) and not all(map(self.has_ended, named))
 
     def set_aside(self, parts: Sequence[str], *, named: Sequence[str]) -> Path:
@@ -137,7 +137,7 @@ class Progress:
         for part in reversed(parts):  # after a crash in between, no part is left without what it was built on
             (self.folder / part).rename(place / part)
         sync(place)
-        write_file(self.folder / ANEW, "\n".join(named))
+        write_file(self.folder / ANEW_FILE, "\n".join(named))
         return place
 
     def _folder_of(self, part: str, number: int) -> Path:

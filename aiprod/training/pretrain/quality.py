@@ -14,8 +14,8 @@ from torch import Tensor
 
 from aiprod.training.finetune.dataset import Watcher
 from aiprod.training.pretrain.encoded import decode
-from aiprod.training.pretrain.footage import Span, spread
-from aiprod.training.pretrain.pixels import HELD_OUT_SPANS, FrameReader, Frames, halved, resized
+from aiprod.training.pretrain.footage import Span, pick_varied_spans
+from aiprod.training.pretrain.pixels import HELD_OUT_SPANS, FrameReader, Frames, half_resolution, resized
 from aiprod.training.pretrain.planner import ModelRun
 from aiprod.training.pretrain.progress import SAMPLES
 from aiprod_components.architectures import make_family
@@ -34,11 +34,11 @@ from aiprod_components.tensors import Frames as Pixels
 from aiprod_components.tensors import Latents
 from aiprod_components.values import VideoShape
 
-SHOWN = 4  # number of held-out captions for which a video is generated; for FVD, all get one
+NUM_SAMPLE_VIDEOS = 4  # number of held-out captions for which a video is generated; for FVD, all get one
 MAX_PAIRED_SPANS = 64  # max number of held-out spans (pieces of clips) that are measured, if FVD or LPIPS is computed
 
 
-class Likeness(NamedTuple):
+class Similarity(NamedTuple):
     """Measures how close frames are to the true ones."""
 
     psnr: float
@@ -53,16 +53,16 @@ class Quality:
     """Holds the mean metrics over `spans` held-out spans."""
 
     spans: int
-    vae: Likeness  # the VAE's reconstruction
+    vae: Similarity  # the VAE's reconstruction
     # The next three start from a span's half-resolution latents, and are compared with its full-resolution frames.
-    enlarged: Likeness  # decoded, and enlarged bicubically
-    upsampled: Likeness  # through the latent upsampler
-    refined: Likeness  # through the upsampler and the refiner
+    enlarged: Similarity  # decoded, and enlarged bicubically
+    upsampled: Similarity  # through the latent upsampler
+    refined: Similarity  # through the upsampler and the refiner
     lpips: float | None  # of the VAE's reconstructions; None without AlexNet's weights
     fvd: float | None  # of videos generated from the spans' captions; None without I3D's weights
 
 
-def likeness(ours: Frames, true: Frames) -> Likeness:
+def measure_similarity(ours: Frames, true: Frames) -> Similarity:
     """Return the PSNR and SSIM of `ours` against `true`. Frames are compared one by one, since a clip in float32 takes gigabytes."""
     from torchmetrics.functional.image import structural_similarity_index_measure
 
@@ -71,10 +71,10 @@ def likeness(ours: Frames, true: Frames) -> Likeness:
         one, other = (rearrange(frame, "h w c -> 1 c h w") / 255 for frame in pair)
         errors.append((one - other).square().mean().item())
         similarities.append(cast(Tensor, structural_similarity_index_measure(one, other, data_range=1.0)).item())
-    return Likeness(-10 * torch.tensor(fmean(errors)).clamp(min=1e-10).log10().item(), fmean(similarities))
+    return Similarity(-10 * torch.tensor(fmean(errors)).clamp(min=1e-10).log10().item(), fmean(similarities))
 
 
-class OneStage:
+class SingleLoadedStage:
     """Provides stages by name, but keeps only the last one loaded. For the full-size model, all stages together fill an 8 GB GPU."""
 
     def __init__(self, family: Family, *, device: torch.device) -> None:
@@ -95,7 +95,7 @@ class Examiner:
 
     def __init__(self, model: Path, *, device: torch.device, is_small: bool = False) -> None:
         self._family = make_family(FAMILY, weights=str(model))
-        self._stages = (OneStage if is_small else LocalStages)(self._family, device=device)
+        self._stages = (SingleLoadedStage if is_small else LocalStages)(self._family, device=device)
         self._vae = cast(VideoVAE, self._family.load("vae")).to(device)
         self._device = device
 
@@ -105,7 +105,7 @@ class Examiner:
     def enlarge(self, frames: Frames, caption: str, *, frame_rate: float) -> tuple[Frames, Frames, Frames]:
         """Return what interpolation, the upsampler, and stage 2 after it make of the frames' latents at half resolution."""
         video = VideoShape(len(frames), frames.shape[1], frames.shape[2], frame_rate)
-        draft = self._encode(halved(frames), frame_rate)
+        draft = self._encode(half_resolution(frames), frame_rate)
         doubled = self._run(Upsample(draft, video))
         sampling = Sampling(self._family.sampling.refinement_sigmas, Guidance(), 0)
         refined = self._run(Refine(self._run(EncodePrompt(caption, None)), doubled, video, sampling))
@@ -133,23 +133,23 @@ def measure_quality(run: ModelRun, reader: FrameReader, watcher: Watcher) -> Qua
     """Measure the model, and write videos of held-out captions into the run's folder."""
     recipe, folder = run.recipe, run.folder / SAMPLES
     examiner = Examiner(run.output, device=torch.device(recipe.device), is_small=recipe.offloaded)
-    spans = spread(run.footage.held_out, MAX_PAIRED_SPANS if recipe.i3d or recipe.alexnet else HELD_OUT_SPANS)
+    spans = pick_varied_spans(run.footage.held_out, MAX_PAIRED_SPANS if recipe.i3d or recipe.alexnet else HELD_OUT_SPANS)
     for file in (file for kind in ("true", "decoded", "made") for file in (folder / kind).glob("*")):
         if file.stem.isdigit():
             file.unlink()
-    found = list[list[Likeness]]()
+    found = list[list[Similarity]]()
     with watcher.counted("measuring", len(spans)) as watch:
         for number, span in enumerate(spans):
             true, rate = reader.frames(span), span.video.frame_rate
             made = [examiner.reconstruct(true, frame_rate=rate), *examiner.enlarge(true, span.captions[0], frame_rate=rate)]
-            found.append([likeness(frames, true) for frames in made])
+            found.append([measure_similarity(frames, true) for frames in made])
             for name, frames in (("true", true), ("decoded", made[0])):
                 _write(folder / name / f"{number}.mp4", encode_chunks([frames[None]], frame_rate=rate))
-            if recipe.i3d or span in spread(spans, SHOWN):
+            if recipe.i3d or span in pick_varied_spans(spans, NUM_SAMPLE_VIDEOS):
                 _write(folder / "made" / f"{number}.mp4", examiner.generate(span.captions[0], seed=number))
                 _write(folder / "made" / f"{number}.txt", span.captions[0].encode(errors="replace"))
             watch(number + 1)
-    vae, enlarged, upsampled, refined = (Likeness(*map(fmean, zip(*each, strict=True))) for each in zip(*found, strict=True))
+    vae, enlarged, upsampled, refined = (Similarity(*map(fmean, zip(*each, strict=True))) for each in zip(*found, strict=True))
     lpips = recipe.alexnet and compare_videos(_pairs(folder, "decoded", spans), alexnet=Path(recipe.alexnet)).lpips
     fvd = recipe.i3d and compare_videos(_pairs(folder, "made", spans), i3d=Path(recipe.i3d)).fvd
     return Quality(len(spans), vae, enlarged, upsampled, refined, lpips or None, fvd or None)

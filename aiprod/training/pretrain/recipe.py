@@ -15,24 +15,24 @@ from aiprod.training.engine.trackers import TrackerName
 from aiprod.training.pretrain.design import RECOMMENDED, Design
 from aiprod.training.pretrain.parts import CAMERAS, PARTS, REQUIRED
 from aiprod.training.pretrain.sizes import SIZES, Size, SizeName
-from aiprod.training.pretrain.times import seconds_in
+from aiprod.training.pretrain.times import parse_duration
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.families.model_file import Sigmas, VideoSize
 from aiprod_components.files.written_values import EncodingName, Strict, correct_slips, describe_validation_error
 from aiprod_components.hub.catalogue import DEFAULT_PARTS, or_default
 from aiprod_components.values import VideoShape
 
-SIDE = 32  # width and height are multiples of this: stage 1 has half resolution, and a latent covers 16 pixels
-SHORTEST_SIDE = 64
+SIDE_MULTIPLE = 32  # width and height are multiples of this: stage 1 has half resolution, and a latent covers 16 pixels
+MIN_SIDE = 64
 # A long video is made in chunks, and each must be longer than the nine frames that it repeats from the one before.
 MIN_FRAMES = 17
-OPTIONAL = tuple(name for name in PARTS if name not in REQUIRED)
+OPTIONAL_PARTS = tuple(name for name in PARTS if name not in REQUIRED)
 # In training, the refiner's starting noise level lies between these multiples of `refinement_sigmas[0]`.
-FIRST_SIGMAS = (0.75, 1.25)
+FIRST_SIGMA_FACTORS = (0.75, 1.25)
 # For each control that needs a model to compute its reference videos: the recipe's field that names that model. The
 # server's argument has the same name.
 ESTIMATORS = {"depth": "depth_estimator", "pose": "pose_estimator"}
-PATHS = ("data", "output", "weights", "held_out", "i3d", "alexnet")  # the recipe's fields that hold paths
+PATH_FIELDS = ("data", "output", "weights", "held_out", "i3d", "alexnet")  # the recipe's fields that hold paths
 
 
 class PartSettings(Strict):
@@ -97,21 +97,21 @@ class ModelRecipe(Strict):
     @model_validator(mode="after")
     def _fits_the_latents(self) -> Self:
         for name, side in (("width", self.size.width), ("height", self.size.height)):
-            if side % SIDE or side < SHORTEST_SIDE:
-                nearest = max(round(side / SIDE) * SIDE, SHORTEST_SIDE)
-                raise ValueError(f"size.{name} must be a multiple of {SIDE} from {SHORTEST_SIDE} on, got {side}; nearest is {nearest}")
+            if side % SIDE_MULTIPLE or side < MIN_SIDE:
+                nearest = max(round(side / SIDE_MULTIPLE) * SIDE_MULTIPLE, MIN_SIDE)
+                raise ValueError(f"size.{name} must be a multiple of {SIDE_MULTIPLE} from {MIN_SIDE} on, got {side}; nearest is {nearest}")
         frames = self.size.num_frames
         if (frames - 1) % 4 or frames < MIN_FRAMES:
             nearest = max(round((frames - 1) / 4) * 4 + 1, MIN_FRAMES)
             raise ValueError(f"size.num_frames must be 1 + a multiple of 4 from {MIN_FRAMES} on, got {frames}; nearest is {nearest}")
-        if self.parts.keys() - OPTIONAL != set(REQUIRED):
-            raise ValueError(f"parts must have {', '.join(REQUIRED)}, and may have {', '.join(OPTIONAL)}")
+        if self.parts.keys() - OPTIONAL_PARTS != set(REQUIRED):
+            raise ValueError(f"parts must have {', '.join(REQUIRED)}, and may have {', '.join(OPTIONAL_PARTS)}")
         return self
 
     @model_validator(mode="after")
     def _has_a_unit(self) -> Self:
         if self.time is not None:
-            seconds_in(self.time)
+            parse_duration(self.time)
         return self
 
     @property
@@ -136,7 +136,7 @@ class ModelRecipe(Strict):
 def _sized(name: SizeName, video: VideoSize, patch: int, design: Design, sigmas: tuple[float, ...] | None) -> Size:
     size = SIZES[name]
     if sigmas is not None:
-        lowest, highest = (min(factor * sigmas[0], 1.0) for factor in FIRST_SIGMAS)
+        lowest, highest = (min(factor * sigmas[0], 1.0) for factor in FIRST_SIGMA_FACTORS)
         size = replace(size, drafts=size.drafts.model_copy(update={"lowest": lowest, "highest": highest}))
     return replace(
         size,
@@ -168,15 +168,15 @@ def _default_settings(name: str, size: Size) -> dict[str, Any]:
     return {"steps": size.steps[name], "batch": part.batch, "learning_rate": float(f"{part.learning_rate * size.rate_factor:.3g}")}
 
 
-def with_wishes(fields: Mapping[str, Any], wishes: Mapping[str, Any], *, chosen: Collection[str]) -> ModelRecipe:
+def apply_user_settings(fields: Mapping[str, Any], wishes: Mapping[str, Any], *, chosen: Collection[str]) -> ModelRecipe:
     """Return the recipe of these fields, changed by a command's wishes. Raises InvalidRequestError naming field, value and way out.
 
     A wish may name a part, as in `vae.steps`. The wish `steps` is for each `chosen` part; none stands for all that the run has.
     An optional part joins the run when it is chosen or wished.
     """
-    wishes = spread_cameras(wishes)
+    wishes = expand_camera_settings(wishes)
     changes = {name: wish for name, wish in wishes.items() if name != "steps" and not _is_part(name, wish)}
-    changes |= {name: str(Path(changes[name]).absolute()) for name in PATHS if isinstance(changes.get(name), str)}
+    changes |= {name: str(Path(changes[name]).absolute()) for name in PATH_FIELDS if isinstance(changes.get(name), str)}
     folders = (name for name in ESTIMATORS.values() if isinstance(changes.get(name), str) and Path(changes[name]).is_dir())
     content = _merged(fields, changes | {name: str(Path(changes[name]).absolute()) for name in folders})
     content = _with_optional(content, {*chosen, *wishes})
@@ -192,7 +192,7 @@ def with_wishes(fields: Mapping[str, Any], wishes: Mapping[str, Any], *, chosen:
     return ModelRecipe.model_validate(content)
 
 
-def spread_cameras(wishes: Mapping[str, Any]) -> dict[str, Any]:
+def expand_camera_settings(wishes: Mapping[str, Any]) -> dict[str, Any]:
     """Turn a wish such as `cameras.steps` into one for each camera's part. Their own wishes win."""
     others = {name: wish for name, wish in wishes.items() if name != "cameras"}
     return _merged(dict.fromkeys(CAMERAS, wishes["cameras"]), others) if "cameras" in wishes else others
@@ -204,7 +204,7 @@ def _with_optional(content: dict[str, Any], named: Collection[str]) -> dict[str,
     size = next((size for known, size in SIZES.items() if known == content.get("new_model")), None)
     if size is None or not own:  # validation says what is wrong
         return content
-    defaults = {name: _default_settings(name, size) for name in OPTIONAL if name in named or name in own}
+    defaults = {name: _default_settings(name, size) for name in OPTIONAL_PARTS if name in named or name in own}
     return content | {"parts": _merged(own, _merged(defaults, own))}
 
 

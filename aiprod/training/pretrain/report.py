@@ -3,9 +3,9 @@
 from html import escape
 from pathlib import Path
 
-from aiprod.training.data.files import readable
+from aiprod.training.data.files import printable_name
 from aiprod.training.engine.loop import LOG, read_log
-from aiprod.training.finetune.report import PAGE, curve, save_report, video
+from aiprod.training.finetune.report import PAGE, curve_html, save_report, video_html
 from aiprod.training.pretrain.parts import PARTS
 from aiprod.training.pretrain.planner import ModelRun
 from aiprod.training.pretrain.progress import SAMPLES
@@ -30,8 +30,8 @@ def write_report(run: ModelRun, quality: Quality | None = None) -> None:
     }
     samples = [_round_samples(folder, title, below=run.folder) for folder, title in rounds.items()]
     page = PAGE.format(
-        title=escape(readable(run.output.name)),
-        facts=escape(f"{recipe.sized.model.title}, {recipe.video.describe()}, from {readable(recipe.data)}"),
+        title=escape(printable_name(run.output.name)),
+        facts=escape(f"{recipe.sized.model.title}, {recipe.video.describe()}, from {printable_name(recipe.data)}"),
         curves="\n".join([*map(_html, filter(None, tables)), *(_curves(folder, title) for folder, title in rounds.items())]),
         samples="\n".join(["" if quality is None else _final_samples(run), *samples]),
     )
@@ -48,7 +48,7 @@ def _curves(folder: Path, title: str) -> str:
     records = read_log(folder / LOG)
     names = dict.fromkeys(name for record in records for name in record if name == "loss" or name.startswith("held_out"))
     points = {name: {record["step"]: record[name] for record in records if name in record} for name in names}
-    return "".join(curve(f"{title}, {name.replace('_', ' ')}", list(points[name].items())) for name in names)
+    return "".join(curve_html(f"{title}, {name.replace('_', ' ')}", list(points[name].items())) for name in names)
 
 
 def _round_samples(folder: Path, title: str, *, below: Path) -> str:
@@ -60,7 +60,7 @@ def _round_samples(folder: Path, title: str, *, below: Path) -> str:
     for files in rows.values():
         caption = files[-1].with_suffix(".txt")
         shown.append(f"<p>{escape(caption.read_text(encoding='utf-8')) if caption.is_file() else ''}</p>")
-        shown += (video(file.relative_to(below), _name_of(file.parent.name)) for file in files)
+        shown += (video_html(file.relative_to(below), _name_of(file.parent.name)) for file in files)
     return "\n".join(shown)
 
 
@@ -71,6 +71,6 @@ def _name_of(samples: str) -> str:
 def _final_samples(run: ModelRun) -> str:
     rows = list[str]()
     for caption in sorted((run.folder / SAMPLES / "made").glob("*.txt"))[:MAX_SHOWN]:
-        videos = "".join(video(Path(SAMPLES, kind, f"{caption.stem}.mp4"), title) for kind, title in VIDEOS.items())
+        videos = "".join(video_html(Path(SAMPLES, kind, f"{caption.stem}.mp4"), title) for kind, title in VIDEOS.items())
         rows.append(f"<h2>{escape(caption.read_text(encoding='utf-8'))}</h2>\n{videos}")
     return "\n".join(rows)

@@ -18,22 +18,32 @@ from aiprod.training.engine.checkpoints import list_checkpoints
 from aiprod.training.engine.loop import Observer
 from aiprod.training.engine.ranks import is_rank_zero, wait_for_all
 from aiprod.training.finetune.dataset import Watcher
-from aiprod.training.finetune.estimate import duration
+from aiprod.training.finetune.estimate import format_duration
 from aiprod.training.model_upload import MODEL_CARD_FILE
 from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.flow import FlowObjective
 from aiprod.training.pretrain.first_weights import copy_model
-from aiprod.training.pretrain.footage import spread
+from aiprod.training.pretrain.footage import pick_varied_spans
 from aiprod.training.pretrain.model_card import make_model_card
 from aiprod.training.pretrain.model_folder import ModelFolder, files_in, link_all
 from aiprod.training.pretrain.part_objectives import PartObjectives
 from aiprod.training.pretrain.parts import PARTS, PHASES
-from aiprod.training.pretrain.planner import ModelRun, note_run
-from aiprod.training.pretrain.progress import CACHE, CACHED, NEW_MODEL_CARD, RESULT, SAMPLES, UNTRAINED, WEIGHTS, Result, Round
+from aiprod.training.pretrain.planner import ModelRun, record_run
+from aiprod.training.pretrain.progress import (
+    CACHE,
+    CACHE_SUBFOLDERS,
+    INITIAL_WEIGHTS,
+    NEW_MODEL_CARD,
+    RESULT,
+    SAMPLES,
+    WEIGHTS,
+    Result,
+    Round,
+)
 from aiprod.training.pretrain.quality import Quality, make_samples, measure_quality
 from aiprod.training.pretrain.report import write_report
 from aiprod.training.pretrain.samples import PhaseSampler, measure_vae
-from aiprod.training.pretrain.text import write_untrained
+from aiprod.training.pretrain.text import write_initial_encoder
 from aiprod.training.runs import PartToTrain, ProgressBar, Training
 from aiprod_components.architectures import make_family
 from aiprod_components.calibration import calibrate
@@ -55,22 +65,22 @@ def train_model(run: ModelRun, *, watcher: Watcher) -> bool:
 
 def training_of(run: ModelRun) -> Training:
     """Wrap a planned run in the `Training` interface, which pretraining shares with fine-tuning."""
-    return Training(run.output.name, run.folder, run.recipe, partial(_note, run), partial(_parts, run), is_elastic=True)
+    return Training(run.output.name, run.folder, run.recipe, partial(_record_start, run), partial(_parts_to_train, run), is_elastic=True)
 
 
-def _note(run: ModelRun, watcher: Watcher) -> None:
+def _record_start(run: ModelRun, watcher: Watcher) -> None:
     """Prepare the run's folder: move outdated parts aside, record the settings, and write the initial weights."""
     progress = run.progress
     # Nothing is trained yet, and the settings may have changed: drop the initial weights and the cache.
     if not any(map(progress.has_begun, PARTS)):
-        (run.folder / UNTRAINED / RESULT).unlink(missing_ok=True)
-        for folder in (*(run.folder / CACHE / name for name in CACHED), progress.weights_of(UNTRAINED)):
+        (run.folder / INITIAL_WEIGHTS / RESULT).unlink(missing_ok=True)
+        for folder in (*(run.folder / CACHE / name for name in CACHE_SUBFOLDERS), progress.weights_of(INITIAL_WEIGHTS)):
             shutil.rmtree(folder, ignore_errors=True)
     weights_before = files_in(progress.latest_weights())
     if run.outdated:
         place = progress.set_aside(run.outdated, named=run.named)
         watcher.say(f"set aside in {place}, to begin anew: {', '.join(run.outdated)}")
-    for change in note_run(run):
+    for change in record_run(run):
         watcher.say(change)
     _write_first_weights(run)
     output = ModelFolder(run.output, progress)
@@ -80,7 +90,7 @@ def _note(run: ModelRun, watcher: Watcher) -> None:
         output.remove(name.as_posix() for name in weights_before.keys() - files_in(progress.latest_weights()).keys())
 
 
-def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
+def _parts_to_train(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
     """Yield each round of training that is left, and finally install, measure and document the model."""
     recipe, progress = run.recipe, run.progress
     if is_rank_zero():
@@ -108,7 +118,9 @@ def _parts(run: ModelRun, watcher: Watcher) -> Generator[PartToTrain]:
 def _write_magnitudes(run: ModelRun, watcher: Watcher) -> None:
     """Calibrate step skipping (`acceleration: regular`) on held-out captions, and write its table beside the latest weights."""
     family = make_family(FAMILY, weights=str(run.progress.model))
-    records = [{"prompt": span.captions[0], "seed": seed} for seed, span in enumerate(spread(run.footage.held_out, CALIBRATION_PROMPTS))]
+    records = [
+        {"prompt": span.captions[0], "seed": seed} for seed, span in enumerate(pick_varied_spans(run.footage.held_out, CALIBRATION_PROMPTS))
+    ]
     plans = [parse_request(record, family=family).plan(family) for record in records]
     try:
         tables = [calibrate(plans, family, device=torch.device(run.recipe.device))]
@@ -142,19 +154,19 @@ def _is_finished(output: Path) -> bool:
 
 def _first_vae(run: ModelRun) -> Path:
     """Return the weights that decide the run's latents: a VAE that goes on keeps its encoder."""
-    return run.progress.weights_of("vae" if run.recipe.weights is None else UNTRAINED) / "vae.safetensors"
+    return run.progress.weights_of("vae" if run.recipe.weights is None else INITIAL_WEIGHTS) / "vae.safetensors"
 
 
 def _write_first_weights(run: ModelRun) -> None:
     """Fetch the text encoder or copy the given model before the first part, so that a run fails for it now or not at all."""
     recipe, progress = run.recipe, run.progress
-    if progress.has_ended(UNTRAINED):
+    if progress.has_ended(INITIAL_WEIGHTS):
         return
     if recipe.weights is None:
-        write_untrained(recipe.text_encoder, progress.weights_of(UNTRAINED), seed=recipe.seed)
+        write_initial_encoder(recipe.text_encoder, progress.weights_of(INITIAL_WEIGHTS), seed=recipe.seed)
     else:
-        copy_model(Path(recipe.weights), progress.weights_of(UNTRAINED), with_audio=recipe.sound, parts=recipe.parts)
-    progress.end(run.folder / UNTRAINED, Result(steps=0, held_out={}))
+        copy_model(Path(recipe.weights), progress.weights_of(INITIAL_WEIGHTS), with_audio=recipe.sound, parts=recipe.parts)
+    progress.end(run.folder / INITIAL_WEIGHTS, Result(steps=0, held_out={}))
 
 
 def _gather_weights(run: ModelRun) -> None:
@@ -204,4 +216,4 @@ def _train_round(run: ModelRun, left: Round, objectives: PartObjectives, watcher
     run.progress.end(folder, result)
     _gather_weights(run)
     write_report(run)
-    watcher.say(f"{title}: ended after {duration(time.monotonic() - began)}; held-out loss {losses}")
+    watcher.say(f"{title}: ended after {format_duration(time.monotonic() - began)}; held-out loss {losses}")

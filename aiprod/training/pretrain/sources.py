@@ -14,11 +14,11 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod.training.objectives.sources import Pair, Pixels, Samples
+from aiprod.training.objectives.sources import Pair, Pixels, Waveforms
 from aiprod.training.pretrain.audio import AudioStore
 from aiprod.training.pretrain.encoded import FULL, HALF, Encoded, LatentStore, keyframe_numbers
 from aiprod.training.pretrain.footage import Span, names_of
-from aiprod.training.pretrain.pixels import CropSource, halved
+from aiprod.training.pretrain.pixels import CropSource, half_resolution
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
 from aiprod_components.values import VideoShape
@@ -72,7 +72,7 @@ class SpanBatch:
         assert downscale == 1 and self.view == HALF, "controls are kept at the size of stage 1"
         return self._seen_as(name)
 
-    def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Samples:
+    def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Waveforms:
         assert rate == self.stores.audio.rate
         return torch.stack([self.stores.audio.read(span, seconds=seconds) for span in self.spans])
 
@@ -84,7 +84,7 @@ class SpanBatch:
         return torch.stack([self.stores.latents.read(view, span).latents for span in self.spans])
 
 
-class Pool:
+class SpanPool:
     """Draws batches of `rows` spans in one view.
 
     A span counts by the inverse root of how many have its caption, so that a long scene does not crowd out short ones.
@@ -111,7 +111,7 @@ class SpanSource:
     """
 
     stores: Stores
-    pools: Sequence[tuple[Pool, float]]
+    pools: Sequence[tuple[SpanPool, float]]
     unseen: Sequence[Span]
     dropout: float
     accumulation: int = 1
@@ -147,5 +147,5 @@ class PairSource:
 
     @torch.no_grad()
     def _pair(self, pixels: Pixels) -> Pair:
-        small = torch.stack([halved(frames) for frames in pixels])
+        small = torch.stack([half_resolution(frames) for frames in pixels])
         return Pair(*(self.vae.encode(to_unit(each.to(self.device))).float() for each in (small, pixels)))

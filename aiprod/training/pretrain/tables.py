@@ -3,7 +3,7 @@
 from aiprod.training.pretrain.parts import PARTS
 from aiprod.training.pretrain.planner import ModelRun
 from aiprod.training.pretrain.progress import Result
-from aiprod.training.pretrain.quality import Likeness, Quality
+from aiprod.training.pretrain.quality import Quality, Similarity
 
 Table = list[tuple[str, ...]]
 
@@ -32,7 +32,7 @@ def vae_table(result: Result) -> Table:
     """Return the VAE's metrics from the end of its training, or an empty table if they were not measured."""
     if result.psnr is None or result.ssim is None:
         return []
-    measured = Likeness(result.psnr, result.ssim).describe()
+    measured = Similarity(result.psnr, result.ssim).describe()
     return [("on held-out spans", "measured", "goal"), ("the VAE", measured, f"SSIM {SSIM_GOAL} or more")]
 
 

@@ -15,7 +15,7 @@ from safetensors.torch import save_file
 from torch import nn
 from torch.nn.utils.rnn import pad_sequence
 
-from aiprod.training.data.entries import is_cached, read_entry, save_whole
+from aiprod.training.data.entries import is_cached, read_cache_entry, save_atomically
 from aiprod.training.objectives.prompts import context_of
 from aiprod_components.errors import CheckpointError
 from aiprod_components.hub.repositories import fetch_folder
@@ -34,7 +34,7 @@ NAME = "text_encoder"  # the text encoder's file name, without its ending
 TOKENIZER = "tokenizer"  # subfolder beside the weights
 
 
-def write_untrained(name: str, folder: Path, *, seed: int) -> None:
+def write_initial_encoder(name: str, folder: Path, *, seed: int) -> None:
     """Write a text encoder based on the pretrained model `name`, and its tokenizer, into `folder`.
 
     The projection is random. The embeddings of filming terms start at zero, so a term that no caption contains has no
@@ -70,14 +70,14 @@ def count_terms(captions: Iterable[str]) -> int:
     return len({match.term for caption in set(captions) for match in match_terms(caption)})
 
 
-class StateStore:
+class HiddenStateCache:
     """Caches the frozen transformer's hidden states for each caption."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
     def read(self, text: str) -> dict[str, torch.Tensor]:
-        return read_entry(self._file(text), name="a caption")
+        return read_cache_entry(self._file(text), name="a caption")
 
     def missing(self, texts: Iterable[str]) -> list[str]:
         return [text for text in dict.fromkeys(texts) if not is_cached(self._file(text))]
@@ -88,7 +88,7 @@ class StateStore:
         tokenize = make_tokenizer(encoder.config, beside=weights)
         for done, text in enumerate(texts, 1):
             tokens = tokenize([text])
-            save_whole({"states": encoder.states(tokens.to(device))[0].cpu().contiguous(), "terms": tokens.terms[0]}, self._file(text))
+            save_atomically({"states": encoder.states(tokens.to(device))[0].cpu().contiguous(), "terms": tokens.terms[0]}, self._file(text))
             watch(done)
 
     def _file(self, text: str) -> Path:
@@ -105,10 +105,10 @@ class Projection(nn.Module):
         self.project = nn.Linear(config.hidden, config.output_width)
 
 
-class StoredPrompts:
+class CachedPromptEncoder:
     """Projects the stored states of captions with the text encoder in `weights`. Its transformer is never on the GPU."""
 
-    def __init__(self, states: StateStore, weights: Path, *, learns: bool, device: torch.device) -> None:
+    def __init__(self, states: HiddenStateCache, weights: Path, *, learns: bool, device: torch.device) -> None:
         self._states = states
         self._weights = weights
         self._device = device

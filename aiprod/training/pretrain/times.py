@@ -7,7 +7,7 @@ SHORT_UNITS = {"min": "minute", "h": "hour", "d": "day", "w": "week"}
 TIME = re.compile(r"\s*(\d+(?:\.\d+)?)\s*([a-z]+?)s?\s*", re.IGNORECASE)  # a number and a unit, with an optional plural s
 
 
-def seconds_in(time: str) -> float:
+def parse_duration(time: str) -> float:
     """Return the seconds in a text such as `36h` or `6 weeks`. Raises ValueError if the text is no positive duration."""
     match = TIME.fullmatch(time)
     unit = match[2].lower() if match else ""

@@ -18,7 +18,7 @@ from aiprod_components.families.model_file import FAMILY
 from aiprod_components.families.options import AUTO
 from aiprod_components.families.outlined import OutlinedLoras
 from aiprod_components.hub.repositories import fetch_folder
-from aiprod_components.lora.description import Shapes, layers_in
+from aiprod_components.lora.description import Shapes, changeable_layers
 from aiprod_components.lora.trained import key_of_weights
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.configs import shapes_in
@@ -104,7 +104,7 @@ class AiprodFamily(Family):
             from aiprod_components.models.aiprod_v2.builder import changeable_shapes
 
             return changeable_shapes(self.components[name].config)
-        return layers_in(shapes_in(folder / f"{name}.safetensors")) if self.has(name) else {}
+        return changeable_layers(shapes_in(folder / f"{name}.safetensors")) if self.has(name) else {}
 
     @cached_property
     def text_window(self) -> tuple[str, int] | None:

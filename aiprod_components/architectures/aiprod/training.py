@@ -16,7 +16,7 @@ from aiprod_components.diffusion.conditioning import GuideTokens, guide_tokens
 from aiprod_components.diffusion.positions import grid_positions, guide_positions
 from aiprod_components.families.training import NOTHING_GIVEN, Defaults, Placement, Training
 from aiprod_components.miniature import SHIPPED_WEIGHTS
-from aiprod_components.miniature.input_images import shows_world
+from aiprod_components.miniature.input_images import looks_like_training_data
 from aiprod_components.models.activations import activation_bytes
 from aiprod_components.models.aiprod_v2.backbone import BackboneConfig, Context, HybridBackbone, tokens_of
 from aiprod_components.models.aiprod_v2.recomputation import recompute_blocks
@@ -91,7 +91,7 @@ def _defaults(family: AiprodFamily, teaches_word: bool) -> Defaults:
 
 
 def _warning(family: AiprodFamily, images: Iterable[UInt8[np.ndarray, "H W 3"]]) -> str | None:
-    if family.weights != SHIPPED_WEIGHTS or all(map(shows_world, images)):
+    if family.weights != SHIPPED_WEIGHTS or all(map(looks_like_training_data, images)):
         return None
     return "the miniature is a demo that draws coloured shapes on a plain ground, and cannot learn other footage, such as these clips"
 

@@ -19,5 +19,5 @@ def make_fuser(transformer: nn.Module, family: FolderFamily, *, device: torch.de
     )
     if options.compile:
         # Install the LoRA hooks on all layers now: compiled code would not notice a hook that is added later.
-        fuser.watch_all()
+        fuser.install_all_hooks()
     return fuser

@@ -16,8 +16,8 @@ from aiprod_components.architectures.hf.original_names import NO_OTHER_NAMES, Or
 from aiprod_components.errors import CheckpointError
 from aiprod_components.lora.headers import (
     KEY,
-    NUMBERS,
     ROLES,
+    SCALAR_ROLES,
     Layout,
     Shapes,
     layout_of,
@@ -56,32 +56,32 @@ class LibraryLoraReader:
         # Let diffusers convert small dummy tensors, to learn the new names.
         outline = _outline(file)
         layout = self._converted(file, outline)[0]
-        used_roles = {*NUMBERS, *(role for layer in layout.layers.values() for role in layer.keys)}
+        used_roles = {*SCALAR_ROLES, *(role for layer in layout.layers.values() for role in layer.keys)}
         # A role is a kind of tensor, such as a down factor or an alpha. Report as skipped the tensors whose role is
         # gone after diffusers' conversion, such as DoRA's magnitudes.
         dropped = [key for key in outline if (found := KEY.fullmatch(key)) and ROLES[found["role"]] not in used_roles]
         return replace(layout, skipped=(*layout.skipped, *dropped))
 
     def load(self, file: Path) -> "Lora":
-        from aiprod_components.lora.files import lora_of
+        from aiprod_components.lora.files import build_lora
 
         stored = TensorFile(file)
         alphas = read_alphas(stored)
         if (direct := self._direct(file)) is not None:
-            return lora_of(direct, stored.read, alphas, file)
+            return build_lora(direct, stored.read, alphas, file)
         layout, tensors = self._converted(file, stored.read_all())
         # If the file stores its alphas as tensors (`alphas.own`), diffusers' loader has applied them already. It
         # knows no other source of alphas, so those still have to be applied.
-        return lora_of(layout, tensors.__getitem__, replace(alphas, own={}, patterns={}, common=None) if alphas.own else alphas, file)
+        return build_lora(layout, tensors.__getitem__, replace(alphas, own={}, patterns={}, common=None) if alphas.own else alphas, file)
 
     def outline(self, file: Path) -> "Lora":
         """Return a LoRA with the file's shapes but no data, reading only its header."""
-        from aiprod_components.lora.files import outline_lora, outline_tensors
+        from aiprod_components.lora.files import placeholder_lora, placeholder_tensors
 
-        tensors = outline_tensors(file)
+        tensors = placeholder_tensors(file)
         if (direct := self._direct(file)) is not None:
-            return outline_lora(direct, tensors, file)
-        return outline_lora(*self._converted(file, tensors), file)
+            return placeholder_lora(direct, tensors, file)
+        return placeholder_lora(*self._converted(file, tensors), file)
 
     def _direct(self, file: Path) -> Layout | None:
         """Return the layout of a file that needs no translation by diffusers."""

@@ -20,7 +20,7 @@ def prepare_transformer(transformer: Any, options: ComputeOptions, *, device: to
     """Apply the options, except `cache`, in place and return the transformer. Raises ConfigError.
 
     With `moved=False`, the transformer stays in RAM, and the caller moves it to the device. With the option
-    `compile`, the caller must install the LoRA hooks before the first pass (`LoraFuser.watch_all`).
+    `compile`, the caller must install the LoRA hooks before the first pass (`LoraFuser.install_all_hooks`).
     """
     backend = choose_attention(options.attention, device, dtype=options.dtype)
     place_transformer(transformer, options, device=device if moved else torch.device("cpu"))

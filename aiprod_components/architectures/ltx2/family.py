@@ -37,7 +37,7 @@ from aiprod_components.errors import CheckpointError, checkpoint_errors
 from aiprod_components.families.base import Chaining, Family, Limits, SamplingDefaults
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.hub.repositories import fetch_headers, find_name
-from aiprod_components.lora.description import LoraFile, Shapes, layers_in
+from aiprod_components.lora.description import LoraFile, Shapes, changeable_layers
 from aiprod_components.lora.layers import LayerNames, rename
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 from aiprod_components.values import LatentGrid, VideoShape
@@ -323,7 +323,7 @@ def _guidance(version: Version, *, blocks: int, is_distilled: bool) -> Guidance:
 
 def layer_names(weights: Shapes) -> LayerNames:
     """Return the layer names of a transformer with these weights. LoRAs cannot change its norms and tables, which a batch shares."""
-    known = layers_in(weights)
+    known = changeable_layers(weights)
     every = {key.removesuffix(".weight"): shape for key, shape in weights.items() if not key.endswith(".bias")}
     fixed = {name: shape for name, shape in every.items() if name not in known}
     return LayerNames(known, aliases={rename(name, LTX2_NAMES): name for name in every}, fixed=fixed)

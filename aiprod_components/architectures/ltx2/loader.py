@@ -11,7 +11,7 @@ from aiprod_components.architectures.hf.weights.conversion import Conversion
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.files.digests import digest_of_file
 from aiprod_components.lora.description import lora_errors
-from aiprod_components.lora.files import lora_of
+from aiprod_components.lora.files import build_lora
 from aiprod_components.lora.headers import read_alphas
 from aiprod_components.lora.weight_changes import LowRank
 from aiprod_components.models.tensor_file import TensorFile
@@ -44,7 +44,7 @@ def _open_fusion(family: LTX2Family, name: str, device: torch.device) -> Fusion 
     def read(layer: str) -> LowRank:
         alone = replace(layout, layers={layer: layout.layers[layer]})
         with lora_errors(file):
-            return lora_of(alone, tensors.read, alphas, path).factors[layer]
+            return build_lora(alone, tensors.read, alphas, path).factors[layer]
 
     # The cache key of the fused weights needs the LoRA's identity: its pinned name on the hub, or else its digest.
     content = family.named.get(file.path) or digest_of_file(path)

@@ -28,7 +28,7 @@ from aiprod_components.families.division import Division
 from aiprod_components.families.fingerprint import Files, files_below, fingerprint_of
 from aiprod_components.hub.repositories import HubName, fetch_model
 from aiprod_components.lora.description import LoraFile
-from aiprod_components.lora.headers import Layout, Shapes, misfit
+from aiprod_components.lora.headers import Layout, Shapes, find_shape_mismatch
 from aiprod_components.models.tiny_decoder_file import TinyLatents
 
 if TYPE_CHECKING:
@@ -287,7 +287,7 @@ class ModularFamily(FolderFamily):
 
     def read_lora(self, file: Path) -> Layout:
         layout = self._lora_reader.layout(file)
-        if self.options.transformer is not None and (error := misfit(layout.shapes, self._lora_reader.known)):
+        if self.options.transformer is not None and (error := find_shape_mismatch(layout.shapes, self._lora_reader.known)):
             raise CheckpointError(f"{error}; if the file in the option transformer is pruned, this LoRA may need an unpruned one")
         return layout
 

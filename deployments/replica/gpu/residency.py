@@ -235,7 +235,7 @@ class GPU:
         weights = {other: find_weights(stage, self._device) for other, stage in stages.items()}
         for fuser in {fuser for each in weights.values() for fuser in each.fusers} - weights[stage_id].fusers:
             fuser.placed.drop()
-            self.copies.forget(fuser.take_written())
+            self.copies.forget(fuser.take_changed_weights())
             drop_graphs(fuser.model)
         groups = group_by_users(weights)
         self._resident = set(groups)

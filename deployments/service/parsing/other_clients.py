@@ -13,7 +13,7 @@ from typing import Any, Literal, get_args
 from aiprod_components.errors import InvalidRequestError, shown
 from aiprod_components.families.base import EXACT, FAST, Family
 from aiprod_components.lora.description import LoraFile
-from aiprod_components.lora.names import names_meant
+from aiprod_components.lora.names import expand_pair_name
 from aiprod_components.pipelines import pipelines_of
 from deployments.service.parsing.body import Body, check_count, drop_blanks, parse_text, whole_numbers
 from deployments.service.parsing.uploads import MEDIA_NAMES
@@ -194,7 +194,7 @@ def _read_lora(lora: Mapping[str, Any], known: Mapping[str, LoraFile]) -> dict[s
     names += [str(lora[key]) for key in LORA_NAMES if lora.get(key)]
     if not names:
         raise InvalidRequestError(f"lora needs a name or a path, got {shown(lora)}", field="lora")
-    name = next((each for each in names if names_meant(each, known=known)[0] in known), names[0])
+    name = next((each for each in names if expand_pair_name(each, known=known)[0] in known), names[0])
     own_target = LORA_TARGETS.get(known[name].noise) if name in known else None
     if lora.get("target") not in (None, "all", own_target):
         way_out = "high_noise or low_noise in a file's name decides; leave it out"

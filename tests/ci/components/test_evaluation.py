@@ -10,7 +10,7 @@ from matplotlib.cbook import get_sample_data
 from PIL import Image
 from torchmetrics.functional.image import lpips
 
-from aiprod.training.miniature.dataset import clips_of, scenes_of
+from aiprod.training.miniature.dataset import render_clips, scenes_from_seeds
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components import evaluation
 from aiprod_components.errors import CheckpointError, InvalidMediaError, InvalidRequestError
@@ -34,7 +34,7 @@ def _small_clips(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(scope="module")
 def folders(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     """Two clips, the same a little darker, and two others."""
-    clips, others = (clips_of(scenes_of(seeds, mix=SceneMix()), num_frames=5, size=96) for seeds in ((1, 2), (4, 5)))
+    clips, others = (render_clips(scenes_from_seeds(seeds, mix=SceneMix()), num_frames=5, size=96) for seeds in ((1, 2), (4, 5)))
     root = tmp_path_factory.mktemp("folders")
     for name, frames in {"clips": clips, "darker": clips - clips // 16, "others": others}.items():
         (root / name).mkdir()

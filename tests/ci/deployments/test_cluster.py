@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from ray import serve
 
-from aiprod_components.lora.trained import publish, published
+from aiprod_components.lora.trained import publish, published_loras
 from aiprod_components.stages import stages_of
 from deployments.dispatcher.plan_runner import run_plan
 from deployments.head.stages import find_stages
@@ -98,7 +98,7 @@ def test_a_lora_that_is_trained_while_the_server_runs_is_served_at_once(http, tm
     assert http.post("/v1/videos/sync", json=styled).status_code == 400
     shutil.copy(FAMILY.lora("distilled").path, file := tmp_path / "fresh.safetensors")
     publish(file, family="miniature")  # as `aiprod train` does at its end
-    request.addfinalizer(published("miniature")["fresh"].unlink)  # other tests share this server
+    request.addfinalizer(published_loras("miniature")["fresh"].unlink)  # other tests share this server
     plain, changed = (http.post("/v1/videos/sync", json=body) for body in (SMALL, styled))
     assert changed.status_code == 200, changed.text
     assert plain.headers["x-aiprod-frames-sha256"] != changed.headers["x-aiprod-frames-sha256"]

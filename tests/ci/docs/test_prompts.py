@@ -9,7 +9,7 @@ import torch
 from PIL import Image
 
 from aiprod.cli.demo import PROMPT, SETTINGS
-from aiprod.training.miniature.playground_greetings import write_ideas
+from aiprod.training.miniature.playground_greetings import ideas_of
 from aiprod.training.miniature.quality.examiner import Examiner
 from aiprod_components.architectures import make_family
 from aiprod_components.media.decode import decode_video
@@ -25,7 +25,7 @@ WINDOW = 33  # frames: the judge knows the motions of two seconds
 
 def test_warnings_recommend_an_idea_in_each_language():
     examples = json.loads(EXAMPLES.read_text(encoding="utf-8"))
-    assert len(examples) > 100 and [language for language, said in examples.items() if said["idea"] not in write_ideas(language)] == []
+    assert len(examples) > 100 and [language for language, said in examples.items() if said["idea"] not in ideas_of(language)] == []
 
 
 @pytest.mark.slow

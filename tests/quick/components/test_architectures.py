@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from aiprod.training.finetune.planner import plan_run
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.ltx2 import text_encoder
 from aiprod_components.local import LocalStages, run_plan
@@ -80,7 +80,7 @@ def test_a_lora_is_trained_and_changes_the_video(model, tmp_path, monkeypatch):
     sides = {"height": side, "width": side}
     size = SIZE | sides | {"frame_rate": 16.0}
     run = plan_run(tmp_path / "clips", QUICK | wishes | {"size": size}, folder=tmp_path / "run", watcher=Quiet())
-    carry_out(run, watcher=Quiet())
+    train_run(run, watcher=Quiet())
 
     family = make_family(model, weights=weights, precision="float32")
     stages = LocalStages(family, device=CPU)

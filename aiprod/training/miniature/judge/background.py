@@ -15,12 +15,12 @@ from aiprod.training.miniature.world.render import PATTERN_DISTANCES, PATTERN_PE
 from aiprod.training.miniature.world.scenes import BACKGROUNDS, CAMERAS, PATTERNS
 from aiprod_components.miniature.palette import lighter
 
-NEAR = 22.0  # a pixel is background if its colour is within this distance of some blend of the two tones
+MAX_BACKGROUND_DISTANCE = 22.0  # a pixel is background if its colour is within this distance of some blend of the two tones
 MAX_TONE_ERROR = 20.0  # max distance of a measured tone from the palette's; an even blend of two backgrounds is off by 32
-PACES = (0.5, 0.75, 1.0, 1.25, 1.5)  # camera speeds to try, relative to the renderer's: a generated camera may differ
+CAMERA_SPEEDS = (0.5, 0.75, 1.0, 1.25, 1.5)  # camera speeds to try, relative to the renderer's: a generated camera may differ
 _MIN_CORRELATION = 0.5  # min correlation between the pixels and the best of the known patterns
 
-Cameras = tuple[tuple[str, float], ...]  # (camera move, speed from PACES) pairs
+Cameras = tuple[tuple[str, float], ...]  # (camera move, speed from CAMERA_SPEEDS) pairs
 
 
 @dataclass(frozen=True)
@@ -59,10 +59,12 @@ def read_background(pixels: Float[Tensor, "T H W 3"], *, t: Float[Tensor, " T"])
     """Find the background that most pixels belong to, its pattern, and the cameras that explain the pattern's motion."""
     palettes = {name: _palette_tones(name) for name in BACKGROUNDS}
     sample = pixels[:: max(len(pixels) // 8, 1)]
-    fractions = {name: (distance_to_tones(sample, tones)[0] < NEAR).float().mean().item() for name, tones in palettes.items()}
+    fractions = {
+        name: (distance_to_tones(sample, tones)[0] < MAX_BACKGROUND_DISTANCE).float().mean().item() for name, tones in palettes.items()
+    }
     name = max(fractions, key=lambda key: fractions[key])
     distance, base = distance_to_tones(pixels, palettes[name])
-    is_background = distance < NEAR
+    is_background = distance < MAX_BACKGROUND_DISTANCE
     dark, light = palettes[name]
     fraction = ((base - dark) @ (light - dark)) / ((light - dark) @ (light - dark))
     patterned = (fraction[is_background] > 0.5).float().mean().item() > 0.1
@@ -109,7 +111,7 @@ def _read_pattern(fraction: Float[Tensor, "T H W"], behind: Bool[Tensor, "T H W"
     few = slice(None, None, max(len(t) // 8, 1))
     scores = {}
     for camera in CAMERAS:
-        guesses = {(pattern, offset, camera, pace) for pace in (PACES if camera != "static" else (1.0,))}
+        guesses = {(pattern, offset, camera, pace) for pace in (CAMERA_SPEEDS if camera != "static" else (1.0,))}
         paced = {guess[3]: _correlation(guess, fraction[few, ::2, ::2], behind[few, ::2, ::2], t=t[few]) for guess in guesses}
         scores[camera] = max((match, pace) for pace, match in paced.items())
     best = max(scores.values())[0]

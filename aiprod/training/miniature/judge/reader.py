@@ -20,27 +20,27 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 
 from aiprod.training.miniature.judge.background import BackgroundReading, camera_path, read_background
-from aiprod.training.miniature.judge.segmentation import find_objects, pool
-from aiprod.training.miniature.judge.tracker import BLURS, SYMMETRY, Track, draw, shape_area, track_things
+from aiprod.training.miniature.judge.segmentation import downscale_frames, find_objects
+from aiprod.training.miniature.judge.tracker import BLUR_SIGMAS, SYMMETRY, Track, draw_shape, shape_area, track_objects
 from aiprod.training.miniature.world.scenes import MOTIONS, SIZES, SPEEDS
 
 # The max errors of a clean clip. Lengths are in frame heights, colours in 8-bit levels.
-OFF_COLOUR = 36.0  # distance of an object's colour from the palette's; an even blend with the background is off by at least 47
+MAX_COLOUR_ERROR = 36.0  # distance of an object's colour from the palette's; an even blend with the background is off by at least 47
 # RMS errors of the fitted motion: in position, in the logarithm of the size, and in angle. Angles are multiplied by
 # the shape's order of symmetry; random angles give 1.4.
-OFF_PATH, OFF_SCALE, OFF_ANGLE = 0.06, 0.15, 0.9
-WORST_BLUR = 1.1  # sigma of an object's blur, in pixels of a frame 64 pixels high
+MAX_PATH_ERROR, MAX_SCALE_ERROR, MAX_ANGLE_ERROR = 0.06, 0.15, 0.9
+MAX_BLUR = 1.1  # sigma of an object's blur, in pixels of a frame 64 pixels high
 # The fraction of an object's pixels that may be clearly wrong, in frames where it is unoccluded, and where it is partly hidden.
-WORST_MISFIT, WORST_HIDDEN_MISFIT = 0.15, 0.25
-MAX_DOUBT = 0.2  # fraction of the frames in which an object looks more like another shape
-# A pixel is unexplained if its colour is further than UNEXPLAINED from every known colour and blend. MAX_UNEXPLAINED
+MAX_WRONG_PIXELS, MAX_WRONG_PIXELS_OCCLUDED = 0.15, 0.25
+MAX_AMBIGUOUS_FRAMES = 0.2  # fraction of the frames in which an object looks more like another shape
+# A pixel is unexplained if its colour is further than UNEXPLAINED_DISTANCE from every known colour and blend. MAX_UNEXPLAINED
 # limits the number of such pixels, relative to the objects' area.
-UNEXPLAINED, MAX_UNEXPLAINED = 35.0, 0.15
+UNEXPLAINED_DISTANCE, MAX_UNEXPLAINED = 35.0, 0.15
 _PHASES = 40  # number of starting phases that are tried for periodic motions
 
 
 @dataclass(frozen=True)
-class ThingReading:
+class ObjectReading:
     """Describes one object of a clip. `track` has its centre (x, y) in each frame, in pixels, or nan if it was not found."""
 
     shape: str
@@ -52,10 +52,10 @@ class ThingReading:
 
 
 @dataclass(frozen=True)
-class Reading:
+class ClipReading:
     """Describes what a clip shows."""
 
-    things: tuple[ThingReading, ...]
+    things: tuple[ObjectReading, ...]
     background: str
     pattern: str
     camera: str
@@ -64,7 +64,7 @@ class Reading:
     relation: str | None
     refused: str | None  # why the clip is not clean, or None
     # For each camera move that is consistent with the clip: the objects with the motions that they have under that move.
-    under: dict[str, tuple[ThingReading, ...]] = field(default_factory=dict)
+    under: dict[str, tuple[ObjectReading, ...]] = field(default_factory=dict)
 
 
 # --- fitting motions to tracks
@@ -158,7 +158,7 @@ def _count_missing(track: Track, fit: _MotionFit, explanation: _CameraFit) -> in
     shift, zoom = explanation.shift, explanation.zoom
     poses = torch.stack([(x + shift[0]) * zoom, (y + shift[1]) * zoom, log_radius.exp() * zoom, angle], dim=-1)
     height, width = track.hidden.shape[1:]
-    expected = (draw(track.shape, poses, height=height, width=width, blur=BLURS[0]) * ~track.hidden).sum((1, 2))
+    expected = (draw_shape(track.shape, poses, height=height, width=width, blur=BLUR_SIGMAS[0]) * ~track.hidden).sum((1, 2))
     enough = torch.where(track.hidden.any(dim=2).any(dim=1), 30.0, 16.0)  # pixels, more than a soft edge can hide
     complete = shape_area(track.shape) * (poses[:, 2] * height).square()
     lost = track.poses[:, 0].isnan() & (expected > 0.6 * complete)
@@ -167,23 +167,23 @@ def _count_missing(track: Track, fit: _MotionFit, explanation: _CameraFit) -> in
 
 def _track_defect(track: Track) -> str | None:
     """Return why a thing is not drawn cleanly, or None."""
-    if track.colour_error > OFF_COLOUR:
+    if track.colour_error > MAX_COLOUR_ERROR:
         return f"an object {track.colour_error:.0f} colour levels away from {track.colour}"
-    if track.blur > WORST_BLUR:
+    if track.blur > MAX_BLUR:
         return f"a blurred {track.shape}"
-    if track.doubt > MAX_DOUBT:
+    if track.doubt > MAX_AMBIGUOUS_FRAMES:
         return f"a {track.shape} that is another shape in {track.doubt:.0%} of the frames"
     hidden = track.hidden.any(dim=2).any(dim=1)
     plainly, partly = track.misfit[(track.fraction > 0.4) & ~hidden & (track.mass > 12)], track.misfit[(track.fraction > 0.5) & hidden]
     if len(plainly) + len(partly) < 4:
         return "an object that is hardly ever seen"
-    if (len(plainly) and plainly.quantile(0.9) > WORST_MISFIT) or (len(partly) and partly.quantile(0.7) > WORST_HIDDEN_MISFIT):
+    if (len(plainly) and plainly.quantile(0.9) > MAX_WRONG_PIXELS) or (len(partly) and partly.quantile(0.7) > MAX_WRONG_PIXELS_OCCLUDED):
         return f"a {track.shape} with a wrong outline"
     return None
 
 
 def _fit_defect(fit: _MotionFit) -> str | None:
-    if fit.path > OFF_PATH or fit.scale > OFF_SCALE or fit.angle > OFF_ANGLE:
+    if fit.path > MAX_PATH_ERROR or fit.scale > MAX_SCALE_ERROR or fit.angle > MAX_ANGLE_ERROR:
         off = f"{fit.path:.2f} heights, {fit.scale:.2f} log size, {fit.angle:.2f} turns"
         return f"a motion of no kind (nearest {fit.motion}, off by {off})"
     return None
@@ -192,7 +192,7 @@ def _fit_defect(fit: _MotionFit) -> str | None:
 def _first_defect(tracks: list[Track], best: _CameraFit, unexplained: Float[Tensor, "T H W"]) -> str | None:
     """Return the first reason why the clip is not clean, or None."""
     covered = torch.stack([track.mass for track in tracks]).sum(dim=0).clamp(min=20)
-    strange = (unexplained > UNEXPLAINED).sum((1, 2)) / covered
+    strange = (unexplained > UNEXPLAINED_DISTANCE).sum((1, 2)) / covered
     if strange.quantile(0.9) > MAX_UNEXPLAINED:
         return "pixels of no known colour"
     for track, fit in zip(tracks, best.fits, strict=True):
@@ -204,37 +204,37 @@ def _first_defect(tracks: list[Track], best: _CameraFit, unexplained: Float[Tens
 
 
 # --- reading a clip
-def read_clip(frames: UInt8[Tensor, "T H W 3"], *, frame_rate: float) -> Reading:
+def read_clip(frames: UInt8[Tensor, "T H W 3"], *, frame_rate: float) -> ClipReading:
     """Read a clip of the procedural world."""
     t = torch.arange(len(frames)) / frame_rate
-    pixels = pool(frames)
+    pixels = downscale_frames(frames)
     background = read_background(pixels, t=t)
-    nothing = Reading((), background.name, background.pattern, "static", None, background.defect)
+    nothing = ClipReading((), background.name, background.pattern, "static", None, background.defect)
     if background.defect:
         return nothing
     masks, unexplained = find_objects(pixels, background)
     if not masks:
         return replace(nothing, refused="no object in a colour of this world")
-    tracks = track_things(masks)
+    tracks = track_objects(masks)
     if any(track.poses[:, 0].isfinite().sum() < min(4, len(frames)) for track in tracks):
         return replace(nothing, refused="an object that is hardly ever seen")
     options = _fit_cameras(tracks, background, t=t, frame_rate=frame_rate)
     relation, order = _relate(tracks)
 
-    def name(option: _CameraFit) -> tuple[ThingReading, ...]:
+    def name(option: _CameraFit) -> tuple[ObjectReading, ...]:
         return tuple(_read_thing(tracks[index], option.fits[index], frames.shape[1], frames.shape[2]) for index in order)
 
     under = {option.camera: name(option) for option in options if not any(map(_fit_defect, option.fits))}
     defect = _first_defect(tracks, options[0], unexplained)
-    return Reading(name(options[0]), background.name, background.pattern, options[0].camera, relation, defect, under)
+    return ClipReading(name(options[0]), background.name, background.pattern, options[0].camera, relation, defect, under)
 
 
-def _read_thing(track: Track, fit: _MotionFit, height: int, width: int) -> ThingReading:
+def _read_thing(track: Track, fit: _MotionFit, height: int, width: int) -> ObjectReading:
     radius = fit.origin[2].item()
     size = min(SIZES, key=lambda name: abs(math.log(SIZES[name]) - radius))
     speed = None if fit.motion == "stays still" else fit.speed
     centre = track.poses[:, :2] * height + torch.tensor([width / 2, height / 2])
-    return ThingReading(track.shape, track.colour, size, fit.motion, speed, centre)
+    return ObjectReading(track.shape, track.colour, size, fit.motion, speed, centre)
 
 
 def _relate(tracks: list[Track]) -> tuple[str | None, tuple[int, ...]]:
@@ -252,7 +252,7 @@ def _relate(tracks: list[Track]) -> tuple[str | None, tuple[int, ...]]:
 OPPOSITES = {"left of": "right of", "above": "below"}
 
 
-def score(reading: Reading, attributes: dict[str, str]) -> dict[str, bool]:
+def score(reading: ClipReading, attributes: dict[str, str]) -> dict[str, bool]:
     """Return for each stated attribute whether the clip shows it; all are wrong in a refused clip.
 
     Slots without a number belong to the first object of the relation, slots ending in `_2` to the second. With an object that the caption
@@ -275,13 +275,13 @@ def score(reading: Reading, attributes: dict[str, str]) -> dict[str, bool]:
 _SCENE_SLOTS = ("background", "pattern", "camera")
 
 
-def _unjudgeable(slot: str, reading: Reading, attributes: dict[str, str]) -> bool:
+def _unjudgeable(slot: str, reading: ClipReading, attributes: dict[str, str]) -> bool:
     if slot.startswith("speed"):
         return attributes.get(slot.replace("speed", "motion")) == "stays still"
     return slot == "camera" and attributes.get("pattern", reading.pattern) == "plain" and reading.pattern == "plain"
 
 
-def _assignments(reading: Reading) -> list[tuple[tuple[ThingReading, ...], str | None]]:
+def _assignments(reading: ClipReading) -> list[tuple[tuple[ObjectReading, ...], str | None]]:
     """Return the ways to assign the things to the first and second object, each with the relation that then holds."""
     if len(reading.things) < 2:
         return [(reading.things, None)]
@@ -291,7 +291,7 @@ def _assignments(reading: Reading) -> list[tuple[tuple[ThingReading, ...], str |
     return [((first, second), reading.relation), ((second, first), OPPOSITES[reading.relation or "left of"])]
 
 
-def _score_as(reading: Reading, things: tuple[ThingReading, ...], relation: str | None, attributes: dict[str, str]) -> dict[str, bool]:
+def _score_as(reading: ClipReading, things: tuple[ObjectReading, ...], relation: str | None, attributes: dict[str, str]) -> dict[str, bool]:
     def shows(slot: str, value: str) -> bool:
         if slot in _SCENE_SLOTS:
             return getattr(reading, slot) == value

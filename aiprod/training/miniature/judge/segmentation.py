@@ -18,8 +18,8 @@ from aiprod.training.miniature.judge.background import BackgroundReading, distan
 from aiprod.training.miniature.world.scenes import COLOURS
 
 WORK_HEIGHT = 64  # frames are analysed at this height, in pixels
-FOREGROUND = 30.0  # min colour distance of an object's pixel from the background, in 8-bit levels
-PURE = 60.0  # max distance of an object's pixel from the nearest of the renderer's colours (the palette)
+MIN_FOREGROUND_DISTANCE = 30.0  # min colour distance of an object's pixel from the background, in 8-bit levels
+MAX_PALETTE_DISTANCE = 60.0  # max distance of an object's pixel from the nearest of the renderer's colours (the palette)
 
 
 @dataclass(frozen=True)
@@ -31,7 +31,7 @@ class ObjectMask:
     alpha: Float[Tensor, "T H W"]  # fraction of each pixel that the object covers
 
 
-def pool(frames: UInt8[Tensor, "T H W 3"]) -> Float[Tensor, "T H W 3"]:
+def downscale_frames(frames: UInt8[Tensor, "T H W 3"]) -> Float[Tensor, "T H W 3"]:
     """Reduce frames to 64 rows, as floats."""
     height, width = frames.shape[1:3]
     small = (WORK_HEIGHT, round(width * WORK_HEIGHT / height))
@@ -45,11 +45,11 @@ def find_colours(pixels: Float[Tensor, "T H W 3"], away: Float[Tensor, "T H W"],
     `away` is each pixel's colour distance from the background, and `tones` are the background's two colours.
     """
     palette = torch.tensor(list(COLOURS.values()), dtype=torch.float32)
-    foreground = away > FOREGROUND
+    foreground = away > MIN_FOREGROUND_DISTANCE
     candidates = pixels[foreground]
     nearest = torch.cdist(candidates, palette).min(dim=1)
     label = torch.full(away.shape, -1)
-    label[foreground] = torch.where(nearest.values < PURE, nearest.indices, -1)
+    label[foreground] = torch.where(nearest.values < MAX_PALETTE_DISTANCE, nearest.indices, -1)
     block = label[:, :-1, :-1]
     solid = (block == label[:, 1:, :-1]) & (block == label[:, :-1, 1:]) & (block == label[:, 1:, 1:])  # 2x2 blocks leave out edges
     early = solid[: max(len(solid) // 3, 1)]  # later a thing may have shrunk too far
@@ -89,7 +89,7 @@ def find_objects(pixels: Float[Tensor, "T H W 3"], background: BackgroundReading
     else:
         (first, first_rest), (second, second_rest) = mixtures
         between, between_rest = _mixture(pixels, colours[1][1], colours[0][1])
-        near_both = grow(first > 0.6, 2) & grow(second > 0.6, 2)
+        near_both = dilate(first > 0.6, 2) & dilate(second > 0.6, 2)
         between_rest = torch.where(near_both, between_rest, math.inf)
         rests = torch.stack([first_rest, second_rest, between_rest])
         unexplained, kind = rests.min(dim=0)
@@ -100,7 +100,7 @@ def find_objects(pixels: Float[Tensor, "T H W 3"], background: BackgroundReading
     return [ObjectMask(name, error, alpha) for (name, _, error), alpha in zip(colours, alphas, strict=True)], unexplained
 
 
-def grow(mask: Bool[Tensor, "T H W"], by: int) -> Bool[Tensor, "T H W"]:
+def dilate(mask: Bool[Tensor, "T H W"], by: int) -> Bool[Tensor, "T H W"]:
     """Dilate a mask by `by` pixels."""
     return F.max_pool2d(mask.float(), 2 * by + 1, stride=1, padding=by) > 0.5
 
@@ -113,4 +113,4 @@ def keep_largest_blob(alpha: Float[Tensor, "T H W"]) -> Float[Tensor, "T H W"]:
     if count == 0:
         return torch.zeros_like(alpha)
     largest = np.array([np.bincount(frame.ravel(), minlength=count + 1)[1:].argmax() + 1 for frame in labels])
-    return torch.where(grow(torch.from_numpy(labels == largest[:, None, None]), 2), alpha, 0.0)
+    return torch.where(dilate(torch.from_numpy(labels == largest[:, None, None]), 2), alpha, 0.0)

@@ -16,19 +16,19 @@ from jaxtyping import Bool, Float
 from scipy import ndimage
 from torch import Tensor
 
-from aiprod.training.miniature.judge.segmentation import ObjectMask, grow, keep_largest_blob
+from aiprod.training.miniature.judge.segmentation import ObjectMask, dilate, keep_largest_blob
 from aiprod.training.miniature.world.render import SHAPE_DISTANCES
 from aiprod.training.miniature.world.scenes import SHAPES
 
 # Gaussian blurs to try, from sharp as rendered to unusable; sigma in pixels of a frame 64 pixels high.
-BLURS = (0.4, 0.7, 1.0, 1.4, 2.0, 2.8)
-HIDDEN_RIM = 1  # pixels around an occluding object in which its colour mixes with others
-EDGE = 1.2  # width in pixels of a rendered edge
+BLUR_SIGMAS = (0.4, 0.7, 1.0, 1.4, 2.0, 2.8)
+OCCLUSION_MARGIN = 1  # pixels around an occluding object in which its colour mixes with others
+EDGE_WIDTH = 1.2  # width in pixels of a rendered edge
 # Order of each shape's rotational symmetry; 0 for round shapes.
 SYMMETRY = {"ball": 0, "square": 4, "triangle": 3, "star": 5, "ring": 0, "cross": 4}
-# Shapes are compared on a polar grid with this many angles and rings. The grid extends to _REACH times the radius of
+# Shapes are compared on a polar grid with this many angles and rings. The grid extends to _GRID_RADIUS times the radius of
 # a disc that has the shape's area.
-_ANGLES, _RINGS, _REACH = 72, 14, 1.75
+_ANGLES, _RINGS, _GRID_RADIUS = 72, 14, 1.75
 # The blurs of the shape templates, as sigma relative to the radius of that disc.
 _RELATIVE_BLURS = tuple(0.03 * 1.25**step for step in range(14))
 
@@ -61,16 +61,16 @@ def _grid(height: int, width: int) -> tuple[Tensor, Tensor]:
     return ((torch.arange(width) + 0.5 - width / 2) / height)[None, :], ((torch.arange(height) + 0.5) / height - 0.5)[:, None]
 
 
-def draw(shape: str, poses: Float[Tensor, "N 4"], *, height: int, width: int, blur: float) -> Float[Tensor, "N H W"]:
+def draw_shape(shape: str, poses: Float[Tensor, "N 4"], *, height: int, width: int, blur: float) -> Float[Tensor, "N H W"]:
     """Draw a shape in given poses with the clip's blur; returns the coverage of each pixel."""
     grid_x, grid_y = _grid(height, width)
     x, y, radius, angle = (value[:, None, None] for value in poses.unbind(dim=1))
     cos, sin = torch.cos(angle), torch.sin(angle)
     u, v = ((grid_x - x) * cos + (grid_y - y) * sin) / radius, ((grid_y - y) * cos - (grid_x - x) * sin) / radius
-    sharp = (0.5 - SHAPE_DISTANCES[shape](u, v) * radius * height / EDGE).clamp(0, 1)
-    if blur <= BLURS[0]:
+    sharp = (0.5 - SHAPE_DISTANCES[shape](u, v) * radius * height / EDGE_WIDTH).clamp(0, 1)
+    if blur <= BLUR_SIGMAS[0]:
         return sharp
-    kernel = torch.exp(-(torch.arange(-4, 5) ** 2) / (2 * (blur**2 - BLURS[0] ** 2)))
+    kernel = torch.exp(-(torch.arange(-4, 5) ** 2) / (2 * (blur**2 - BLUR_SIGMAS[0] ** 2)))
     kernel = (kernel / kernel.sum())[None, None, None]
     return F.conv2d(F.conv2d(sharp[:, None], kernel, padding=(0, 4)), kernel.mT, padding=(4, 0))[:, 0]
 
@@ -78,7 +78,7 @@ def draw(shape: str, poses: Float[Tensor, "N 4"], *, height: int, width: int, bl
 @cache
 def _polar() -> tuple[Float[Tensor, "R 1"], Float[Tensor, "R A"], Float[Tensor, "R A"]]:
     """Return the radii of rings around a centre, and x and y of the samples on them. Radius 1 is the disc of equal area."""
-    rings = ((torch.arange(_RINGS) + 0.5) / _RINGS * _REACH)[:, None]
+    rings = ((torch.arange(_RINGS) + 0.5) / _RINGS * _GRID_RADIUS)[:, None]
     angles = torch.arange(_ANGLES) * 2 * math.pi / _ANGLES
     return rings, rings * torch.cos(angles), rings * torch.sin(angles)
 
@@ -123,7 +123,7 @@ def match_shapes(alpha: Float[Tensor, "T H W"]) -> ShapeMatch:
     at_y = (y[:, None, None] + v * reach[:, None, None] / height) * 2
     samples = F.grid_sample(alpha[:, None], torch.stack([at_x, at_y], dim=-1), align_corners=False)[:, 0]
     options = []
-    for blur in BLURS:
+    for blur in BLUR_SIGMAS:
         level = ((blur / reach / _RELATIVE_BLURS[0]).log() / math.log(1.25)).round().long().clamp(0, len(_RELATIVE_BLURS) - 1)
         distances, angles = _correlate(samples, _templates()[level], rings / rings.sum())
         options.append(ShapeMatch(torch.stack([x, y], dim=1), distances, angles, blur))
@@ -150,8 +150,8 @@ def refine_poses(shape: str, poses: Float[Tensor, "N 4"], view: "View", *, round
     hold = torch.diag(torch.tensor([0.05, 0.05, view.hold, view.hold]))
     first = poses
     for _ in range(rounds):
-        now = draw(shape, poses, height=height, width=width, blur=view.blur)
-        slopes = [draw(shape, poses + nudge, height=height, width=width, blur=view.blur) - now for nudge in torch.diag(nudges)]
+        now = draw_shape(shape, poses, height=height, width=width, blur=view.blur)
+        slopes = [draw_shape(shape, poses + nudge, height=height, width=width, blur=view.blur) - now for nudge in torch.diag(nudges)]
         jacobian = rearrange(torch.stack(slopes, dim=-1) * view.known[..., None], "n h w p -> n (h w) p")
         error = rearrange((view.alpha - now) * view.known, "n h w -> n (h w) 1")
         normal = jacobian.mT @ jacobian
@@ -178,26 +178,26 @@ class View:
         return View(self.alpha[frames], self.known[frames], self.blur, self.hold)
 
 
-def misfit(shape: str, poses: Float[Tensor, "N 4"], view: View) -> Float[Tensor, " N"]:
+def wrong_pixel_fraction(shape: str, poses: Float[Tensor, "N 4"], view: View) -> Float[Tensor, " N"]:
     """Return clearly wrong pixels per covered pixel; noise and a slightly wrong blur do not count."""
-    drawn = draw(shape, poses, height=view.alpha.shape[1], width=view.alpha.shape[2], blur=view.blur)
+    drawn = draw_shape(shape, poses, height=view.alpha.shape[1], width=view.alpha.shape[2], blur=view.blur)
     return (((drawn - view.alpha).abs() > 0.4) * view.known).sum((1, 2)) / (drawn * view.known).sum((1, 2)).clamp(min=12.0)
 
 
 # --- tracking
-def track_things(masks: list[ObjectMask]) -> list[Track]:
+def track_objects(masks: list[ObjectMask]) -> list[Track]:
     """Return the tracks of one or two things; where they overlap, the farther one first."""
     blobs = [keep_largest_blob(mask.alpha) for mask in masks]
     matches = [match_shapes(blob) for blob in blobs]
     nothing = torch.zeros_like(blobs[0], dtype=torch.bool)
     if len(masks) < 2:
         return [_track(masks[0], blobs[0], matches[0], nothing)]
-    meets = (grow(blobs[0] > 0.3, 1) & (blobs[1] > 0.3)).sum((1, 2)) > 2
+    meets = (dilate(blobs[0] > 0.3, 1) & (blobs[1] > 0.3)).sum((1, 2)) > 2
     if not meets.any():
         return [_track(*parts, nothing) for parts in zip(masks, blobs, matches, strict=True)]
     far = _index_behind(masks, matches, meets)
     near = _track(masks[1 - far], blobs[1 - far], matches[1 - far], nothing)
-    hidden = grow(blobs[1 - far] > 0.2, HIDDEN_RIM) & meets[:, None, None]
+    hidden = dilate(blobs[1 - far] > 0.2, OCCLUSION_MARGIN) & meets[:, None, None]
     behind = torch.where(meets[:, None, None], masks[far].alpha, blobs[far])
     as_blurred = replace(matches[far], blur=near.blur or matches[far].blur)  # a partly hidden outline would look like blur
     return [_track(masks[far], behind, as_blurred, hidden), near]
@@ -212,9 +212,9 @@ def _index_behind(masks: list[ObjectMask], matches: list[ShapeMatch], meets: Boo
     covered = []
     for index, mask in enumerate(masks):
         other = masks[1 - index].alpha[frames]
-        view = View(mask.alpha[frames], (~grow(other > 0.2, 1)).float(), matches[index].blur)
+        view = View(mask.alpha[frames], (~dilate(other > 0.2, 1)).float(), matches[index].blur)
         shape, poses = _guess_shape(view)
-        drawn = draw(shape, poses, height=other.shape[1], width=other.shape[2], blur=view.blur)
+        drawn = draw_shape(shape, poses, height=other.shape[1], width=other.shape[2], blur=view.blur)
         covered.append((drawn * (other > 0.5)).sum().item())
     return int(covered[1] > covered[0])
 
@@ -246,7 +246,7 @@ def _track(mask: ObjectMask, blob: Tensor, match: ShapeMatch, hidden: Bool[Tenso
     sample = (whole & seen).nonzero()[:, 0][:: max(int(whole.sum()) // 6, 1)]
     blur = _estimate_blur(shape, poses[sample], blob[sample]) if len(sample) else 0.0
     wrong = torch.full_like(mass, math.nan)
-    wrong[seen] = misfit(shape, poses[seen], View(mask.alpha[seen], view.known[seen], blur or view.blur))
+    wrong[seen] = wrong_pixel_fraction(shape, poses[seen], View(mask.alpha[seen], view.known[seen], blur or view.blur))
     return Track(mask.colour, mask.colour_error, shape, poses, mass, fraction, hidden, wrong, blur, doubt)
 
 
@@ -267,7 +267,7 @@ def _guess_shape(view: View) -> tuple[str, Float[Tensor, "N 4"]]:
 
 
 def _soft_errors(shape: str, poses: Float[Tensor, "N 4"], view: View) -> Float[Tensor, " N"]:
-    drawn = draw(shape, poses, height=view.alpha.shape[1], width=view.alpha.shape[2], blur=view.blur)
+    drawn = draw_shape(shape, poses, height=view.alpha.shape[1], width=view.alpha.shape[2], blur=view.blur)
     return ((drawn - view.alpha).square() * view.known).sum((1, 2))
 
 
@@ -307,7 +307,7 @@ def _align(shape: str, poses: Float[Tensor, "N 4"], view: View) -> Float[Tensor,
     """Move poses so that the centre of their visible part lies on that of the view."""
     height, width = view.alpha.shape[1:]
     grid = torch.stack([axis.expand(height, width) for axis in _grid(height, width)])
-    drawn = draw(shape, poses, height=height, width=width, blur=view.blur) * view.known
+    drawn = draw_shape(shape, poses, height=height, width=width, blur=view.blur) * view.known
     seen = view.alpha * view.known
     centres = [(grid * part[:, None]).sum((2, 3)) / part.sum((1, 2)).clamp(min=1e-3)[:, None] for part in (seen, drawn)]
     move = torch.where(drawn.sum((1, 2))[:, None] > 1, centres[0] - centres[1], 0.0)
@@ -317,6 +317,6 @@ def _align(shape: str, poses: Float[Tensor, "N 4"], view: View) -> Float[Tensor,
 def _estimate_blur(shape: str, poses: Float[Tensor, "N 4"], blob: Float[Tensor, "N H W"]) -> float:
     """Find the blur at which drawings of the thing have as many soft pixels as the clip."""
     height, width = blob.shape[1:]
-    drawn = [draw(shape, poses, height=height, width=width, blur=blur) for blur in BLURS]
+    drawn = [draw_shape(shape, poses, height=height, width=width, blur=blur) for blur in BLUR_SIGMAS]
     softness = [(image * (1 - image)).sum().item() for image in drawn]
-    return float(np.interp((blob * (1 - blob)).sum().item(), softness, BLURS))
+    return float(np.interp((blob * (1 - blob)).sum().item(), softness, BLUR_SIGMAS))

@@ -11,15 +11,15 @@ from jaxtyping import Float
 from pydantic import Field, PositiveInt
 from torch import Tensor
 
-from aiprod.training.miniature.dataset import draw_seeds, scenes_of
+from aiprod.training.miniature.dataset import draw_seeds, scenes_from_seeds
 from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.audio import render_audio
 from aiprod.training.miniature.world.scenes import Scene, SceneMix
 from aiprod.training.objectives.audio import AudioVAEObjective, AudioVAERecipe, VocoderObjective, VocoderRecipe
-from aiprod.training.objectives.sources import Samples
+from aiprod.training.objectives.sources import Waveforms
 from aiprod_components.files.written_values import Strict
 
-SOUNDING = ("bounces", "moves left", "moves right", "moves up", "moves down")  # the motions that make a sound
+AUDIBLE_MOTIONS = ("bounces", "moves left", "moves right", "moves up", "moves down")  # the motions that make a sound
 MIN_GAIN = 0.25  # min random gain, so that the VAE learns to encode uploads of any loudness
 
 
@@ -59,19 +59,19 @@ class AudioSource:
     seconds: float
     rate: int
 
-    def draw(self, number: int, rng: random.Random) -> Samples:
+    def draw(self, number: int, rng: random.Random) -> Waveforms:
         """Render the batch `number`. Each scene's audio gets a random gain, and the first `foreign_rows` clips are random noises."""
         settings = self.sounds
-        heard = replace(settings.mix, motions=SOUNDING)
+        heard = replace(settings.mix, motions=AUDIBLE_MOTIONS)
         mixes = [heard if rng.random() < settings.sounding else settings.mix for _ in range(settings.batch)]
-        scenes = [scenes_of([drawn], mix=mix)[0] for drawn, mix in zip(draw_seeds(rng, settings.batch), mixes, strict=True)]
+        scenes = [scenes_from_seeds([drawn], mix=mix)[0] for drawn, mix in zip(draw_seeds(rng, settings.batch), mixes, strict=True)]
         levels = torch.tensor([rng.uniform(MIN_GAIN, 1) for _ in scenes])
         rendered = render_waveforms(scenes, seconds=self.seconds, rate=self.rate) * levels[:, None, None]
         for row in range(settings.foreign_rows):
-            rendered[row] = foreign_audio(rng, seconds=self.seconds, rate=self.rate)
+            rendered[row] = random_audio(rng, seconds=self.seconds, rate=self.rate)
         return rendered
 
-    def held_out(self) -> list[Samples]:
+    def held_out(self) -> list[Waveforms]:
         return []  # no sound is drawn twice
 
 
@@ -89,7 +89,7 @@ def render_waveforms(scenes: list[Scene], *, seconds: float, rate: int) -> Float
     return torch.stack([render_audio(scene, num_samples=round(seconds * rate), sample_rate=rate) for scene in scenes])
 
 
-def foreign_audio(rng: random.Random, *, seconds: float, rate: int, hits: Sequence[float] | None = None) -> Float[Tensor, "2 N"]:
+def random_audio(rng: random.Random, *, seconds: float, rate: int, hits: Sequence[float] | None = None) -> Float[Tensor, "2 N"]:
     """Synthesize audio of hits and held tones over noise, each of random colour, level and side.
 
     `hits` are their times in seconds, and then there are no tones (None: at any time).

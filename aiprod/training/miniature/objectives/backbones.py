@@ -15,13 +15,13 @@ from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod.training.objectives.audio_stream import AudioStreamObjective, AudioStreamRecipe
 from aiprod.training.objectives.distillation import DistillationObjective, DistillationRecipe
 from aiprod.training.objectives.flow import FlowObjective, FlowRecipe
-from aiprod.training.objectives.prompts import FrozenPrompts
+from aiprod.training.objectives.prompts import FrozenPromptEncoder
 from aiprod_components.architectures import make_family
 from aiprod_components.diffusion.schedulers import shifted_flow
 
 # When the video learns to follow input audio: the fraction of clips in which another noise replaces the click of each
 # bounce, since users record their own sounds, such as claps.
-OTHER_HITS = 0.5
+OTHER_BOUNCE_SOUND_FRACTION = 0.5
 ATTRIBUTE_DROP = 0.3  # in distillation, the max probability that a caption omits an attribute such as the colour
 
 
@@ -38,7 +38,9 @@ class RenderedFlowRecipe(FlowRecipe):
 
 def flow_objective(recipe: RenderedFlowRecipe, *, output: Path) -> FlowObjective:
     sigmas = make_family(FAMILY, weights=str(output)).sampling.distilled_sigmas
-    return FlowObjective(recipe, workspace_in(output), recipe.source(output), prompts_in(output, recipe.device), distilled_sigmas=sigmas)
+    return FlowObjective(
+        recipe, workspace_in(output), recipe.source(output), load_prompt_encoder(output, recipe.device), distilled_sigmas=sigmas
+    )
 
 
 class RenderedDistillationRecipe(DistillationRecipe):
@@ -63,7 +65,7 @@ def distillation_objective(recipe: RenderedDistillationRecipe, *, output: Path) 
         recipe,
         workspace_in(output),
         source,
-        prompts_in(output, recipe.device),
+        load_prompt_encoder(output, recipe.device),
         sigmas=shifted_flow(recipe.student_steps, shift=family.sampling.shift.at(family.grid.tokens_of(kind.video))),
         guidance_scale=family.sampling.guidance.scale,
         cache=Path(recipe.cache) / f"trajectories_{digest_of_sampling(sampled, weights=output)}",
@@ -78,10 +80,10 @@ class RenderedAudioStreamRecipe(AudioStreamRecipe):
 
 
 def audio_stream_objective(recipe: RenderedAudioStreamRecipe, *, output: Path) -> AudioStreamObjective:
-    other_hits = OTHER_HITS if recipe.listening else 0.0
+    other_hits = OTHER_BOUNCE_SOUND_FRACTION if recipe.listening else 0.0
     source = ClipSource(recipe.clips, recipe.captions, Path(recipe.cache), output, recipe.device, recipe.bouncing, other_hits)
-    return AudioStreamObjective(recipe, workspace_in(output), source, prompts_in(output, recipe.device))
+    return AudioStreamObjective(recipe, workspace_in(output), source, load_prompt_encoder(output, recipe.device))
 
 
-def prompts_in(weights: Path, device: str) -> FrozenPrompts:
-    return FrozenPrompts(weights, device=torch.device(device))
+def load_prompt_encoder(weights: Path, device: str) -> FrozenPromptEncoder:
+    return FrozenPromptEncoder(weights, device=torch.device(device))

@@ -16,13 +16,13 @@ from torch.nn.functional import max_pool2d
 
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.loss_weights import Stress
-from aiprod.training.miniature.objectives.backbones import RenderedFlowRecipe, prompts_in
+from aiprod.training.miniature.objectives.backbones import RenderedFlowRecipe, load_prompt_encoder
 from aiprod.training.miniature.objectives.clips import GRID, Batch
 from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.render import render
 from aiprod.training.miniature.world.scenes import CAMERAS, PATTERNS
 from aiprod.training.objectives.backbones import Factors
-from aiprod.training.objectives.flow import EVEN, FlowObjective
+from aiprod.training.objectives.flow import UNIFORM_WEIGHTING, FlowObjective
 from aiprod.training.objectives.sources import Clips
 from aiprod_components.diffusion.conditioning import GuideTokens
 from aiprod_components.families.cameras import usual_phrases
@@ -46,7 +46,7 @@ class CameraObjective(FlowObjective):
     """Trains the shared LoRA and the moves' LoRAs together. Each clip of a batch uses the LoRA of its own move."""
 
     def __init__(self, recipe: CameraRecipe, *, output: Path) -> None:
-        super().__init__(recipe, workspace_in(output), recipe.source(output), prompts_in(output, recipe.device))
+        super().__init__(recipe, workspace_in(output), recipe.source(output), load_prompt_encoder(output, recipe.device))
         self._things = recipe.things
         self.lora = Adapters(self.model, **recipe.shared.model_dump())
         self.moves = None if recipe.moves is None else Adapters(self.model, **recipe.moves.model_dump(), stack=(len(CAMERAS),))
@@ -54,7 +54,14 @@ class CameraObjective(FlowObjective):
         self.model.add_module("moves", self.moves)
 
     def velocity_error(
-        self, batch: Clips, *, noise: Tensor, levels: Tensor, appended: GuideTokens | None, rng: random.Random, stress: Stress = EVEN
+        self,
+        batch: Clips,
+        *,
+        noise: Tensor,
+        levels: Tensor,
+        appended: GuideTokens | None,
+        rng: random.Random,
+        stress: Stress = UNIFORM_WEIGHTING,
     ) -> Tensor:
         if self.moves is not None:
             self.moves.chosen = [list(CAMERAS).index(scene.camera) for scene in cast(Batch, batch).scenes]

@@ -10,14 +10,14 @@ from jaxtyping import Float
 from pydantic import Field, NonNegativeInt, PositiveFloat, PositiveInt
 from torch import Tensor
 
-from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, scenes_of, stills_of
-from aiprod.training.miniature.latent_cache import ClipSet, open_cache
-from aiprod.training.miniature.objectives.audio import foreign_audio, render_waveforms
+from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, render_frames_at, scenes_from_seeds
+from aiprod.training.miniature.latent_cache import ClipSet, load_or_encode
+from aiprod.training.miniature.objectives.audio import random_audio, render_waveforms
 from aiprod.training.miniature.world.audio import bounces_in
 from aiprod.training.miniature.world.captions import write_caption
 from aiprod.training.miniature.world.grammar import LANGUAGES
 from aiprod.training.miniature.world.scenes import MOTIONS, Scene, SceneMix
-from aiprod.training.objectives.sources import Pixels, Samples
+from aiprod.training.objectives.sources import Pixels, Waveforms
 from aiprod_components.files.written_values import Strict
 from aiprod_components.media.frames import to_unit
 from aiprod_components.models.aiprod_v2.video_vae import VideoVAE, VideoVAEConfig
@@ -26,7 +26,7 @@ from aiprod_components.values import LatentGrid, VideoShape
 
 GRID = LatentGrid(time=4, space=16, channels=64)  # the compression of the miniature's VAE
 # The motions that are visible for every shape. A ball's spin is not.
-ANY_SHAPE = [motion for motion in MOTIONS if motion != "spins"]
+MOTIONS_OF_ANY_SHAPE = [motion for motion in MOTIONS if motion != "spins"]
 
 
 class CachedClips(Strict):
@@ -70,7 +70,7 @@ class Captions(Strict):
         if rng.random() < self.dropout:
             return ""
         if self.other_motion and rng.random() < self.other_motion:
-            scene = replace(scene, things=tuple(replace(thing, motion=rng.choice(ANY_SHAPE)) for thing in scene.things))
+            scene = replace(scene, things=tuple(replace(thing, motion=rng.choice(MOTIONS_OF_ANY_SHAPE)) for thing in scene.things))
         if self.no_camera and rng.random() < self.no_camera:
             scene = replace(scene, camera="static")
         return write_caption(scene, language=language, rng=rng, drop=rng.random() * self.attribute_drop).text
@@ -90,7 +90,7 @@ class Batch:
 
     @cached_property
     def scenes(self) -> list[Scene]:
-        return scenes_of(self.rows, mix=self.kind.mix)
+        return scenes_from_seeds(self.rows, mix=self.kind.mix)
 
     @cached_property
     def latents(self) -> Float[Tensor, "B C T H W"]:
@@ -111,16 +111,16 @@ class Batch:
     def control(self, name: str, *, downscale: int) -> Float[Tensor, "B C T h w"]:
         return self._latents_of(self.kind.cached(control=name, downscale=downscale))
 
-    def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Samples:
+    def waveforms(self, rng: random.Random, *, seconds: float, rate: int) -> Waveforms:
         waveforms = render_waveforms(self.scenes, seconds=seconds, rate=rate)
         for row, scene in enumerate(self.scenes):
             if self.source.other_hits and rng.random() < self.source.other_hits:
                 hits = [time for time, _ in bounces_in(scene, num_frames=self.video.num_frames, frame_rate=self.video.frame_rate)]
-                waveforms[row] = foreign_audio(rng, seconds=seconds, rate=rate, hits=hits)
+                waveforms[row] = random_audio(rng, seconds=seconds, rate=rate, hits=hits)
         return waveforms
 
     def _still(self, frame: int) -> Float[Tensor, "B C 1 H W"]:
-        return self.source.encode(stills_of(self.scenes, frames=[frame], size=self.kind.size))
+        return self.source.encode(render_frames_at(self.scenes, frames=[frame], size=self.kind.size))
 
     def _latents_of(self, clips: ClipSet) -> Float[Tensor, "B C T H W"]:
         """Read the rows from a cache, or encode those of held-out clips."""
@@ -154,7 +154,7 @@ class ClipSource:
     def open(self, clips: ClipSet) -> Float[Tensor, "N C T H W"]:
         """Read latents, or create them."""
         if clips not in self._opened:
-            self._opened[clips] = open_cache(self.cache, clips, weights=self.weights, device=self.device)
+            self._opened[clips] = load_or_encode(self.cache, clips, weights=self.weights, device=self.device)
         return self._opened[clips]
 
     @torch.no_grad()
@@ -178,7 +178,7 @@ class ClipSource:
 
 
 def _bouncing(kind: CachedClips) -> list[int]:
-    scenes = scenes_of(range(kind.count), mix=kind.mix)
+    scenes = scenes_from_seeds(range(kind.count), mix=kind.mix)
     return [row for row, scene in enumerate(scenes) if any(thing.motion == "bounces" for thing in scene.things)]
 
 

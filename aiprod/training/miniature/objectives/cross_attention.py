@@ -11,10 +11,10 @@ from einops import rearrange
 from jaxtyping import Bool, Float
 from torch import Tensor, nn
 
-from aiprod.training.miniature.dataset import FRAME_RATE, clips_of, scenes_of
+from aiprod.training.miniature.dataset import FRAME_RATE, render_clips, scenes_from_seeds
 from aiprod.training.miniature.objectives.clips import GRID, Captions, load_vae
 from aiprod.training.miniature.world.scenes import SceneMix
-from aiprod.training.objectives.prompts import FrozenPrompts
+from aiprod.training.objectives.prompts import FrozenPromptEncoder
 from aiprod_components.diffusion.conditioning import add_noise
 from aiprod_components.diffusion.positions import grid_positions
 from aiprod_components.media.frames import to_unit
@@ -23,10 +23,10 @@ from aiprod_components.models.checkpoint import load_model
 from aiprod_components.values import VideoShape
 
 VIDEO = VideoShape(33, 64, 64, FRAME_RATE)  # the shape of the clips that the backbone denoises
-CLIPS, QUERIES = 8, 64  # attention queries are recorded from CLIPS clips, and each comparison samples QUERIES queries
+NUM_CLIPS, NUM_QUERIES = 8, 64  # attention queries are recorded from NUM_CLIPS clips, and each comparison samples NUM_QUERIES queries
 
 
-class BackboneReader:
+class CrossAttentionProbe:
     """Holds a backbone's cross-attention layers, and the queries that those layers received while it denoised a few clips.
 
     `name` is the backbone's file in the folder `weights`, such as "denoiser".
@@ -52,7 +52,7 @@ class BackboneReader:
         captions.
         """
         layer, recorded = rng.choice(list(zip(self._layers, self._queries, strict=True)))
-        queries = recorded[rng.sample(range(len(recorded)), QUERIES)].expand(len(embeds), -1, -1)
+        queries = recorded[rng.sample(range(len(recorded)), NUM_QUERIES)].expand(len(embeds), -1, -1)
         with torch.no_grad():
             wanted = layer(queries, self._backbone.text(known), known_mask)
         spread = (wanted - wanted.mean(dim=0)).square().mean()
@@ -68,10 +68,10 @@ class BackboneReader:
     @torch.no_grad()
     def _collect(self, weights: Path, device: torch.device) -> list[Float[Tensor, "N W"]]:
         """Let the backbone denoise clips with English captions, and record the queries of its cross-attention layers."""
-        scenes = scenes_of(range(CLIPS), mix=SceneMix())
-        latents = load_vae(weights, device=device).encode(to_unit(clips_of(scenes, num_frames=33, size=64)).to(device))
+        scenes = scenes_from_seeds(range(NUM_CLIPS), mix=SceneMix())
+        latents = load_vae(weights, device=device).encode(to_unit(render_clips(scenes, num_frames=33, size=64)).to(device))
         generator = torch.Generator().manual_seed(0)
-        levels = torch.rand(CLIPS, 1, 1, 1, 1, generator=generator).expand(-1, 1, *latents.shape[2:]).to(device)
+        levels = torch.rand(NUM_CLIPS, 1, 1, 1, 1, generator=generator).expand(-1, 1, *latents.shape[2:]).to(device)
         noisy = add_noise(latents, noise=torch.randn(latents.shape, generator=generator).to(device), sigma=levels)
         captions = Captions(english_share=1, dropout=0, attribute_drop=0).write(scenes, random.Random(0))
         recorded: list[Tensor] = []
@@ -82,7 +82,7 @@ class BackboneReader:
         hooks = [layer.register_forward_pre_hook(keep) for layer in self._layers]
         self._backbone(
             tokens_of(noisy, levels=levels, positions=grid_positions(VIDEO, grid=GRID).to(device)),
-            FrozenPrompts(weights, device=device).encode(captions, video=VIDEO),
+            FrozenPromptEncoder(weights, device=device).encode(captions, video=VIDEO),
         )
         for hook in hooks:
             hook.remove()

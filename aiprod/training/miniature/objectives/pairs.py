@@ -7,7 +7,7 @@ from typing import Literal, Self
 from pydantic import PositiveFloat, PositiveInt, model_validator
 
 from aiprod.training.miniature.dataset import FRAME_RATE
-from aiprod.training.miniature.latent_cache import ClipSet, open_cache
+from aiprod.training.miniature.latent_cache import ClipSet, load_or_encode
 from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod.training.objectives.sources import Pair
@@ -81,7 +81,7 @@ class PairSource:
     def __init__(self, recipe: DoublingRecipe | ResamplerRecipe, *, weights: Path) -> None:
         self.batch = recipe.batch
         sets = (ClipSet(c.size, c.num_frames, c.count, recipe.mix, frame_rate=c.frame_rate) for c in (recipe.low, recipe.high))
-        self.low, self.high = (open_cache(Path(recipe.cache), clips, weights=weights, device=recipe.device) for clips in sets)
+        self.low, self.high = (load_or_encode(Path(recipe.cache), clips, weights=weights, device=recipe.device) for clips in sets)
 
     def draw(self, number: int, rng: random.Random) -> Pair:
         rows = [rng.randrange(min(len(self.low), len(self.high))) for _ in range(self.batch)]

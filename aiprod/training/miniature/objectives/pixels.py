@@ -6,7 +6,7 @@ from pathlib import Path
 
 from pydantic import Field, PositiveInt
 
-from aiprod.training.miniature.dataset import clips_of, crops_of, draw_seeds, scenes_of
+from aiprod.training.miniature.dataset import draw_seeds, render_clips, render_crops, scenes_from_seeds
 from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod.training.objectives.preview import PreviewObjective, PreviewRecipe
@@ -54,8 +54,8 @@ class CropSource:
         shape = rng.choices(recipe.clips, weights=weights)[0]
         mixes = rng.choices(recipe.mixes, weights=[kind.weight for kind in recipe.mixes], k=shape.batch)
         drawn = zip(mixes, draw_seeds(rng, shape.batch), strict=True)
-        scenes = [scene for kind, seed in drawn for scene in scenes_of([seed], mix=kind.mix)]
-        return crops_of(scenes, num_frames=shape.num_frames, size=shape.size, crop=shape.crop or shape.size)
+        scenes = [scene for kind, seed in drawn for scene in scenes_from_seeds([seed], mix=kind.mix)]
+        return render_crops(scenes, num_frames=shape.num_frames, size=shape.size, crop=shape.crop or shape.size)
 
     def held_out(self) -> list[Pixels]:
         return []  # no scene is drawn twice
@@ -87,7 +87,7 @@ class PreviewSource:
 
     def draw(self, number: int, rng: random.Random) -> Pixels:
         kind, seed = self.clips[number]
-        return clips_of(scenes_of([seed], mix=self.mix), num_frames=kind.num_frames, size=kind.size)
+        return render_clips(scenes_from_seeds([seed], mix=self.mix), num_frames=kind.num_frames, size=kind.size)
 
     def held_out(self) -> list[Pixels]:
         return []

@@ -14,7 +14,7 @@ from jaxtyping import Bool, Float
 from pydantic import Field, PositiveFloat, PositiveInt
 from torch import Tensor
 
-from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, draw_seeds, scenes_of
+from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, draw_seeds, scenes_from_seeds
 from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.layers import LayeredClip, LayeredWorld
 from aiprod.training.miniature.world.render import Clip, render
@@ -25,8 +25,8 @@ from aiprod_components.media.frames import to_unit
 from aiprod_components.models.configs import RAFTConfig
 from aiprod_components.models.flow.raft import RAFT, STRIDE
 
-HELD_OUT = 24  # number of validation clips
-SHOWS_MOTION = ("dots", "checkerboard")  # backgrounds whose motion is fully visible; stripes hide the motion along them
+HELD_OUT_CLIPS = 24  # number of validation clips
+PATTERNS_SHOWING_MOTION = ("dots", "checkerboard")  # backgrounds whose motion is fully visible; stripes hide the motion along them
 
 
 class Layers(Strict):
@@ -64,13 +64,13 @@ class RAFTObjective(Objective[RAFTRecipe, RAFT]):
 
     def __init__(self, recipe: RAFTRecipe, *, output: Path) -> None:
         super().__init__(recipe, workspace_in(output))
-        self.begin(RAFT(recipe.model), recipe.start_from)
+        self.set_model(RAFT(recipe.model), recipe.start_from)
 
     def loss(self, step: int) -> dict[str, Tensor]:
         """Return the L1 error of the flow. Objects are a small part of a frame, so they get as much weight as the background."""
         rng, recipe = self.rng(step), self.recipe
         self.model.train()
-        scenes = scenes_of(draw_seeds(rng, recipe.batch), mix=recipe.mix)
+        scenes = scenes_from_seeds(draw_seeds(rng, recipe.batch), mix=recipe.mix)
         rate = rng.choice(recipe.frame_rates)
         clip = self._render(scenes, start=rng.uniform(0, CLIP_SECONDS - recipe.num_frames / rate), frame_rate=rate)
         size = rng.choice(recipe.crops)
@@ -104,13 +104,13 @@ class RAFTObjective(Objective[RAFTRecipe, RAFT]):
 
     def held_out(self) -> dict[str, Tensor]:
         """Return the end-point error on things of clips that training never sees, and on layers with textures that it never sees."""
-        scenes = scenes_of(range(FIRST_HELD_OUT_SEED, FIRST_HELD_OUT_SEED + HELD_OUT), mix=self.recipe.mix)
+        scenes = scenes_from_seeds(range(FIRST_HELD_OUT_SEED, FIRST_HELD_OUT_SEED + HELD_OUT_CLIPS), mix=self.recipe.mix)
         clip = self._render(scenes, start=CLIP_SECONDS / 2, frame_rate=FRAME_RATE)
         figures = {"held_out_error": self._errors(to_unit(clip.frames), clip.flow[:, 0])[clip.masks[:, 0].any(dim=1)].mean()}
         if (layers := self.recipe.layers) is not None:
             rng = Random(FIRST_HELD_OUT_SEED)
-            world = LayeredWorld(rng, textures=HELD_OUT, top_speed=layers.top_speed)
-            clips = [world.render(rng, num_frames=2, size=self.recipe.size) for _ in range(HELD_OUT)]
+            world = LayeredWorld(rng, textures=HELD_OUT_CLIPS, top_speed=layers.top_speed)
+            clips = [world.render(rng, num_frames=2, size=self.recipe.size) for _ in range(HELD_OUT_CLIPS)]
             frames, flow = torch.stack([each.frames for each in clips]), torch.cat([each.flow for each in clips])
             figures["held_out_layers_error"] = self._errors(frames, flow).mean()
         return figures
@@ -137,7 +137,7 @@ class RAFTObjective(Objective[RAFTRecipe, RAFT]):
 def visible_motion(scenes: Sequence[Scene], clip: Clip) -> tuple[Bool[Tensor, "N H W"], Bool[Tensor, "N H W"]]:
     """Return for every pair of frames the pixels of things, and those of ground whose motion can be seen."""
     things = clip.masks[:, :-1].any(dim=2)
-    shown = torch.tensor([scene.camera == "static" or scene.pattern in SHOWS_MOTION for scene in scenes])
+    shown = torch.tensor([scene.camera == "static" or scene.pattern in PATTERNS_SHOWING_MOTION for scene in scenes])
     return things.flatten(0, 1), (~things & rearrange(shown, "b -> b 1 1 1")).flatten(0, 1)
 
 

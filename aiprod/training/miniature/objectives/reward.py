@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 # The first scene seeds for training and validation. They lie above the seeds of the denoiser's training clips, and
 # below those of the quality report.
 FIRST_SEED, FIRST_VALIDATION_SEED = 1_000_000, 2_000_000
-CHOICES = 4  # drafts per validation prompt
+DRAFTS_PER_PROMPT = 4  # drafts per validation prompt
 # The network predicts log((defect + MIN_DEFECT) / USUAL_DEFECT) for each of a frame's defects, which range from 0 to 1.
 MIN_DEFECT, USUAL_DEFECT = 0.02, 0.1
 COVER_WEIGHT = 30.0  # loss weight of predicting which pixels the object covers
@@ -58,7 +58,10 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
         self.model = RewardHead(recipe.model)
         self.drafts, self.validation = (
             open_drafts(Path(recipe.cache), DraftSet(first, each, recipe.draft_steps), count=each * prompts, weights=output)
-            for first, each, prompts in ((FIRST_SEED, 1, recipe.drafts), (FIRST_VALIDATION_SEED, CHOICES, recipe.validation_prompts))
+            for first, each, prompts in (
+                (FIRST_SEED, 1, recipe.drafts),
+                (FIRST_VALIDATION_SEED, DRAFTS_PER_PROMPT, recipe.validation_prompts),
+            )
         )
         self._boxes = _boxes_of(self.drafts.cover.flatten(0, 1))
 
@@ -88,7 +91,10 @@ class RewardObjective(Objective[RewardRecipe, RewardHead]):
     def held_out(self) -> dict[str, Tensor]:
         """Return the fraction of attributes that is right in any validation draft of a prompt, in the chosen one, and in the best."""
         weight, _ = fit_verdict(_statistics(self.model, self.drafts), self.drafts.right, ridge=self.recipe.ridge)
-        scores, right = (_statistics(self.model, self.validation) @ weight).view(-1, CHOICES), self.validation.right.view(-1, CHOICES)
+        scores, right = (
+            (_statistics(self.model, self.validation) @ weight).view(-1, DRAFTS_PER_PROMPT),
+            self.validation.right.view(-1, DRAFTS_PER_PROMPT),
+        )
         return {"any": right.mean(), "chosen": right.gather(1, scores.argmax(dim=1, keepdim=True)).mean(), "best": right.amax(dim=1).mean()}
 
     def finish(self) -> None:

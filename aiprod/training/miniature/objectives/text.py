@@ -19,8 +19,8 @@ from jaxtyping import Bool, Float
 from pydantic import Field, PositiveInt, model_validator
 from torch import Tensor, nn
 
-from aiprod.training.miniature.dataset import draw_seeds, scenes_of
-from aiprod.training.miniature.objectives.cross_attention import BackboneReader
+from aiprod.training.miniature.dataset import draw_seeds, scenes_from_seeds
+from aiprod.training.miniature.objectives.cross_attention import CrossAttentionProbe
 from aiprod.training.miniature.word_meanings import find_meanings
 from aiprod.training.miniature.workspace import workspace_in
 from aiprod.training.miniature.world.captions import Caption, write_caption
@@ -35,7 +35,7 @@ from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, TextEnc
 from aiprod_components.models.checkpoint import load_model, save_model
 
 MEANING_SCALE = 3.0  # factor on the initial word embeddings, which come from `find_meanings`
-SILENT = 0  # the classifier's label for a slot that the caption does not state; a slot's value k has label k + 1
+UNSTATED_LABEL = 0  # the classifier's label for a slot that the caption does not state; a slot's value k has label k + 1
 
 
 class TextRecipe(BaseRecipe):
@@ -61,7 +61,7 @@ class TextRecipe(BaseRecipe):
         return self
 
 
-class SlotReader(nn.Module):
+class SlotClassifier(nn.Module):
     """Predicts every slot: a learned query attends to the prompt embeds, and a linear layer names the value."""
 
     def __init__(self, encoder: TextEncoder) -> None:
@@ -77,32 +77,35 @@ class SlotReader(nn.Module):
         return [layer(gathered[:, n]) for n, layer in enumerate(self.values)]
 
 
-def answers(captions: list[Caption]) -> Tensor:
+def slot_labels(captions: list[Caption]) -> Tensor:
     """Return the class of every slot in every caption, (batch, slots)."""
     return torch.tensor(
-        [[values.index(c.attributes[slot]) + 1 if slot in c.attributes else SILENT for slot, values in SLOTS.items()] for c in captions]
+        [
+            [values.index(c.attributes[slot]) + 1 if slot in c.attributes else UNSTATED_LABEL for slot, values in SLOTS.items()]
+            for c in captions
+        ]
     )
 
 
-class TextObjective(Objective[TextRecipe, SlotReader]):
+class TextObjective(Objective[TextRecipe, SlotClassifier]):
     def __init__(self, recipe: TextRecipe, *, output: Path) -> None:
         super().__init__(recipe, workspace_in(output))
         if recipe.pretrained is not None and output.resolve() == SHIPPED_WEIGHTS.resolve():
             raise InvalidRequestError("pretrained would replace the miniature's text encoder; add --output FOLDER", field="output")
         published = recipe.pretrained and pinned(or_default(recipe.pretrained, part="pretrained"))
         config = recipe.model or published_config(published or "")
-        self.model = SlotReader(TextEncoder(replace(config, tokenizer=pinned(config.tokenizer))))
+        self.model = SlotClassifier(TextEncoder(replace(config, tokenizer=pinned(config.tokenizer))))
         if published:
             self.model.encoder.load_published(fetch_folder(published))
         self.tokenize = make_tokenizer(self.model.encoder.config)
-        self.readers = [BackboneReader(name, weights=output, device=self.device) for name in recipe.readers]
+        self.readers = [CrossAttentionProbe(name, weights=output, device=self.device) for name in recipe.readers]
         self.teacher = load_model(TextEncoder, TextEncoderConfig, output / "text_encoder").to(self.device) if recipe.readers else None
         encoder = self.model.encoder
         if self.teacher is not None:
             known = {name: weight for name, weight in self.teacher.state_dict().items() if not name.startswith("words.")}
             encoder.load_state_dict(known, strict=False)
         if encoder.words is not None:
-            scenes = scenes_of(draw_seeds(random.Random(recipe.seed), recipe.scenes_for_words), mix=recipe.mix)
+            scenes = scenes_from_seeds(draw_seeds(random.Random(recipe.seed), recipe.scenes_for_words), mix=recipe.mix)
             found = find_meanings(scenes, count=config.known_words, drop=recipe.drop, rng=random.Random(recipe.seed))
             encoder.words.learn(found.hashes, MEANING_SCALE * found.values, before=self.teacher and self.teacher.words)
 
@@ -118,10 +121,10 @@ class TextObjective(Objective[TextRecipe, SlotReader]):
         tokens = self.tokenize([caption.text for caption in captions]).to(self.device)
         embeds = self.model.encoder(tokens)
         predictions = self.model.read(embeds, tokens.mask)
-        right = answers(captions).to(self.device)
+        right = slot_labels(captions).to(self.device)
         losses = [F.cross_entropy(predicted.float(), right[:, n]) for n, predicted in enumerate(predictions)]
         found = torch.stack([predicted.argmax(dim=-1) for predicted in predictions], dim=1)
-        stated = right != SILENT
+        stated = right != UNSTATED_LABEL
         figures = {"loss": torch.stack(losses).mean(), "accuracy": (found == right)[stated].float().mean()}
         if self.teacher is not None:
             with torch.no_grad():
@@ -137,7 +140,7 @@ class TextObjective(Objective[TextRecipe, SlotReader]):
 
     def _captions(self, rng: random.Random) -> list[tuple[Caption, Caption]]:
         """Return captions, each with an English one that says the same."""
-        return [self._pair(scene, rng) for scene in scenes_of(draw_seeds(rng, self.recipe.batch), mix=self.recipe.mix)]
+        return [self._pair(scene, rng) for scene in scenes_from_seeds(draw_seeds(rng, self.recipe.batch), mix=self.recipe.mix)]
 
     def _pair(self, scene: Scene, rng: random.Random) -> tuple[Caption, Caption]:
         language = "en" if rng.random() < self.recipe.english_share else rng.choice(LANGUAGES)

@@ -12,7 +12,7 @@ from torchmetrics.functional.image import structural_similarity_index_measure
 
 from aiprod.training.miniature.dataset import FRAME_RATE
 from aiprod.training.miniature.judge.reader import find_onsets, read_clip
-from aiprod.training.miniature.objectives.audio import SOUNDING, render_waveforms
+from aiprod.training.miniature.objectives.audio import AUDIBLE_MOTIONS, render_waveforms
 from aiprod.training.miniature.quality.examiner import NUM_FRAMES, Examiner, Figures, held_out_caption, held_out_scenes
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.media.audio import read_audio
@@ -23,15 +23,15 @@ from aiprod_components.models.aiprod_v2.audio_vae import AudioVAE
 from aiprod_components.tensors import Waveform
 from aiprod_components.values import Footage, InputAudio, Video
 
-RATE = 16_000  # audio samples per second
+SAMPLE_RATE = 16_000  # audio samples per second
 SECONDS = NUM_FRAMES / FRAME_RATE  # duration of a clip
 
-Moments = tuple[Sequence[float], Sequence[float]]  # times in seconds of the visible bounces, and of the audible clicks
+BounceAndClickTimes = tuple[Sequence[float], Sequence[float]]  # times in seconds of the visible bounces, and of the audible clicks
 
 
 def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
     """Encode and decode the audio of held-out scenes, and return the SSIM between the original and the decoded log-mel spectrograms."""
-    vae, scenes = cast(AudioVAE, examiner.family.load("audio_vae")), held_out_scenes(count, mix=SceneMix(motions=SOUNDING))
+    vae, scenes = cast(AudioVAE, examiner.family.load("audio_vae")), held_out_scenes(count, mix=SceneMix(motions=AUDIBLE_MOTIONS))
     spectrograms = vae.spectrogram(render_waveforms(scenes, seconds=SECONDS, rate=vae.config.sample_rate))
     with torch.inference_mode():
         again = vae.decode(vae.encode(spectrograms))
@@ -39,27 +39,27 @@ def audio_reconstruction(examiner: Examiner, *, count: int) -> Figures:
     return {"clips": count, "mel_ssim": round(float(similarity), 4)}
 
 
-def audio_in_time(examiner: Examiner, *, count: int) -> Figures:
+def audio_sync(examiner: Examiner, *, count: int) -> Figures:
     """Measure whether audible clicks coincide with visible bounces.
 
     This is done for `count` videos whose audio is generated too, and for half as many videos that are generated from
     given audio.
     """
-    generated, given = list[Moments](), list[Moments]()
+    generated, given = list[BounceAndClickTimes](), list[BounceAndClickTimes]()
     for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=("bounces",)))):
         record = {"prompt": held_out_caption(scene, index).text, "seed": index}
         video = examiner.make(record)
-        samples = torch.from_numpy(read_audio(Footage(video.data), sample_rate=RATE, start=0.0, seconds=SECONDS))
-        generated.append((contacts_seen(video), find_onsets(samples, sample_rate=RATE)))
+        samples = torch.from_numpy(read_audio(Footage(video.data), sample_rate=SAMPLE_RATE, start=0.0, seconds=SECONDS))
+        generated.append((find_bounce_times(video), find_onsets(samples, sample_rate=SAMPLE_RATE)))
         if index < max(count // 2, 1):
-            samples = render_waveforms([scene], seconds=SECONDS, rate=RATE)
-            audio = InputAudio(encode_audio(Waveform(samples, RATE), container="wav"), SECONDS)
+            samples = render_waveforms([scene], seconds=SECONDS, rate=SAMPLE_RATE)
+            audio = InputAudio(encode_audio(Waveform(samples, SAMPLE_RATE), container="wav"), SECONDS)
             video = examiner.make({**record, "pipeline": "audio_to_video", "sound": {"sound": audio}})
-            given.append((contacts_seen(video), find_onsets(samples[0], sample_rate=RATE)))
+            given.append((find_bounce_times(video), find_onsets(samples[0], sample_rate=SAMPLE_RATE)))
     return {"heard when it is seen": _agreement(generated), "seen when it is heard: `audio_to_video`": _agreement(given)}
 
 
-def contacts_seen(video: Video) -> list[float]:
+def find_bounce_times(video: Video) -> list[float]:
     """Return the times, in seconds, at which a video's object bounces.
 
     Each is found between frames, by intersecting the lines of the fall and the rise around the object's lowest frame.
@@ -68,10 +68,10 @@ def contacts_seen(video: Video) -> list[float]:
     if not reading.things:
         return []
     down = reading.things[0].track[:, 1]
-    return [time / FRAME_RATE for frame in range(2, len(down) - 2) if (time := _cusp(down, frame)) is not None]
+    return [time / FRAME_RATE for frame in range(2, len(down) - 2) if (time := _bounce_near(down, frame)) is not None]
 
 
-def _cusp(down: Float[Tensor, " T"], frame: int) -> float | None:
+def _bounce_near(down: Float[Tensor, " T"], frame: int) -> float | None:
     near = down[frame - 2 : frame + 3]
     if not near.isfinite().all() or near.argmax() != 2 or near[2] - near[[0, 4]].max() < 1:
         return None
@@ -80,7 +80,7 @@ def _cusp(down: Float[Tensor, " T"], frame: int) -> float | None:
     return frame - 2 + float(met.clamp(1, 3))
 
 
-def _agreement(pairs: Sequence[Moments]) -> Figures:
+def _agreement(pairs: Sequence[BounceAndClickTimes]) -> Figures:
     """Compare moments that were seen with moments that were heard. Those at a clip's ends cannot be told apart, and do not count."""
     inside = [(time, heard) for seen, heard in pairs for time in seen if 0.15 < time < SECONDS - 0.2]
     errors = [min((abs(time - click) for click in heard), default=SECONDS) * FRAME_RATE for time, heard in inside]

@@ -7,34 +7,42 @@ import torch
 
 from aiprod.training.miniature.dataset import FRAME_RATE
 from aiprod.training.miniature.judge.background import read_background
-from aiprod.training.miniature.judge.segmentation import pool
-from aiprod.training.miniature.quality.examiner import Examiner, Figures, Sample, average, follow_prompts, held_out_scenes, summarize
+from aiprod.training.miniature.judge.segmentation import downscale_frames
+from aiprod.training.miniature.quality.examiner import (
+    Examiner,
+    Figures,
+    JudgedVideo,
+    average,
+    generate_held_out,
+    held_out_scenes,
+    summarize,
+)
 from aiprod.training.miniature.world.scenes import CAMERAS, SceneMix
 
 PIPELINES = ("ti2vid_two_stages", "distilled")
 
 
-def cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+def measure_cameras(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
     """Make `count` videos with each pipeline, cycling through the camera moves. Return each pipeline's metrics, and all videos."""
-    figures, shown = Figures(), list[Sample]()
+    figures, shown = Figures(), list[JudgedVideo]()
     for pipeline in PIPELINES:
-        clips, samples = list[Figures](), list[Sample]()
+        clips, samples = list[Figures](), list[JudgedVideo]()
         for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(patterns=1.0))):
             camera = list(CAMERAS)[(index + 1) % len(CAMERAS)]
             samples.append(examiner.ask(scene, index, pipeline=pipeline, camera=camera.replace(" ", "_")))
-            clips.append({"camera_right": ground_shows(samples[-1], camera), "clean": samples[-1].refused is None})
+            clips.append({"camera_right": background_shows_move(samples[-1], camera), "clean": samples[-1].refused is None})
         figures[pipeline] = average(clips) | {"attributes_legible": summarize(samples)["attributes_legible"]}
         shown += samples
     return figures, shown
 
 
-def patterns(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+def measure_patterns(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
     """Make videos with patterned backgrounds and no `camera` field, and measure how often the camera stands still, as it should."""
-    samples = follow_prompts(examiner, count=count, mix=SceneMix(patterns=1.0))
-    return summarize(samples) | average([{"camera_still": ground_shows(sample, "static")} for sample in samples]), samples
+    samples = generate_held_out(examiner, count=count, mix=SceneMix(patterns=1.0))
+    return summarize(samples) | average([{"camera_still": background_shows_move(sample, "static")} for sample in samples]), samples
 
 
-def ground_shows(sample: Sample, camera: str) -> bool:
+def background_shows_move(sample: JudgedVideo, camera: str) -> bool:
     """Return whether the background has a pattern that moves as it would under `camera`. Stripes may fit two camera moves."""
-    ground = read_background(pool(sample.frames), t=torch.arange(len(sample.frames)) / FRAME_RATE)
+    ground = read_background(downscale_frames(sample.frames), t=torch.arange(len(sample.frames)) / FRAME_RATE)
     return ground.defect is None and ground.pattern != "plain" and camera in dict(ground.cameras)

@@ -16,22 +16,22 @@ from jaxtyping import UInt8
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from aiprod.training.miniature.control_clips import VIEWS, track_of
+from aiprod.training.miniature.control_clips import CONTROL_RENDERERS, track_of
 from aiprod.training.miniature.dataset import FRAME_RATE
 from aiprod.training.miniature.judge.background import read_background
 from aiprod.training.miniature.judge.reader import read_clip
-from aiprod.training.miniature.judge.segmentation import WORK_HEIGHT, ObjectMask, find_objects, pool
-from aiprod.training.miniature.judge.tracker import SYMMETRY, track_things
+from aiprod.training.miniature.judge.segmentation import WORK_HEIGHT, ObjectMask, downscale_frames, find_objects
+from aiprod.training.miniature.judge.tracker import SYMMETRY, track_objects
 from aiprod.training.miniature.quality.examiner import (
     NUM_FRAMES,
     SIZE,
     Examiner,
     Figures,
-    Sample,
+    JudgedVideo,
     average,
+    encode_png,
+    frames_psnr,
     held_out_scenes,
-    likeness,
-    png,
 )
 from aiprod.training.miniature.world.render import Clip, render
 from aiprod.training.miniature.world.scenes import ROUND_SHAPES, SHAPES, Scene, SceneMix
@@ -44,11 +44,11 @@ from aiprod_components.values import Footage, InputImage
 OPPOSITE = {"moves left": "moves right", "moves right": "moves left", "moves up": "moves down", "moves down": "moves up"}
 # For each true motion, the motion that the prompt states instead. An orbit becomes "stays still", which also rules out a spin.
 PROMPTED_MOTIONS = OPPOSITE | {"orbits": "stays still"}
-STRAIGHT = SceneMix(motions=tuple(OPPOSITE))  # scenes whose object moves in a straight line
+STRAIGHT_MOTION_MIX = SceneMix(motions=tuple(OPPOSITE))  # scenes whose object moves in a straight line
 # For each row of the report: the control that is measured, and the scenes that it is measured on.
 ROWS = {
-    "depth": ("depth", STRAIGHT),
-    "detail": ("detail", STRAIGHT),
+    "depth": ("depth", STRAIGHT_MOTION_MIX),
+    "detail": ("detail", STRAIGHT_MOTION_MIX),
     "pose": ("pose", SceneMix(motions=("orbits",))),
     "pose, turning": ("pose", SceneMix(motions=("spins",), shapes=tuple(shape for shape in SHAPES if shape not in ROUND_SHAPES))),
 }
@@ -57,13 +57,13 @@ MAX_PATH_DISTANCE = 2.0  # an object follows its path if its mean distance is at
 MAX_POSE_DISTANCE, MAX_POSE_ANGLE = 1.0, math.radians(10)  # a pose is right within this distance, and this angle
 
 
-def paths(examiner: Examiner, *, count: int) -> Figures:
+def measure_paths(examiner: Examiner, *, count: int) -> Figures:
     """Measure how far objects stray from a given path with the controls `flow` and `tracks`, and with none."""
     missed = defaultdict[str, list[float]](list)
-    for index, prompted, truth in _contradicted(count, STRAIGHT):
-        first = {"image": {"picture": InputImage(png(truth.frames[0, 0]))}}
+    for index, prompted, truth in _contradicting_scenes(count, STRAIGHT_MOTION_MIX):
+        first = {"image": {"picture": InputImage(encode_png(truth.frames[0, 0]))}}
         videos = {
-            "control `flow`": examiner.ask(prompted, index, control="flow", **_given(examiner, "flow", truth)).frames,
+            "control `flow`": examiner.ask(prompted, index, control="flow", **_reference_fields(examiner, "flow", truth)).frames,
             "control `tracks`, with the true first frame": examiner.ask(prompted, index, tracks=[track_of(truth)], **first).frames,
             "none": examiner.ask(prompted, index, pipeline="distilled").frames,
         }
@@ -75,13 +75,13 @@ def paths(examiner: Examiner, *, count: int) -> Figures:
     }
 
 
-def controls(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+def measure_controls(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
     """Measure the controls of ROWS. Each is compared with a baseline: the video without the control, or for `detail` its input."""
-    figures, samples = Figures(), list[Sample]()
+    figures, samples = Figures(), list[JudgedVideo]()
     for row, (control, mix) in ROWS.items():
-        compare, clips = COMPARED[control], list[Figures]()
-        for index, prompted, truth in _contradicted(count, mix):
-            sample = examiner.ask(prompted, index, control=control, **_given(examiner, control, truth))
+        compare, clips = COMPARISONS[control], list[Figures]()
+        for index, prompted, truth in _contradicting_scenes(count, mix):
+            sample = examiner.ask(prompted, index, control=control, **_reference_fields(examiner, control, truth))
             baseline = (
                 _seen_by_stage1(truth.frames)[0] if control == "detail" else examiner.ask(prompted, index, pipeline="distilled").frames
             )
@@ -91,7 +91,7 @@ def controls(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
     return figures, samples
 
 
-def _contradicted(count: int, mix: SceneMix) -> Iterator[tuple[int, Scene, Clip]]:
+def _contradicting_scenes(count: int, mix: SceneMix) -> Iterator[tuple[int, Scene, Clip]]:
     """Yield a seed, the scene that the prompt tells, and the true clip."""
     for index, scene in enumerate(held_out_scenes(count, mix=mix)):
         prompted = replace(
@@ -100,11 +100,11 @@ def _contradicted(count: int, mix: SceneMix) -> Iterator[tuple[int, Scene, Clip]
         yield index, prompted, render([scene], num_frames=NUM_FRAMES, height=SIZE, width=SIZE, frame_rate=FRAME_RATE)
 
 
-def _given(examiner: Examiner, control: str, truth: Clip) -> dict[str, Any]:
+def _reference_fields(examiner: Examiner, control: str, truth: Clip) -> dict[str, Any]:
     """Return the request's fields: the video itself, or its control video where the server cannot compute the control."""
     if control in ("detail", "pose", "flow"):
         return {"reference_video": {"footage": Footage(encode_mp4(Frames(truth.frames, FRAME_RATE)))}}
-    shown = VIEWS[control](truth, FRAME_RATE)
+    shown = CONTROL_RENDERERS[control](truth, FRAME_RATE)
     return {"reference_video": {"footage": Footage(encode_mp4(Frames(shown, FRAME_RATE)))}, "reference_shows": "control"}
 
 
@@ -125,7 +125,7 @@ def distance_from_path(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> float:
 
 
 def _find_things(frames: UInt8[Tensor, "T H W 3"]) -> list[ObjectMask]:
-    pixels = pool(frames)
+    pixels = downscale_frames(frames)
     return find_objects(pixels, read_background(pixels, t=torch.arange(len(frames)) / FRAME_RATE))[0]
 
 
@@ -134,8 +134,8 @@ def _is_posed(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> bool:
     masks = _find_things(frames)
     if not masks:
         return False
-    track, height = track_things(masks)[0], frames.shape[1]
-    if track.shape != track_things(_find_things(truth.frames[0]))[0].shape:  # a blur of all angles reads as a ball
+    track, height = track_objects(masks)[0], frames.shape[1]
+    if track.shape != track_objects(_find_things(truth.frames[0]))[0].shape:  # a blur of all angles reads as a ball
         return False
     true = (truth.positions[0, :, 0] - height / 2) / height
     missed = (track.poses[:, :2] - true).norm(dim=1) * WORK_HEIGHT
@@ -149,13 +149,13 @@ def _overlap(frames: UInt8[Tensor, "T H W 3"], truth: Clip) -> float:
     masks = _find_things(frames)
     if not masks:
         return 0.0
-    ours, true = masks[0].alpha > 0.5, pool(truth.masks[0, :, 0, ..., None].expand(-1, -1, -1, 3))[..., 0] > 0.5
+    ours, true = masks[0].alpha > 0.5, downscale_frames(truth.masks[0, :, 0, ..., None].expand(-1, -1, -1, 3))[..., 0] > 0.5
     return ((ours & true).sum() / (ours | true).sum()).item()
 
 
 # The metric of each control; `page.CONTROLS` gives its unit.
-COMPARED: dict[str, Callable[[UInt8[Tensor, "T H W 3"], Clip], float]] = {
+COMPARISONS: dict[str, Callable[[UInt8[Tensor, "T H W 3"], Clip], float]] = {
     "depth": _overlap,
     "pose": _is_posed,
-    "detail": lambda frames, truth: likeness(frames, truth.frames[0]),
+    "detail": lambda frames, truth: frames_psnr(frames, truth.frames[0]),
 }

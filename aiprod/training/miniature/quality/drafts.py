@@ -1,4 +1,4 @@
-"""Measure what `best_of` gains and costs with the miniature. It samples several drafts (stage 1 videos) and refines the best.
+"""Measure what `measure_best_of` gains and costs with the miniature. It samples several drafts (stage 1 videos) and refines the best.
 
 All measures here read the same videos, which are made once.
 """
@@ -12,11 +12,11 @@ from typing import Any, cast
 
 import torch
 
-from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
+from aiprod.training.miniature.dataset import FRAME_RATE, render_clips
 from aiprod.training.miniature.quality.examiner import (
     Examiner,
     Figures,
-    Sample,
+    JudgedVideo,
     average,
     held_out_caption,
     held_out_scenes,
@@ -35,14 +35,14 @@ from aiprod_components.pipelines import parse_request
 from aiprod_components.plan import fill
 from aiprod_components.tensors import Frames, Latents
 
-DRAFTS, STEPS = 4, 8  # the value of `best_of` that is measured, and the sampler steps per draft
+DRAFTS, STEPS = 4, 8  # the value of `measure_best_of` that is measured, and the sampler steps per draft
 
 
 @dataclass(frozen=True)
 class Outcome:
     """Holds a finished video, and the CPU seconds that each stage took for it."""
 
-    sample: Sample
+    sample: JudgedVideo
     seconds: dict[str, float]
 
 
@@ -54,7 +54,7 @@ class Trial:
     right: dict[str, float]  # for each way to choose a draft, the fraction of attributes that the chosen draft shows correctly
 
 
-def best_of(examiner: Examiner, *, count: int) -> Figures:
+def measure_best_of(examiner: Examiner, *, count: int) -> Figures:
     """Compare videos made from one draft with videos made from the best of DRAFTS, for the same prompts and seeds.
 
     Times are relative to the denoiser's time for one draft.
@@ -71,7 +71,7 @@ def best_of(examiner: Examiner, *, count: int) -> Figures:
     return {str(drafts): row(drafts) for drafts in (1, DRAFTS)}
 
 
-def choices(examiner: Examiner, *, count: int) -> Figures:
+def measure_choices(examiner: Examiner, *, count: int) -> Figures:
     """Compare ways to choose among the drafts, by the fraction of attributes that the chosen draft shows correctly.
 
     The ways are: any draft (the mean), the denoiser's own error, the reward model, and the truly best draft.
@@ -80,10 +80,10 @@ def choices(examiner: Examiner, *, count: int) -> Figures:
 
 
 @torch.inference_mode()
-def distances(examiner: Examiner, *, count: int) -> Figures:
+def measure_distances(examiner: Examiner, *, count: int) -> Figures:
     """Return how far videos are from the true clips of their scenes, on the reward model's features. True clips give the scale."""
     head, video = cast(RewardHead, examiner.family.load("reward")), examiner.family.video
-    rendered = [clips_of([scene], num_frames=video.num_frames, size=video.height)[0] for scene in held_out_scenes(2 * count)]
+    rendered = [render_clips([scene], num_frames=video.num_frames, size=video.height)[0] for scene in held_out_scenes(2 * count)]
     sets = {
         "the true clips as mp4": [decode_video(encode_mp4(Frames(clip[None], FRAME_RATE))) for clip in rendered[:count]],
         "true clips of other scenes": rendered[count:],

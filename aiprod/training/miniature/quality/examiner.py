@@ -21,7 +21,7 @@ from torch import Tensor
 from torch.nn.functional import interpolate
 from torchmetrics.functional.image import peak_signal_noise_ratio, structural_similarity_index_measure
 
-from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, clips_of, scenes_of
+from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, FRAME_RATE, render_clips, scenes_from_seeds
 from aiprod.training.miniature.judge.reader import read_clip, score
 from aiprod.training.miniature.world.captions import Caption, write_caption
 from aiprod.training.miniature.world.scenes import Scene, SceneMix
@@ -41,7 +41,7 @@ from aiprod_components.values import InputImage, Video
 NUM_FRAMES = 33
 SIZE = 128  # height and width of the videos, in pixels
 # The kinds of clip on which the VAE's reconstruction is measured: (size in pixels, kinds of scene), by their name in the report.
-RECONSTRUCTED = {
+RECONSTRUCTION_CASES = {
     "128x128 plain": (128, SceneMix()),
     "64x64 plain": (64, SceneMix()),
     "128x128 patterns, cameras": (128, SceneMix(two_objects=0.5, patterns=1.0, cameras=0.5)),
@@ -51,7 +51,7 @@ Figures = dict[str, Any]  # metrics by name, possibly nested
 
 
 @dataclass(frozen=True)
-class Sample:
+class JudgedVideo:
     """Holds a prompt, its video, and the judge's result for each attribute that the prompt states, such as the colour."""
 
     caption: Caption
@@ -63,7 +63,7 @@ class Sample:
 
 def held_out_scenes(count: int, *, mix: SceneMix = SceneMix()) -> list[Scene]:
     """Sample scenes, by default of one object on a plain background."""
-    return scenes_of(range(FIRST_HELD_OUT_SEED, FIRST_HELD_OUT_SEED + count), mix=mix)
+    return scenes_from_seeds(range(FIRST_HELD_OUT_SEED, FIRST_HELD_OUT_SEED + count), mix=mix)
 
 
 def held_out_caption(scene: Scene, index: int, *, language: str = "en") -> Caption:
@@ -84,7 +84,7 @@ class Examiner:
     def frames(self, record: dict[str, Any]) -> UInt8[Tensor, "T H W 3"]:
         return decode_video(self.make(record).data)
 
-    def ask(self, scene: Scene, index: int, **fields: Any) -> Sample:
+    def ask(self, scene: Scene, index: int, **fields: Any) -> JudgedVideo:
         """Make the video of a scene from its caption. `index` is the seed."""
         caption = held_out_caption(scene, index)
         return judge_clip(self.frames({"prompt": caption.text, "seed": index, **fields}), caption)
@@ -102,14 +102,14 @@ class Examiner:
         return cast(VideoVAE, self.family.load("vae"))
 
 
-def judge_clip(frames: UInt8[Tensor, "T H W 3"], caption: Caption) -> Sample:
+def judge_clip(frames: UInt8[Tensor, "T H W 3"], caption: Caption) -> JudgedVideo:
     """Have the judge read a video."""
     reading = read_clip(frames, frame_rate=FRAME_RATE)
     right, legible = (score(seen, caption.attributes) for seen in (reading, replace(reading, refused=None)))
-    return Sample(caption, frames, right, legible, reading.refused)
+    return JudgedVideo(caption, frames, right, legible, reading.refused)
 
 
-def summarize(samples: Sequence[Sample]) -> Figures:
+def summarize(samples: Sequence[JudgedVideo]) -> Figures:
     """Summarize samples: the fraction of attributes that were right or legible, each and in all, and of clips without any mistake."""
     right, legible = [sample.right for sample in samples], [sample.legible for sample in samples]
     return {
@@ -138,17 +138,17 @@ def average(clips: Sequence[Mapping[str, float]], **others: Callable[[list[float
     return {"clips": len(clips), **{name: round(value, 4) for name, value in found.items()}}
 
 
-def reconstruction(examiner: Examiner, *, count: int) -> Figures:
+def measure_reconstruction(examiner: Examiner, *, count: int) -> Figures:
     """Encode and decode held-out clips: SSIM, PSNR (averaged over frames, then clips) and the fraction of attributes still legible.
 
     That fraction is the upper limit for generated clips, and SSIM does not reveal it: at 0.9775 a third of all attributes can be
     lost.
     """
     figures = Figures()
-    for name, (size, mix) in RECONSTRUCTED.items():
-        clips, samples = list[Figures](), list[Sample]()
+    for name, (size, mix) in RECONSTRUCTION_CASES.items():
+        clips, samples = list[Figures](), list[JudgedVideo]()
         for index, scene in enumerate(held_out_scenes(count, mix=mix)):
-            clip = to_unit(clips_of([scene], num_frames=NUM_FRAMES, size=size))
+            clip = to_unit(render_clips([scene], num_frames=NUM_FRAMES, size=size))
             with torch.inference_mode():
                 decoded = examiner.vae.decode(examiner.vae.encode(clip))
             clips.append({"ssim": _ssim(decoded, clip), "psnr": psnr(decoded, clip)})
@@ -157,16 +157,16 @@ def reconstruction(examiner: Examiner, *, count: int) -> Figures:
     return figures
 
 
-def follow_prompts(examiner: Examiner, *, count: int, mix: SceneMix = SceneMix(), **fields: Any) -> list[Sample]:
+def generate_held_out(examiner: Examiner, *, count: int, mix: SceneMix = SceneMix(), **fields: Any) -> list[JudgedVideo]:
     """Make one video for each of `count` held-out scenes, by default of one object on a plain background."""
     return [examiner.ask(scene, index, **fields) for index, scene in enumerate(held_out_scenes(count, mix=mix))]
 
 
-def refinement(examiner: Examiner, *, count: int) -> Figures:
+def measure_refinement(examiner: Examiner, *, count: int) -> Figures:
     """Compare a clip rendered at half size, upsampled and refined, with the true full-size render; and so its bicubic enlargement."""
     vae, clips = examiner.vae, list[Figures]()
     for index, scene in enumerate(held_out_scenes(count)):
-        truth, half = (to_unit(clips_of([scene], num_frames=NUM_FRAMES, size=size)) for size in (SIZE, SIZE // 2))
+        truth, half = (to_unit(render_clips([scene], num_frames=NUM_FRAMES, size=size)) for size in (SIZE, SIZE // 2))
         with torch.inference_mode():
             latents = vae.encode(half)
             frames = rearrange(vae.decode(latents), "1 c t h w -> t c h w")
@@ -186,17 +186,17 @@ def _refine(examiner: Examiner, scene: Scene, *, latents: Tensor, index: int) ->
     return examiner.stages["refiner"].run(Refine(prompt, doubled, video, sampling), NoProgress()).video
 
 
-def image_to_video(examiner: Examiner, *, count: int) -> Figures:
+def measure_image_to_video(examiner: Examiner, *, count: int) -> Figures:
     """Animate the first frame of a held-out clip: does the video start with that image, and move as the caption says?"""
     clips = list[Figures]()
     for index, scene in enumerate(held_out_scenes(count)):
-        first = clips_of([scene], num_frames=1, size=SIZE)[0]
-        sample = examiner.ask(scene, index, image={"picture": InputImage(png(first[0]))})
-        clips.append({"first_frame_psnr": likeness(sample.frames[:1], first), "motion_right": sample.right["motion"]})
+        first = render_clips([scene], num_frames=1, size=SIZE)[0]
+        sample = examiner.ask(scene, index, image={"picture": InputImage(encode_png(first[0]))})
+        clips.append({"first_frame_psnr": frames_psnr(sample.frames[:1], first), "motion_right": sample.right["motion"]})
     return average(clips)
 
 
-def png(pixels: UInt8[Tensor, "H W 3"]) -> bytes:
+def encode_png(pixels: UInt8[Tensor, "H W 3"]) -> bytes:
     file = io.BytesIO()
     Image.fromarray(pixels.numpy()).save(file, "PNG")
     return file.getvalue()
@@ -211,6 +211,6 @@ def psnr(ours: Float[Tensor, "1 3 T H W"], truth: Float[Tensor, "1 3 T H W"]) ->
     return float(peak_signal_noise_ratio(ours, truth, data_range=1.0))
 
 
-def likeness(ours: UInt8[Tensor, "T H W 3"], truth: UInt8[Tensor, "T H W 3"]) -> float:
+def frames_psnr(ours: UInt8[Tensor, "T H W 3"], truth: UInt8[Tensor, "T H W 3"]) -> float:
     """Return the PSNR of frames."""
     return psnr(to_unit(ours[None]), to_unit(truth[None]))

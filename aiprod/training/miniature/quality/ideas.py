@@ -18,24 +18,24 @@ import torch
 from jaxtyping import Float
 from torch import Tensor
 
-from aiprod.training.miniature.objectives.cross_attention import BackboneReader
+from aiprod.training.miniature.objectives.cross_attention import CrossAttentionProbe
 from aiprod.training.miniature.quality.examiner import Examiner, judge_clip
 from aiprod.training.miniature.world.captions import Caption, write_caption
 from aiprod.training.miniature.world.grammar import LANGUAGES
-from aiprod.training.miniature.world.scenes import BACKGROUNDS, COLOURS, MOTIONS, SHAPES, Scene, Thing
+from aiprod.training.miniature.world.scenes import BACKGROUNDS, COLOURS, MOTIONS, SHAPES, Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.aiprod_v2.text_encoder import TextEncoder, make_tokenizer
 
 FILE = Path(__file__).with_suffix(".json")
-STATED = ("shape", "colour", "size", "motion", "speed", "background")  # the attributes that each prompt states
+STATED_ATTRIBUTES = ("shape", "colour", "size", "motion", "speed", "background")  # the attributes that each prompt states
 PHRASINGS, MAX_JUDGED = 24, 3  # per example and language: phrasings that are written, and how many of the best get a video
 # Thresholds on a phrasing's score from `IdeaFinder.misread`, which is 0 if the denoiser reads it as meant, and about
-# 1 if as another scene. Above MAX_MISREAD a phrasing is dropped: near 0.5 the seed decides which scene appears, so
+# 1 if as another scene. Above MAX_SCORE a phrasing is dropped: near 0.5 the seed decides which scene appears, so
 # one good video says little about the next.
-WELL_READ, MAX_MISREAD = 0.2, 0.35
+GOOD_SCORE, MAX_SCORE = 0.2, 0.35
 PLAINEST_BONUS = 0.05  # subtracted from the score of the plainest phrasing, so that it wins close cases
-SEEDS = range(3)  # a phrasing must pass with all these seeds; the first suffices if its score is at most WELL_READ
+SEEDS = range(3)  # a phrasing must pass with all these seeds; the first suffices if its score is at most GOOD_SCORE
 MIN_IDEAS = 3  # min number of prompts per language
 
 
@@ -57,14 +57,14 @@ EXAMPLES = (
     Example("ring", "pink", "moves up", "black"),
 )
 # Further examples, for languages in which too few of those above pass.
-SPARES = tuple(
+SPARE_EXAMPLES = tuple(
     Example("ball", colour, motion, background)
     for colour, background in (("yellow", "black"), ("red", "navy"), ("green", "gray"), ("cyan", "brown"))
     for motion in ("moves down", "moves left", "moves right", "moves up", "shrinks", "grows")
 )
 
 
-class _Tidy(random.Random):
+class _UnpunctuatedRandom(random.Random):
     """Serves as the `rng` of `write_caption`: words are chosen at random, but no capital or full stop is ever added."""
 
     def getrandbits(self, k: int, /) -> int:  # without this override, `choice` would use the constant `random` below
@@ -74,7 +74,7 @@ class _Tidy(random.Random):
         return 0.999
 
 
-class _Plainest(_Tidy):
+class _FirstChoiceRandom(_UnpunctuatedRandom):
     """Chooses the first word and phrasing of each list."""
 
     def getrandbits(self, k: int, /) -> int:
@@ -83,8 +83,10 @@ class _Plainest(_Tidy):
 
 def describe(example: Example, *, language: str = "en", phrasing: int = 0) -> Caption:
     """Describe an example. Phrasing 0 is the plainest."""
-    scene = Scene((Thing(example.shape, example.colour, "big", example.motion, "slowly", start=(0.0, 0.0)),), example.background)
-    return write_caption(scene, language=language, rng=_Tidy(phrasing) if phrasing else _Plainest(), slots=STATED)
+    scene = Scene((SceneObject(example.shape, example.colour, "big", example.motion, "slowly", start=(0.0, 0.0)),), example.background)
+    return write_caption(
+        scene, language=language, rng=_UnpunctuatedRandom(phrasing) if phrasing else _FirstChoiceRandom(), slots=STATED_ATTRIBUTES
+    )
 
 
 def read_ideas() -> dict[str, dict[str, str]]:
@@ -97,13 +99,13 @@ class IdeaFinder:
         self._examiner = examiner
         self._encoder = cast(TextEncoder, examiner.family.load("text_encoder"))
         self._tokenize = make_tokenizer(self._encoder.config)
-        self._reader = BackboneReader("denoiser", weights=SHIPPED_WEIGHTS, device=torch.device("cpu"))
+        self._reader = CrossAttentionProbe("denoiser", weights=SHIPPED_WEIGHTS, device=torch.device("cpu"))
         self._neighbours = cache(self._read_neighbours)
 
     def find(self, language: str) -> dict[str, str]:
         """Return a language's ideas by their English texts, without the examples that no phrasing brings out."""
         found: dict[str, str] = {}
-        for example in (*EXAMPLES, *SPARES):
+        for example in (*EXAMPLES, *SPARE_EXAMPLES):
             if (example in EXAMPLES or len(found) < MIN_IDEAS) and (text := self._phrase(example, language)):
                 found[describe(example).text] = text
         return found
@@ -119,9 +121,9 @@ class IdeaFinder:
 
     def _phrase(self, example: Example, language: str) -> str | None:
         texts = list(dict.fromkeys(describe(example, language=language, phrasing=each).text for each in range(PHRASINGS)))
-        fractions = {text: fraction for text, fraction in zip(texts, self.misread(texts, example), strict=True) if fraction <= MAX_MISREAD}
+        fractions = {text: fraction for text, fraction in zip(texts, self.misread(texts, example), strict=True) if fraction <= MAX_SCORE}
         for text in sorted(fractions, key=lambda text: fractions[text] - PLAINEST_BONUS * (text == texts[0]))[:MAX_JUDGED]:
-            if all(self.comes_out(text, example, seed=seed) for seed in (SEEDS[:1] if fractions[text] <= WELL_READ else SEEDS)):
+            if all(self.comes_out(text, example, seed=seed) for seed in (SEEDS[:1] if fractions[text] <= GOOD_SCORE else SEEDS)):
                 return text
         return None
 

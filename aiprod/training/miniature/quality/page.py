@@ -12,7 +12,7 @@ Written by `make quality`; do not edit it. These are clips from [the measurement
 each with its prompt and the judge's verdict.
 """
 # The measures that share the table on prompt following, each with the title of its row.
-FOLLOWING = {
+PROMPT_FOLLOWING_ROWS = {
     "english": "English, two stages, 30 + 3 steps",
     "unseen_combinations": "shape and colour never rendered together in training",
     "two_objects": "two objects and their relation",
@@ -220,7 +220,7 @@ def sheet_files(name: str) -> list[str]:
 
 def render_tables(figures: Figures) -> str:
     """Write the sections that were measured."""
-    measured = figures | {"following": {title: figures[name] for name, title in FOLLOWING.items() if name in figures}}
+    measured = figures | {"following": {title: figures[name] for name, title in PROMPT_FOLLOWING_ROWS.items() if name in figures}}
     measured["still_camera"] = figures.get("patterns")
     parts: list[str] = []
     for name in SECTIONS:

@@ -8,17 +8,17 @@ from jaxtyping import Float, UInt8
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
+from aiprod.training.miniature.dataset import FRAME_RATE, render_clips
 from aiprod.training.miniature.quality.examiner import (
     NUM_FRAMES,
     SIZE,
     Examiner,
     Figures,
-    Sample,
+    JudgedVideo,
     average,
+    encode_png,
+    frames_psnr,
     held_out_scenes,
-    likeness,
-    png,
     psnr,
 )
 from aiprod.training.miniature.world.render import render
@@ -33,8 +33,8 @@ from aiprod_components.values import Footage, InputImage, VideoShape
 
 KEYFRAMES = (0, 16, 32)  # indices of the given frames; frame 0 replaces a latent frame, and the others are appended as tokens
 EDGE_TOLERANCE = 2  # in pixels at 128x128; that is one pixel in stage 1, which follows the edges
-MOVING = 0.1  # min speed of a moving object, in pixels per frame
-LONG = 81  # frames of a video that is too long for one pass, and is generated in three chunks
+MIN_MOVING_SPEED = 0.1  # min speed of a moving object, in pixels per frame
+LONG_VIDEO_FRAMES = 81  # frames of a video that is too long for one pass, and is generated in three chunks
 LONG_MOTIONS = ("stays still", "spins", "orbits", "bounces")  # motions that keep an object in the frame for five seconds
 # The kinds of scene on which optical flow is measured, by their name in the report.
 FLOW_MIXES = {
@@ -44,15 +44,15 @@ FLOW_MIXES = {
 }
 
 
-def keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+def measure_keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
     """Generate videos from three true frames and the caption. Measure their PSNR at and between those frames, and their smoothness."""
-    clips, samples = list[Figures](), list[Sample]()
+    clips, samples = list[Figures](), list[JudgedVideo]()
     for index, scene in enumerate(held_out_scenes(count)):
-        truth = clips_of([scene], num_frames=NUM_FRAMES, size=SIZE)[0]
-        given = [{"picture": InputImage(png(truth[frame])), "frame": frame} for frame in KEYFRAMES]
+        truth = render_clips([scene], num_frames=NUM_FRAMES, size=SIZE)[0]
+        given = [{"picture": InputImage(encode_png(truth[frame])), "frame": frame} for frame in KEYFRAMES]
         sample = examiner.ask(scene, index, keyframes=given)
         samples.append(sample)
-        frame_psnrs = [likeness(sample.frames[frame : frame + 1], truth[frame : frame + 1]) for frame in range(NUM_FRAMES)]
+        frame_psnrs = [frames_psnr(sample.frames[frame : frame + 1], truth[frame : frame + 1]) for frame in range(NUM_FRAMES)]
         at_keyframes = [frame_psnrs[frame] for frame in KEYFRAMES[1:]]
         clips.append(
             {
@@ -61,20 +61,20 @@ def keyframes(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]
                 "lowest_at_a_keyframe": min(at_keyframes),
                 "psnr_between": fmean(frame_psnrs[frame] for frame in range(NUM_FRAMES) if frame not in KEYFRAMES),
                 # The largest change between two frames, relative to the largest in the true clip.
-                "largest_step": max(_steps(sample.frames)) / max(*_steps(truth), 1e-3),
+                "largest_step": max(_frame_differences(sample.frames)) / max(*_frame_differences(truth), 1e-3),
             }
         )
     return average(clips, lowest_at_a_keyframe=min, largest_step=median_high), samples
 
 
-def canny(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+def measure_canny(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
     """Generate videos from a held-out clip's edges and caption. Measure whether they have those edges and the stated colours.
 
     Videos of the same prompts and seeds without the reference are measured for comparison.
     """
-    clips, samples = list[Figures](), list[Sample]()
+    clips, samples = list[Figures](), list[JudgedVideo]()
     for index, scene in enumerate(held_out_scenes(count)):
-        truth = clips_of([scene], num_frames=NUM_FRAMES, size=SIZE)
+        truth = render_clips([scene], num_frames=NUM_FRAMES, size=SIZE)
         sample = examiner.ask(scene, index, reference_video={"footage": Footage(encode_mp4(Frames(truth, FRAME_RATE)))})
         samples.append(sample)
         baseline = examiner.ask(scene, index)
@@ -101,25 +101,25 @@ def _flow_error(examiner: Examiner, *, mix: SceneMix, count: int) -> Figures:
         call = EstimateFlow(Footage(encode_mp4(Frames(clip.frames, FRAME_RATE))), 0, VideoShape(NUM_FRAMES, SIZE, SIZE, FRAME_RATE))
         flow = examiner.stages["optical_flow"].run(call, NoProgress()).forward.float()
         speed = clip.flow.norm(dim=2)
-        moving = clip.masks[:, :-1].any(dim=2) & (speed > MOVING)
+        moving = clip.masks[:, :-1].any(dim=2) & (speed > MIN_MOVING_SPEED)
         errors.append((flow - clip.flow).norm(dim=2)[moving])
         speeds.append(speed[moving])
     return {"clips": count, "error": round(torch.cat(errors).mean().item(), 3), "error_of_zero": round(torch.cat(speeds).mean().item(), 3)}
 
 
-def chained(examiner: Examiner, *, count: int) -> tuple[Figures, list[Sample]]:
+def measure_chained(examiner: Examiner, *, count: int) -> tuple[Figures, list[JudgedVideo]]:
     """Make videos of three chunks: is the change between frames at the joins like that elsewhere in the video?"""
     family = examiner.family
     window, overlap = family.chaining.window, family.grid.frames_in(family.chaining.overlap)
     joins = [window - 1, 2 * window - overlap - 1]  # the steps from one chunk to the next
-    clips, samples = list[Figures](), list[Sample]()
+    clips, samples = list[Figures](), list[JudgedVideo]()
     for index, scene in enumerate(held_out_scenes(count, mix=SceneMix(motions=LONG_MOTIONS))):
-        samples.append(examiner.ask(scene, index, num_frames=LONG))
-        steps = _steps(samples[-1].frames)
+        samples.append(examiner.ask(scene, index, num_frames=LONG_VIDEO_FRAMES))
+        steps = _frame_differences(samples[-1].frames)
         largest = max(steps[join] for join in joins)
         others = [step for number, step in enumerate(steps) if number not in joins]
         clips.append({"joins_within_range": largest <= max(others), "step_at_joins": largest / max(median(others), 1e-3)})
-    return {"frames": LONG, **average(clips, step_at_joins=median_high)}, samples
+    return {"frames": LONG_VIDEO_FRAMES, **average(clips, step_at_joins=median_high)}, samples
 
 
 # The (size, frames, frame rate) of each upsampler's input and output.
@@ -132,7 +132,7 @@ UPSAMPLERS: dict[str, tuple[tuple[int, int, float], tuple[int, int, float]]] = {
 }
 
 
-def upsamplers(examiner: Examiner, *, count: int) -> Figures:
+def measure_upsamplers(examiner: Examiner, *, count: int) -> Figures:
     """Compare upsampled true clips with the true render at the new size or rate.
 
     The rival resamples decoded frames: bicubic in space, the mean of two neighbours in time. The ceiling is the true render, encoded and
@@ -146,7 +146,7 @@ def _upsampled(examiner: Examiner, name: str, *, count: int) -> Figures:
     vae, network, clips = examiner.vae, examiner.family.load(name), list[Figures]()
     for scene in held_out_scenes(count):
         shapes = UPSAMPLERS[name]
-        given, truth = (to_unit(clips_of([scene], num_frames=frames, size=size, frame_rate=rate)) for size, frames, rate in shapes)
+        given, truth = (to_unit(render_clips([scene], num_frames=frames, size=size, frame_rate=rate)) for size, frames, rate in shapes)
         latents = vae.encode(given)
         shown = {
             "psnr": vae.decode(network(latents)),
@@ -167,6 +167,6 @@ def _resampled(clip: Float[Tensor, "1 3 T H W"], *, like: Float[Tensor, "1 3 t h
     return rearrange(resized, "t c h w -> 1 c t h w")
 
 
-def _steps(frames: UInt8[Tensor, "T H W 3"]) -> list[float]:
+def _frame_differences(frames: UInt8[Tensor, "T H W 3"]) -> list[float]:
     """Return the mean absolute difference, in levels, between consecutive frames."""
     return (frames[1:].float() - frames[:-1].float()).abs().mean(dim=(1, 2, 3)).tolist()

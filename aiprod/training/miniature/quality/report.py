@@ -19,22 +19,22 @@ import torch
 from einops import rearrange
 from PIL import Image, ImageDraw
 
-from aiprod.training.miniature.quality.audio import audio_in_time, audio_reconstruction
-from aiprod.training.miniature.quality.cameras import cameras, patterns
-from aiprod.training.miniature.quality.controls import controls, paths
-from aiprod.training.miniature.quality.drafts import best_of, choices, distances
+from aiprod.training.miniature.quality.audio import audio_reconstruction, audio_sync
+from aiprod.training.miniature.quality.cameras import measure_cameras, measure_patterns
+from aiprod.training.miniature.quality.controls import measure_controls, measure_paths
+from aiprod.training.miniature.quality.drafts import measure_best_of, measure_choices, measure_distances
 from aiprod.training.miniature.quality.examiner import (
     Examiner,
     Figures,
-    Sample,
-    follow_prompts,
-    image_to_video,
-    reconstruction,
-    refinement,
+    JudgedVideo,
+    generate_held_out,
+    measure_image_to_video,
+    measure_reconstruction,
+    measure_refinement,
     summarize,
 )
 from aiprod.training.miniature.quality.page import render_sheets, sheet_files
-from aiprod.training.miniature.quality.pipelines import canny, chained, flow_errors, keyframes, upsamplers
+from aiprod.training.miniature.quality.pipelines import flow_errors, measure_canny, measure_chained, measure_keyframes, measure_upsamplers
 from aiprod.training.miniature.quality.sampling import guider_table, language_table, sampler_table, schedule_table
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.architectures import make_family
@@ -46,46 +46,46 @@ SHEET_FRAMES = 9  # frames of a video on its contact sheet
 DOCS = Path(__file__).parents[4] / "docs"
 
 
-def follow(examiner: Examiner, *, count: int, **fields: Any) -> tuple[Figures, list[Sample]]:
+def measure_prompt_following(examiner: Examiner, *, count: int, **fields: Any) -> tuple[Figures, list[JudgedVideo]]:
     """Measure prompt following on `count` held-out scenes. `fields` are a mix of scenes, or fields of the requests."""
-    samples = follow_prompts(examiner, count=count, **fields)
+    samples = generate_held_out(examiner, count=count, **fields)
     return summarize(samples), samples
 
 
 # Each measure by name: (divisor, function). The function is run on `--count` / divisor clips, and returns metrics.
 # Some functions also return their videos, for contact sheets.
-MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[Sample]]]]] = {
-    "reconstruction": (1, reconstruction),
-    "english": (1, follow),
-    "unseen_combinations": (2, partial(follow, mix=SceneMix(pairs="unseen"))),
-    "two_objects": (2, partial(follow, mix=SceneMix(two_objects=1.0))),
-    "patterns": (2, patterns),
-    "distilled": (1, partial(follow, pipeline="distilled")),
-    "eight_steps": (2, partial(follow, num_inference_steps=8)),
-    "one_stage": (4, partial(follow, pipeline="ti2vid_one_stage")),
-    "best_of": (1, best_of),
-    "choices": (1, choices),
-    "distances": (1, distances),
-    "refinement": (2, refinement),
-    "image_to_video": (4, image_to_video),
-    "keyframes": (4, keyframes),
-    "canny": (4, canny),
-    "paths": (2, paths),
-    "controls": (4, controls),
-    "cameras": (2, cameras),
-    "chained": (8, chained),
+MEASURES: dict[str, tuple[int, Callable[..., Figures | tuple[Figures, list[JudgedVideo]]]]] = {
+    "reconstruction": (1, measure_reconstruction),
+    "english": (1, measure_prompt_following),
+    "unseen_combinations": (2, partial(measure_prompt_following, mix=SceneMix(pairs="unseen"))),
+    "two_objects": (2, partial(measure_prompt_following, mix=SceneMix(two_objects=1.0))),
+    "patterns": (2, measure_patterns),
+    "distilled": (1, partial(measure_prompt_following, pipeline="distilled")),
+    "eight_steps": (2, partial(measure_prompt_following, num_inference_steps=8)),
+    "one_stage": (4, partial(measure_prompt_following, pipeline="ti2vid_one_stage")),
+    "best_of": (1, measure_best_of),
+    "choices": (1, measure_choices),
+    "distances": (1, measure_distances),
+    "refinement": (2, measure_refinement),
+    "image_to_video": (4, measure_image_to_video),
+    "keyframes": (4, measure_keyframes),
+    "canny": (4, measure_canny),
+    "paths": (2, measure_paths),
+    "controls": (4, measure_controls),
+    "cameras": (2, measure_cameras),
+    "chained": (8, measure_chained),
     "audio_vae": (1, audio_reconstruction),
-    "sound": (2, audio_in_time),
+    "sound": (2, audio_sync),
     "samplers": (5, sampler_table),
     "schedulers": (5, schedule_table),
     "guiders": (5, guider_table),
-    "upsamplers": (4, upsamplers),
+    "upsamplers": (4, measure_upsamplers),
     "optical_flow": (5, flow_errors),
     "languages": (5, language_table),
 }
 
 
-def contact_sheet(sample: Sample) -> Image.Image:
+def contact_sheet(sample: JudgedVideo) -> Image.Image:
     """Draw nine frames in a row, below the prompt and what the judge missed."""
     picked = sample.frames[:: len(sample.frames) // (SHEET_FRAMES - 1)][:SHEET_FRAMES]
     row = Image.fromarray(rearrange(picked, "t h w c -> h (t w) c").contiguous().numpy())

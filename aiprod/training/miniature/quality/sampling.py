@@ -9,7 +9,7 @@ import torch
 from jaxtyping import Float, UInt8
 from torch import Tensor
 
-from aiprod.training.miniature.dataset import clips_of
+from aiprod.training.miniature.dataset import render_clips
 from aiprod.training.miniature.quality.examiner import (
     NUM_FRAMES,
     SIZE,
@@ -32,10 +32,10 @@ BATCH = 12  # drafts per batch
 REFERENCE_SAMPLER, REFERENCE_STEPS = "heun", 100
 GUIDED_STEPS = 30  # sampler steps when kinds of guidance are compared
 SCHEDULED_STEPS = (10, 30)  # sampler steps when schedulers are compared
-BUDGETS = (12, 20, 40, 80)  # samplers are compared at these numbers of network calls per draft, including those for guidance
-FRESH_NOISE = ("euler_ancestral",)  # these samplers add noise, so they do not converge to the reference
+CALL_BUDGETS = (12, 20, 40, 80)  # samplers are compared at these numbers of network calls per draft, including those for guidance
+STOCHASTIC_SAMPLERS = ("euler_ancestral",)  # these samplers add noise, so they do not converge to the reference
 # Spatio-temporal guidance (STG), which skips a block; skipping the miniature's first block works best.
-SKIPPING = Guidance(stg_scale=1.0, stg_blocks=(0,))
+STG_GUIDANCE = Guidance(stg_scale=1.0, stg_blocks=(0,))
 # Adaptive projected guidance (APG) with its authors' parameters: no component along the prediction, and negative
 # momentum. For scale, the difference that `threshold` limits is about 0.1 to 0.4 at high noise.
 PROJECTION = Projection(parallel=0.0, threshold=0.05, momentum=-0.5)
@@ -45,8 +45,8 @@ GUIDERS = {
     "CFG 3": Guidance(3.0),
     "CFG 3, rescale 0.7": Guidance(3.0, rescale=0.7),
     "CFG 3 at noise levels from 0.3": Guidance(3.0, interval=(0.3, 1.0)),
-    "STG 1 in block 0": SKIPPING,
-    "CFG 3 + STG 1 in block 0": replace(SKIPPING, scale=3.0),
+    "STG 1 in block 0": STG_GUIDANCE,
+    "CFG 3 + STG 1 in block 0": replace(STG_GUIDANCE, scale=3.0),
     "APG 3": Guidance(3.0, projection=PROJECTION),
     "CFG 6": Guidance(6.0),
     "APG 6": Guidance(6.0, projection=PROJECTION),
@@ -100,7 +100,7 @@ class Drafts:
         with torch.inference_mode():
             frames = torch.cat([to_bytes(self._examiner.vae.decode(few)) for few in self.latents(setup).split(BATCH)])
         figures = summarize([judge_clip(clip, caption) for clip, caption in zip(frames, self._captions, strict=True)])
-        truth = clips_of(self._scenes, num_frames=NUM_FRAMES, size=DRAFT_SIZE)
+        truth = render_clips(self._scenes, num_frames=NUM_FRAMES, size=DRAFT_SIZE)
         return {
             "network_calls": self.network_calls(setup),
             **{name: figures[name] for name in SCORES},
@@ -126,9 +126,9 @@ def saturation(frames: UInt8[Tensor, "N F Y X 3"]) -> float:
 def sampler_table(examiner: Examiner, *, count: int) -> Figures:
     """Compare the deterministic samplers at the numbers of steps whose network calls are closest to each budget."""
     drafts, rows = Drafts(examiner, count=count), dict[str, Figures]()
-    for name in (name for name in EVALUATIONS_PER_STEP if name not in FRESH_NOISE):
+    for name in (name for name in EVALUATIONS_PER_STEP if name not in STOCHASTIC_SAMPLERS):
         setups = [Setup(drafts.guidance, steps, name) for steps in range(1, REFERENCE_STEPS + 1)]
-        chosen = [min(setups, key=lambda setup, budget=budget: abs(drafts.network_calls(setup) - budget)) for budget in BUDGETS]
+        chosen = [min(setups, key=lambda setup, budget=budget: abs(drafts.network_calls(setup) - budget)) for budget in CALL_BUDGETS]
         rows[name] = {str(setup.steps): drafts.compare(setup) for setup in chosen}
     return {"clips": count, "samplers": rows}
 

@@ -16,7 +16,7 @@ CLICK_PITCH, CLICK_DECAY, CLICK_LEVEL = 2400.0, 0.008, 0.6  # pitch in Hz, decay
 # The tone of a moving object.
 # Hz at the frame's bottom, octaves from there to its top, peak amplitude.
 TONE_PITCH, TONE_OCTAVES, TONE_LEVEL = 220.0, 2.0, 0.15
-FADE = 0.02  # seconds in which tones fade in, since an abrupt start would click
+FADE_SECONDS = 0.02  # seconds in which tones fade in, since an abrupt start would click
 AMBIENCE_LEVEL = 0.03  # amplitude of the background's hum
 # For each pattern: the hum's pitch in Hz, and how often per second its volume swells.
 AMBIENCES: dict[str, tuple[float, float]] = {
@@ -61,13 +61,13 @@ def _tone(y: Float[Tensor, " S"], t: Float[Tensor, " S"]) -> Float[Tensor, " S"]
     """A sine wave whose pitch rises with height; y is -1/2 at the frame's top and 1/2 at its bottom."""
     pitch = TONE_PITCH * 2 ** (TONE_OCTAVES * (0.5 - y))
     step = t[1] - t[0] if len(t) > 1 else 0.0
-    return TONE_LEVEL * torch.sin(2 * math.pi * torch.cumsum(pitch, dim=0) * step) * (t / FADE).clamp(max=1)
+    return TONE_LEVEL * torch.sin(2 * math.pi * torch.cumsum(pitch, dim=0) * step) * (t / FADE_SECONDS).clamp(max=1)
 
 
 def _ambience(pattern: str, t: Float[Tensor, " S"]) -> Float[Tensor, " S"]:
     pitch, swell = AMBIENCES[pattern]
     chord = torch.sin(2 * math.pi * pitch * t) + 0.5 * torch.sin(3 * math.pi * pitch * t)
-    return AMBIENCE_LEVEL * chord * (0.5 + 0.5 * torch.cos(2 * math.pi * swell * t)) * (t / FADE).clamp(max=1)
+    return AMBIENCE_LEVEL * chord * (0.5 + 0.5 * torch.cos(2 * math.pi * swell * t)) * (t / FADE_SECONDS).clamp(max=1)
 
 
 def _pan(audio: Float[Tensor, " S"], side: Tensor) -> Float[Tensor, "2 S"]:

@@ -12,21 +12,21 @@ from aiprod.training.miniature.world import scenes as world
 from aiprod.training.miniature.world.grammar import (
     EMPTY,
     OBJECT_SLOTS,
-    SECOND,
+    SECOND_SUFFIX,
     SLOTS,
     Lexicon,
     OneOf,
-    Ref,
+    Placeholder,
     Template,
     Word,
     class_of,
     load_lexicon,
 )
 
-# The slots that a caption may omit: all but the shapes and the relation. The second object's slots end in SECOND.
-DROPPABLE = frozenset(slot for slot in SLOTS if slot.removesuffix(SECOND) not in ("shape", "relation"))
+# The slots that a caption may omit: all but the shapes and the relation. The second object's slots end in SECOND_SUFFIX.
+DROPPABLE = frozenset(slot for slot in SLOTS if slot.removesuffix(SECOND_SUFFIX) not in ("shape", "relation"))
 # Probabilities that a caption mentions a static camera, begins with a capital, ends with a full stop, or is all lower case.
-STATIC_CAMERA, CAPITALISED, STOPPED, LOWERED = 0.1, 0.4, 0.3, 0.08
+STATIC_CAMERA_PROBABILITY, CAPITAL_PROBABILITY, FULL_STOP_PROBABILITY, LOWER_CASE_PROBABILITY = 0.1, 0.4, 0.3, 0.08
 
 
 @dataclass(frozen=True)
@@ -52,26 +52,26 @@ def write_caption(
     training ("seen") and those kept for evaluation ("held_out").
     """
     lexicon = load_lexicon(language)
-    facts = _facts(scene)
+    facts = _slot_values(scene)
     stated = _draw_slots(facts, drop=drop, rng=rng) if slots is None else slots
     facts = {slot: value for slot, value in facts.items() if slot in stated}
-    # Each object's noun, by the suffix of its slots: "" for the first object, and SECOND for the second.
+    # Each object's noun, by the suffix of its slots: "" for the first object, and SECOND_SUFFIX for the second.
     nouns = {"": _noun(lexicon, facts["shape"], rng)}
     if "relation" in facts:
-        nouns[SECOND] = _noun(lexicon, facts["shape_2"], rng)
+        nouns[SECOND_SUFFIX] = _noun(lexicon, facts["shape_2"], rng)
     phrasing = rng.choice(lexicon.phrasings["two" if "relation" in facts else "one", phrasings])
     phrase = _Writer(lexicon, facts, nouns, rng).write(phrasing, "base", "")
     assert phrase is not None, "the checks of the lexicon exclude this"
-    return Caption(_typed(phrase.text, lexicon, rng), {slot: facts[slot] for slot in SLOTS if slot in phrase.slots})
+    return Caption(_vary_typing(phrase.text, lexicon, rng), {slot: facts[slot] for slot in SLOTS if slot in phrase.slots})
 
 
 def _draw_slots(facts: Mapping[str, str], *, drop: float, rng: random.Random) -> set[str]:
     """Choose what a caption states. Few captions mention a static camera."""
-    unsaid = {"camera"} if facts["camera"] == "static" and rng.random() >= STATIC_CAMERA else set[str]()
+    unsaid = {"camera"} if facts["camera"] == "static" and rng.random() >= STATIC_CAMERA_PROBABILITY else set[str]()
     return {slot for slot in facts if slot not in unsaid and (slot not in DROPPABLE or rng.random() >= drop)}
 
 
-def _facts(scene: world.Scene) -> dict[str, str]:
+def _slot_values(scene: world.Scene) -> dict[str, str]:
     """Return the value of every slot. The first object is the one that the relation is about."""
     facts = {"background": scene.background}
     if scene.pattern != "plain":
@@ -84,7 +84,7 @@ def _facts(scene: world.Scene) -> dict[str, str]:
         things = things[::-1] if scene.relation == "in front of" else things
     elif things[0].motion != "stays still":
         facts["speed"] = things[0].speed
-    for suffix, thing in zip(("", SECOND), things, strict=False):
+    for suffix, thing in zip(("", SECOND_SUFFIX), things, strict=False):
         facts |= {f"shape{suffix}": thing.shape, f"colour{suffix}": thing.colour}
         facts |= {f"size{suffix}": thing.size, f"motion{suffix}": thing.motion}
     return facts
@@ -121,13 +121,13 @@ class _Writer:
             if isinstance(node, str):
                 text += node
                 continue
-            phrase = self._ref(node, form, suffix) if isinstance(node, Ref) else self.write(node, form, suffix)
+            phrase = self._ref(node, form, suffix) if isinstance(node, Placeholder) else self.write(node, form, suffix)
             if phrase is None:
                 return None
             text, slots = text + phrase.text, slots + phrase.slots
         return _Phrase(text, slots)
 
-    def _ref(self, ref: Ref, form: str, suffix: str) -> _Phrase | None:
+    def _ref(self, ref: Placeholder, form: str, suffix: str) -> _Phrase | None:
         form, suffix = ref.form or form, ref.suffix or suffix
         if ref.name in self.lexicon.phrases:
             return self.write(self.lexicon.phrases[ref.name], form, suffix)
@@ -146,12 +146,12 @@ def _noun(lexicon: Lexicon, shape: str, rng: random.Random) -> tuple[Word, str]:
     return word, class_of(word)
 
 
-def _typed(text: str, lexicon: Lexicon, rng: random.Random) -> str:
+def _vary_typing(text: str, lexicon: Lexicon, rng: random.Random) -> str:
     """Vary the text as people type it: with or without a capital and a full stop, sometimes all in lower case."""
     for pattern, replacement in lexicon.rules:
         text = pattern.sub(replacement, text)
-    if rng.random() < LOWERED:
+    if rng.random() < LOWER_CASE_PROBABILITY:
         text = text.lower()
-    if rng.random() < CAPITALISED:
+    if rng.random() < CAPITAL_PROBABILITY:
         text = lexicon.capitals.get(text[0], text[0].title()) + text[1:]
-    return text + lexicon.stop if rng.random() < STOPPED else text
+    return text + lexicon.stop if rng.random() < FULL_STOP_PROBABILITY else text

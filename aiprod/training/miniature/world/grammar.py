@@ -46,14 +46,14 @@ SLOTS: dict[str, tuple[str, ...]] = {
     "motion_2": tuple(world.MOTIONS),
 }
 PHRASINGS = ("seen", "held_out")  # the two sets of sentence patterns: for training, and for the quality report only
-SECOND = "_2"  # suffix of the second object's slots
-WORD_SLOTS = tuple(slot for slot in SLOTS if not slot.endswith(SECOND))  # the slots for which a lexicon has words
-OBJECT_SLOTS = tuple(slot for slot in WORD_SLOTS if slot + SECOND in SLOTS)  # those of them that each object has
+SECOND_SUFFIX = "_2"  # suffix of the second object's slots
+WORD_SLOTS = tuple(slot for slot in SLOTS if not slot.endswith(SECOND_SUFFIX))  # the slots for which a lexicon has words
+OBJECT_SLOTS = tuple(slot for slot in WORD_SLOTS if slot + SECOND_SUFFIX in SLOTS)  # those of them that each object has
 
 
 # --- words and templates
 @dataclass(frozen=True)
-class Ref:
+class Placeholder:
     """Represents a placeholder `{name_2:form}` in a template. An empty `suffix` or `form` is inherited from the enclosing template."""
 
     name: str
@@ -65,7 +65,7 @@ class Ref:
 class Template:
     """Represents a template. Its text is the first alternative whose slots are all stated; an `optional` one may yield no text."""
 
-    alternatives: tuple[tuple["str | Ref | Template", ...], ...]
+    alternatives: tuple[tuple["str | Placeholder | Template", ...], ...]
     optional: bool
 
 
@@ -198,7 +198,7 @@ class _Reader:
         return template
 
     def _alternatives(self, key: str, tokens: Iterator[str], *, inside: bool) -> Template:
-        alternatives: list[list[str | Ref | Template]] = [[]]
+        alternatives: list[list[str | Placeholder | Template]] = [[]]
         for token in tokens:
             if token == "[":
                 alternatives[-1].append(self._alternatives(key, tokens, inside=True))
@@ -214,14 +214,14 @@ class _Reader:
             raise self.fail(key, "[ without ]")
         return Template(tuple(map(tuple, alternatives)), optional=False)
 
-    def _ref(self, key: str, token: str) -> Ref:
+    def _ref(self, key: str, token: str) -> Placeholder:
         full_name, _, form = token[1:-1].partition(":")
-        name = full_name.removesuffix(SECOND)
+        name = full_name.removesuffix(SECOND_SUFFIX)
         if name not in WORD_SLOTS and name not in self.get("phrases"):
             raise self.fail(key, f"{token} names neither a slot nor a phrase")
         if form and form not in ("base", *self.get("forms"), *self.get("classes")):
             raise self.fail(key, f"{token} asks for a form that is neither in forms nor in classes")
-        return Ref(name, full_name[len(name) :], form)
+        return Placeholder(name, full_name[len(name) :], form)
 
 
 def _with_endings(stem: str, ending: object, rest: str) -> object:
@@ -270,7 +270,7 @@ class _Check:
         alternatives = [[self.node(key, node, form, suffix) for node in nodes if not isinstance(node, str)] for nodes in word.alternatives]
         return frozenset().union(*alternatives[0])
 
-    def node(self, key: str, node: Ref | Template, form: str, suffix: str) -> frozenset[str]:
+    def node(self, key: str, node: Placeholder | Template, form: str, suffix: str) -> frozenset[str]:
         if isinstance(node, Template):
             return self.stated(key, node, form, suffix)
         at = (node.name, node.form or form, node.suffix or suffix)

@@ -16,8 +16,8 @@ from torch import Tensor
 
 from aiprod.training.miniature.world.textures import SIDE, draw_silhouette, draw_texture
 
-STILL = 0.2  # fraction of clips whose background layer does not move
-MAX_THINGS = 3  # max number of layers in front of the background
+STILL_BACKGROUND_FRACTION = 0.2  # fraction of clips whose background layer does not move
+MAX_FOREGROUND_LAYERS = 3  # max number of layers in front of the background
 Positions = Float[Tensor, "H W 2"]  # pixel coordinates: right and down from the middle of the frame
 
 
@@ -57,13 +57,13 @@ class LayeredWorld:
         self._top_speed = top_speed
 
     def render(self, rng: Random, *, num_frames: int, size: int) -> LayeredClip:
-        """Render a background and up to `MAX_THINGS` layers in front of it, `size` pixels square."""
+        """Render a background and up to `MAX_FOREGROUND_LAYERS` layers in front of it, `size` pixels square."""
         along = torch.arange(size) - (size - 1) / 2
         pixels = torch.stack(torch.meshgrid(along, along, indexing="xy"), dim=-1)
         frames, flow = torch.zeros(num_frames, 3, size, size), torch.zeros(num_frames - 1, 2, size, size)
         light = _log_uniform(rng, 0.6, 1.2)
-        for layer in range(1 + rng.randint(0, MAX_THINGS)):
-            is_still = layer == 0 and rng.random() < STILL
+        for layer in range(1 + rng.randint(0, MAX_FOREGROUND_LAYERS)):
+            is_still = layer == 0 and rng.random() < STILL_BACKGROUND_FRACTION
             motion = _draw_motion(rng, size=size, top_speed=0 if is_still else self._top_speed)
             positions = [pixels]
             for _ in range(num_frames - 1):

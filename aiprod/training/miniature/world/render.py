@@ -13,7 +13,7 @@ from einops import rearrange
 from jaxtyping import Bool, Float, UInt8
 from torch import Tensor
 
-from aiprod.training.miniature.world.scenes import BACKGROUNDS, CAMERAS, COLOURS, MOTIONS, SIZES, Scene, Thing
+from aiprod.training.miniature.world.scenes import BACKGROUNDS, CAMERAS, COLOURS, MOTIONS, SIZES, Scene, SceneObject
 from aiprod_components.miniature.palette import lighter
 
 
@@ -121,7 +121,7 @@ def _tracks(scenes: Sequence[Scene], *, t: Float[Tensor, " T"]) -> _Tracks:
     return _Tracks(x, y, radius * zoom[:, None], angle, shift, zoom)
 
 
-def _pose(thing: Thing, t: Float[Tensor, " T"]) -> Float[Tensor, "4 T"]:
+def _pose(thing: SceneObject, t: Float[Tensor, " T"]) -> Float[Tensor, "4 T"]:
     pose = MOTIONS[thing.motion](t, thing.speed, thing.phase)
     return torch.stack([thing.start[0] + pose.x, thing.start[1] + pose.y, SIZES[thing.size] * pose.scale, pose.angle])
 

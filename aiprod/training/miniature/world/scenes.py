@@ -36,7 +36,7 @@ HELD_OUT_PAIRS: frozenset[tuple[str, str]] = frozenset(
 
 # --- scenes
 @dataclass(frozen=True)
-class Thing:
+class SceneObject:
     """Describes one object of a scene."""
 
     shape: str
@@ -52,7 +52,7 @@ class Thing:
 class Scene:
     """Describes what a clip shows. Objects later in `things` are nearer to the camera."""
 
-    things: tuple[Thing, ...]
+    things: tuple[SceneObject, ...]
     background: str  # the background's colour
     pattern: str = "plain"
     camera: str = "static"
@@ -157,15 +157,15 @@ def sample_scene(rng: random.Random, *, mix: SceneMix) -> Scene:
     return Scene((_sample_thing(rng, mix=mix, motions=list(mix.motions or MOTIONS)),), background, pattern, camera)
 
 
-def _sample_thing(rng: random.Random, *, mix: SceneMix, motions: list[str]) -> Thing:
+def _sample_thing(rng: random.Random, *, mix: SceneMix, motions: list[str]) -> SceneObject:
     pairs = [(s, c) for s in mix.shapes for c in COLOURS if mix.pairs == "all" or ((s, c) in HELD_OUT_PAIRS) == (mix.pairs == "unseen")]
     shape, colour = rng.choice(pairs)
     motion = rng.choice([m for m in motions if m != "spins" or shape not in ROUND_SHAPES])
-    thing = Thing(shape, colour, rng.choice(list(SIZES)), motion, rng.choice(SPEEDS), (0.0, 0.0), rng.random())
+    thing = SceneObject(shape, colour, rng.choice(list(SIZES)), motion, rng.choice(SPEEDS), (0.0, 0.0), rng.random())
     return replace(thing, start=_sample_start(rng, thing=thing))
 
 
-def _sample_start(rng: random.Random, *, thing: Thing) -> tuple[float, float]:
+def _sample_start(rng: random.Random, *, thing: SceneObject) -> tuple[float, float]:
     """Choose a start from which the thing stays in the frame."""
     track = MOTIONS[thing.motion](torch.linspace(0, CLIP_SECONDS, 33), thing.speed, thing.phase)
     reach = 0.5 - MARGIN - SIZES[thing.size] * track.scale.max().item()
@@ -181,7 +181,7 @@ def _sample_start(rng: random.Random, *, thing: Thing) -> tuple[float, float]:
     return (within(track.x), within(track.y))
 
 
-def _sample_pair(rng: random.Random, *, mix: SceneMix) -> tuple[tuple[Thing, Thing], str]:
+def _sample_pair(rng: random.Random, *, mix: SceneMix) -> tuple[tuple[SceneObject, SceneObject], str]:
     """Sample two things of different colours in a relation. They do not move from their places, so that the relation holds."""
     calm = ["stays still", "grows", "shrinks", "spins"]
     first = replace(_sample_thing(rng, mix=mix, motions=calm), size="small")

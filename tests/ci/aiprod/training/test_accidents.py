@@ -10,11 +10,11 @@ import torch
 from safetensors.torch import load_file, save_file
 
 from aiprod.training.engine.loop import read_log
-from aiprod.training.finetune.flow import Flow
+from aiprod.training.finetune.flow import FlowLoss
 from aiprod.training.finetune.planner import plan_run
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from aiprod.training.objectives.flow import FlowObjective
-from aiprod.training.pretrain.planner import note_run
+from aiprod.training.pretrain.planner import record_run
 from aiprod.training.pretrain.run import train_model
 from aiprod_components.files import digests
 from tests.support.aiprod.training.awkward import moving, write
@@ -41,11 +41,11 @@ def changes_in(folder):
 def test_a_lora_goes_on_with_other_clips_and_another_rate_and_records_them(clips, tmp_path):
     own, folder = shutil.copytree(clips, tmp_path / "clips"), tmp_path / "run"
     with pytest.raises(Killed):
-        carry_out(planned(own, folder, steps=4, learning_rate=0.1, save_every_seconds=0.001), watcher=Quiet(2))
+        train_run(planned(own, folder, steps=4, learning_rate=0.1, save_every_seconds=0.001), watcher=Quiet(2))
     (own / "0.txt").write_text("a corrected square")
     (own / "1.mp4").unlink()
     write(own / "new.mp4", 255 - moving(9), caption="a new thing", heard=False)
-    carry_out(plan_run(folder, {"learning_rate": 0.01, "accumulation": 2}, folder=None, watcher=Quiet()), watcher=Quiet())
+    train_run(plan_run(folder, {"learning_rate": 0.01, "accumulation": 2}, folder=None, watcher=Quiet()), watcher=Quiet())
     (change,) = changes_in(folder)
     assert change["steps"] == {"zorb": 2}
     assert change["settings"] == {"learning_rate": [0.1, 0.01], "accumulation": [1, 2]}
@@ -56,10 +56,10 @@ def test_a_lora_goes_on_with_other_clips_and_another_rate_and_records_them(clips
 
 @pytest.mark.parametrize("kind", ["cut off", pytest.param("not finite", marks=pytest.mark.slow)])
 def test_a_cache_entry_that_is_damaged_during_a_run_is_made_again(kind, clips, tmp_path, monkeypatch):
-    whole = carry_out(planned(clips, tmp_path / "whole", steps=4), watcher=Quiet())
+    whole = train_run(planned(clips, tmp_path / "whole", steps=4), watcher=Quiet())
     with pytest.raises(Killed):
-        carry_out(planned(clips, tmp_path / "run", steps=4, save_every_seconds=0.001), watcher=Quiet(1))
-    files, loss = list((tmp_path / "cache/aiprod/training/latents").iterdir()), Flow.loss
+        train_run(planned(clips, tmp_path / "run", steps=4, save_every_seconds=0.001), watcher=Quiet(1))
+    files, loss = list((tmp_path / "cache/aiprod/training/latents").iterdir()), FlowLoss.loss
 
     def damage_at_the_third_step(self, step):
         while step == 2 and files:
@@ -69,7 +69,7 @@ def test_a_cache_entry_that_is_damaged_during_a_run_is_made_again(kind, clips, t
                 save_file({"latents": load_file(files[-1])["latents"] * torch.nan}, files.pop())
         return loss(self, step)
 
-    monkeypatch.setattr(Flow, "loss", damage_at_the_third_step)
+    monkeypatch.setattr(FlowLoss, "loss", damage_at_the_third_step)
     result = run_train(str(tmp_path / "run"))
     assert "the cache entry for" in result.stderr and "resumes from step 2" in result.stderr, result.output
     assert (tmp_path / "run/zorb.safetensors").read_bytes() == whole.read_bytes()
@@ -78,7 +78,7 @@ def test_a_cache_entry_that_is_damaged_during_a_run_is_made_again(kind, clips, t
 def test_a_tracker_that_is_missing_does_not_stay_in_the_recipe(clips, tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "wandb", None)
     with pytest.raises(Killed):
-        carry_out(planned(clips, tmp_path / "run", steps=2, save_every_seconds=0.001), watcher=Quiet(1))
+        train_run(planned(clips, tmp_path / "run", steps=2, save_every_seconds=0.001), watcher=Quiet(1))
     assert "pip install wandb" in run_train(str(tmp_path / "run"), "report_to=[wandb]").stderr
     assert run_train(str(tmp_path / "run")).exit_code == 0
 
@@ -100,12 +100,12 @@ def test_a_held_out_clip_is_never_trained_whatever_else_changes(t5, tmp_path):
     clips, folder = write_footage(tmp_path / "clips"), tmp_path / "run"
     first = plan(clips, quick_wishes(t5, tmp_path / "model"), folder=folder)
     (held_out,) = {span.file for span in first.footage.held_out}
-    note_run(first)
+    record_run(first)
     (folder / "vae").mkdir()
     torch.save({"step": 1}, folder / "vae/checkpoint.pt")
 
     def start():
-        note_run(again := plan(folder, {}, folder=None))
+        record_run(again := plan(folder, {}, folder=None))
         return {span.file for span in again.footage.trained}, {span.file for span in again.footage.held_out}
 
     street = real_frames("bikes")

@@ -10,7 +10,7 @@ from aiprod.capacity.rehearsal.meter import META
 from aiprod.training.data.check import Clip
 from aiprod.training.engine.precision import autocast
 from aiprod.training.estimate.steps import step_needs
-from aiprod.training.finetune.estimate import estimate
+from aiprod.training.finetune.estimate import estimate_run
 from aiprod.training.finetune.planner import make_recipe
 from aiprod.training.hooks import hooks_of
 from aiprod.training.pretrain.sizes import TINY
@@ -86,7 +86,7 @@ def test_the_estimate_of_a_fine_tuning_is_that_of_a_counted_pass(case, tmp_path)
     family = replace(make_family("aiprod", weights=RANDOM), replaced={"denoiser": tmp_path})
     video = VideoShape(97, 512, 768, 24.0)
     wishes = {"data": "clips", "kind": "full", "device": "cuda", "precision": precision, "batch": 1, "checkpointing": False}
-    needs = estimate(make_recipe(wishes, family), family, [Clip(row=None, digest="", film=None, bucket=video)])
+    needs = estimate_run(make_recipe(wishes, family), family, [Clip(row=None, digest="", film=None, bucket=video)])
     with as_on_a_gpu(), TrainingMeter() as meter:
         network = hooks_of(family).network(family, Placement(META, False, False, False))
         network.module.requires_grad_(True)

@@ -7,7 +7,7 @@ import pytest
 import torch
 import torch.nn.functional as F
 
-from aiprod.training.objectives.backbones import tokens_in
+from aiprod.training.objectives.backbones import make_tokens
 from aiprod.training.objectives.prompts import context_of
 from aiprod.training.pretrain.recipe import ModelRecipe
 from aiprod.training.pretrain.sizes import SIZES
@@ -30,7 +30,7 @@ def share_of_input(config):
     """Return how much of the last state of a narrow, untrained backbone is its input."""
     torch.manual_seed(0)
     backbone = HybridBackbone(replace(config, latent_channels=16, width=64, heads=2))
-    tokens = tokens_in(torch.randn(1, 16, 2, 4, 4), torch.ones(1, 1, 2, 4, 4), video=VIDEO)
+    tokens = make_tokens(torch.randn(1, 16, 2, 4, 4), torch.ones(1, 1, 2, 4, 4), video=VIDEO)
     x, shared = backbone.begin(tokens, context_of(torch.randn(1, 8, 256), torch.ones(1, 8, dtype=torch.bool), video=VIDEO))
     last = backbone.after_first(backbone.relate(0, x, shared), shared)
     return F.cosine_similarity(x.flatten(), last.flatten(), dim=0).square().item()

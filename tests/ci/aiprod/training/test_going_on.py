@@ -11,7 +11,7 @@ from safetensors.torch import load_file
 
 from aiprod.training.finetune.planner import plan_run
 from aiprod.training.finetune.recipe import write_recipe
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from aiprod_components.errors import AiprodError
 from tests.support.aiprod.training.runs import Killed, Quiet, planned, run_train
 from tests.support.components.architectures.diffusers.wan_runs import write_clips
@@ -20,11 +20,11 @@ SHORT = {"steps": 2, "batch": 1, "learning_rate": 1e-2, "preservation": {"prompt
 
 
 def test_a_finished_run_goes_on_with_more_steps_and_keeps_its_first_lora(clips, tmp_path):
-    first = carry_out(planned(clips, tmp_path, **SHORT), watcher=Quiet()).read_bytes()
+    first = train_run(planned(clips, tmp_path, **SHORT), watcher=Quiet()).read_bytes()
     with pytest.raises(AiprodError, match="2 steps, and steps is 1"):
         plan_run(tmp_path, {"steps": 1}, folder=None, watcher=Quiet())
     with pytest.raises(Killed):
-        carry_out(planned(clips, tmp_path, **SHORT | {"steps": 4}), watcher=Quiet(1))  # the same command, with more
+        train_run(planned(clips, tmp_path, **SHORT | {"steps": 4}), watcher=Quiet(1))  # the same command, with more
     assert not (tmp_path / "zorb.safetensors").exists() and (tmp_path / "checkpoints/000002/zorb.safetensors").read_bytes() == first
     assert "training resumes from step 2 of 5" in run_train(str(tmp_path), "steps=5").stderr
     assert (tmp_path / "zorb.safetensors").read_bytes() != first
@@ -42,9 +42,9 @@ def test_a_trial_that_gets_many_more_steps_spreads_its_samples_over_them(samples
 @pytest.mark.slow
 def test_a_run_begins_with_the_lora_of_another_and_with_its_word(clips, tmp_path, monkeypatch):
     monkeypatch.setenv("AIPROD_DATA", str(tmp_path / "data"))  # in which no other run has the name
-    first = carry_out(planned(clips, tmp_path / "first", **SHORT), watcher=Quiet())
+    first = train_run(planned(clips, tmp_path / "first", **SHORT), watcher=Quiet())
     again = planned(clips, tmp_path / "again", **SHORT | {"from_lora": "zorb", "learning_rate": 1e-12})
-    torch.testing.assert_close(load_file(carry_out(again, watcher=Quiet())), load_file(first))
+    torch.testing.assert_close(load_file(train_run(again, watcher=Quiet())), load_file(first))
     with pytest.raises(AiprodError, match="from_lora changes text"):
         planned(clips, tmp_path / "other", trigger=None, from_lora=str(first))
 

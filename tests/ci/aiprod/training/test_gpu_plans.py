@@ -10,11 +10,11 @@ import pytest
 
 from aiprod.training.engine.checkpoints import write_checkpoint
 from aiprod.training.estimate import host
-from aiprod.training.estimate.gpu import target_of
-from aiprod.training.estimate.plan import fit_recipe, needs_of
+from aiprod.training.estimate.gpu import choose_target
+from aiprod.training.estimate.plan import estimate_needs, fit_recipe
 from aiprod.training.pretrain.footage import check_footage
-from aiprod.training.pretrain.planner import note_run, plan_model
-from aiprod.training.pretrain.times import seconds_in
+from aiprod.training.pretrain.planner import plan_model, record_run
+from aiprod.training.pretrain.times import parse_duration
 from aiprod_components.errors import InvalidRequestError
 from tests.support.aiprod.training.gpus import new_recipe, pretend_gpu, pretend_gtx_1070
 from tests.support.aiprod.training.new_models import SIZE, Watching, write_footage
@@ -27,7 +27,7 @@ OWNER = {"card": "gtx1070", "time": "6 weeks"}
 
 def fitted(**wishes):
     recipe = fit_recipe(new_recipe("specified", hours=150, threads=8, **wishes), None, wishes)
-    return recipe, needs_of(recipe, None, target_of(recipe))
+    return recipe, estimate_needs(recipe, None, choose_target(recipe))
 
 
 def plan_for_hours(*settings, place):
@@ -37,8 +37,8 @@ def plan_for_hours(*settings, place):
 def test_six_weeks_on_a_gtx_1070_are_filled_with_steps_that_fit_it():
     recipe, needs = fitted(**OWNER)
     assert (recipe.precision, recipe.checkpointing, recipe.offloaded) == ("float32", True, True)
-    assert 0.98 < needs.seconds / seconds_in("6 weeks") <= 1
-    assert needs.passes >= 2
+    assert 0.98 < needs.seconds / parse_duration("6 weeks") <= 1
+    assert needs.epochs >= 2
     assert max(step.peak for step in needs.steps.values()) < 7.5e9
 
 
@@ -57,7 +57,7 @@ def test_wishes_win_over_what_is_chosen():
     recipe, needs = fitted(card="h100", time="10 days", **wishes)
     assert (recipe.size.width, recipe.size.height, recipe.offloaded, recipe.precision) == (384, 384, True, "float32")
     assert (recipe.parts["vae"].steps, recipe.parts["vae"].rows) == (77, 2)
-    assert 0.98 < needs.seconds / seconds_in("10 days") <= 1
+    assert 0.98 < needs.seconds / parse_duration("10 days") <= 1
 
 
 def test_a_cpu_without_a_gpu_changes_nothing():
@@ -132,7 +132,7 @@ def test_a_run_has_the_settings_of_its_plan_and_keeps_size_and_steps_when_it_goe
     first = plan(clips, **wishes)
     assert first.recipe.parts["simple"].steps != first.recipe.sized.steps["simple"]
     (folder / "vae").mkdir(parents=True)
-    note_run(first)
+    record_run(first)
     write_checkpoint({"step": 1}, folder / "vae", after_step=0)
     assert plan(clips, **wishes).recipe == plan(folder).recipe == first.recipe
     assert plan(clips, **wishes | {"card": "h100"}).recipe.parts == first.recipe.parts
@@ -149,7 +149,7 @@ def test_a_plan_is_one_json_document(tmp_path):
 def time_on_h100s(workers, *, threads):
     wishes = {"card": "h100", "threads": threads}
     recipe = fit_recipe(new_recipe("specified", hours=150, **wishes), None, wishes, workers=workers)
-    return needs_of(recipe, None, target_of(recipe, workers=workers)).time_left(recipe.trained_parts)
+    return estimate_needs(recipe, None, choose_target(recipe, workers=workers)).time_left(recipe.trained_parts)
 
 
 def test_the_plan_counts_cores_and_workers():
@@ -165,7 +165,7 @@ def test_the_plan_times_the_users_clips_once(tmp_path, monkeypatch):
     monkeypatch.setattr(host, "cpu_seconds", lambda: next(clock))
     recipe = new_recipe("tiny", data=str(write_footage(tmp_path / "clips")), size=SIZE, card="h100", threads=1)
     footage = check_footage(recipe, Watching())
-    first = needs_of(recipe, footage, target_of(recipe))
+    first = estimate_needs(recipe, footage, choose_target(recipe))
     assert first.time_of("vae").host == pytest.approx(3 * 60, rel=0.15)  # three clips; their mean length is rounded
     shutil.rmtree(tmp_path / "clips")
-    assert needs_of(recipe, footage, target_of(recipe)).seconds == first.seconds
+    assert estimate_needs(recipe, footage, choose_target(recipe)).seconds == first.seconds

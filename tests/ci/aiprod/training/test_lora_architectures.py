@@ -8,7 +8,7 @@ import torch
 from torch.testing import assert_close
 
 from aiprod.training.data.cache import Example
-from aiprod.training.finetune.flow import Flow
+from aiprod.training.finetune.flow import FlowLoss
 from aiprod.training.hooks import hooks_of
 from aiprod_components.architectures import ARCHITECTURES, make_family
 from aiprod_components.calls import Denoise, Guidance, Guide, Pin, Sampling
@@ -93,7 +93,7 @@ def test_the_loss_is_the_squared_error_of_the_networks_own_answer(architecture, 
     example = Example("clip", "a ball", VIDEO, cached(tmp_path, latents=clean), audio=heard)
     network = hooks_of(family).network(family, Placement(CPU))
     recipe = tuning_recipe(family, batch=8, given={"first_frame": 0.5})
-    flow = Flow(recipe, family, network, [example] * 8, {"a ball": cached(tmp_path, **prompt_for(architecture))})
+    flow = FlowLoss(recipe, family, network, [example] * 8, {"a ball": cached(tmp_path, **prompt_for(architecture))})
     for error in (0.0, 0.5):
         network.module.forward = ORACLES[architecture](clean, audio, error)
         assert flow.loss(0).value.item() == pytest.approx(error**2 + has_audio * (2 * error) ** 2, abs=1e-5)

@@ -12,7 +12,7 @@ import torch
 
 from aiprod.training.data.cache import read_latents
 from aiprod.training.finetune.planner import plan_run
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from aiprod.training.hooks import hooks_of
 from aiprod_components.architectures import ARCHITECTURES, make_family
 from aiprod_components.local import LocalStages
@@ -85,7 +85,7 @@ def test_a_request_with_the_lora_gets_the_clip(architecture, tmp_path):
         wishes["stored_as"] = "float32"  # most CPUs are slow in BF16
     learning = {"steps": 100, "batch": 1, "rank": 16, "learning_rate": 5e-3, "checkpointing": False}
     run = plan_run(tmp_path / "clips", QUICK | wishes | learning, folder=tmp_path / "run", watcher=Quiet())
-    carry_out(run, watcher=Quiet())
+    train_run(run, watcher=Quiet())
 
     family = make_family(model, weights=str(weights), precision="float32")
     stages = LocalStages(family, device=CPU)

@@ -17,12 +17,12 @@ from aiprod import Keyframe, VideoGenerator, VideoSettings
 from aiprod.training.model_upload import model_files
 from aiprod.training.pretrain import sizes
 from aiprod.training.pretrain.model_folder import ModelFolder, link_all
-from aiprod.training.pretrain.parts import PARTS, built_on
-from aiprod.training.pretrain.pixels import FrameReader, halved
-from aiprod.training.pretrain.planner import note_run, plan_model
+from aiprod.training.pretrain.parts import PARTS, dependent_parts
+from aiprod.training.pretrain.pixels import FrameReader, half_resolution
+from aiprod.training.pretrain.planner import plan_model, record_run
 from aiprod.training.pretrain.report import write_report
 from aiprod.training.pretrain.run import train_model, training_of
-from aiprod.training.pretrain.text import StateStore, StoredPrompts
+from aiprod.training.pretrain.text import CachedPromptEncoder, HiddenStateCache
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import EncodePrompt
 from aiprod_components.errors import CheckpointError, InvalidRequestError
@@ -145,7 +145,7 @@ def test_a_finished_model_gets_the_optional_loras(cameras, copied, footage, tmp_
 
     # The references of training are what serving makes of the same frames.
     span = plan(copied.run, {}, folder=None).footage.held_out[0]
-    frames = halved(FrameReader([span]).frames(span))[None]
+    frames = half_resolution(FrameReader([span]).frames(span))[None]
     for control in ("depth", "pose", "detail"):
         seen = apply_estimators(PreparedFrames(frames.clone(), (control,)), NoProgress(), family=family, device=CPU)
         (file,) = copied.run.glob(f"cache/latents/*/{control}*/*/{span.name}.safetensors")
@@ -195,7 +195,7 @@ def test_the_terms_of_the_captions_are_learnt_and_the_t5_is_not(made):
 
 def test_the_server_encodes_a_caption_as_training_did(made):
     served = LocalStages(make_family("aiprod", weights=str(made.model)), device=CPU)["text_encoder"]
-    prompts = StoredPrompts(StateStore(made.run / "cache/captions"), made.model, learns=False, device=CPU)
+    prompts = CachedPromptEncoder(HiddenStateCache(made.run / "cache/captions"), made.model, learns=False, device=CPU)
     trained = prompts.encode([STREET], video=VideoShape(1, 32, 32, 16.0))
     torch.testing.assert_close(served.run(EncodePrompt(STREET, None), NoProgress()).embeds, trained.prompt_embeds)
 
@@ -212,7 +212,7 @@ def test_what_is_published_has_figures_but_no_caption_path_or_optimizer_state(ma
 
 
 def test_the_report_shows_the_vae_and_videos_of_each_phase_while_the_run_goes_on(made, copied):
-    for part in {"refinement", *built_on(["refinement"])}.intersection(TRAINED):
+    for part in {"refinement", *dependent_parts(["refinement"])}.intersection(TRAINED):
         shutil.rmtree(copied.run / part)
     write_report(plan(copied.run, {}, folder=None))
     page = (copied.run / "report.html").read_text()
@@ -455,7 +455,7 @@ def test_a_run_does_not_begin_among_the_users_folders_of_its_own_names(name, foo
 def test_a_start_that_saved_nothing_binds_no_later_command(footage, t5, tmp_path):
     wishes = quick_wishes(t5, tmp_path / "model")
     (folder := tmp_path / "run").mkdir()
-    note_run(plan(footage, wishes, folder=folder))
+    record_run(plan(footage, wishes, folder=folder))
     del wishes["steps"]
     assert plan(footage, wishes, folder=folder).recipe.parts["vae"].steps == sizes.TINY.steps["vae"]
     with pytest.raises(InvalidRequestError, match="is not empty"):

@@ -14,14 +14,14 @@ from einops import rearrange
 from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.vae import VAEObjective
 from aiprod.training.pretrain import audio
-from aiprod.training.pretrain.curriculum import Measures, measure, spans_of_phase
-from aiprod.training.pretrain.footage import Span, check_footage, warnings_of
+from aiprod.training.pretrain.curriculum import Difficulty, measure_difficulty, spans_of_phase
+from aiprod.training.pretrain.footage import Span, check_footage, footage_warnings
 from aiprod.training.pretrain.part_recipes import RECIPES
 from aiprod.training.pretrain.parts import PHASES
 from aiprod.training.pretrain.pixels import CropSource, FrameReader
-from aiprod.training.pretrain.recipe import default_fields, with_wishes
+from aiprod.training.pretrain.recipe import apply_user_settings, default_fields
 from aiprod.training.pretrain.sizes import Crop
-from aiprod.training.pretrain.sources import Pool
+from aiprod.training.pretrain.sources import SpanPool
 from aiprod_components.errors import InvalidMediaError, InvalidRequestError
 from aiprod_components.media.films import read_film
 from aiprod_components.media.frames import to_unit
@@ -32,7 +32,7 @@ from tests.support.aiprod.training.new_models import SIZE, Watching, real_frames
 
 def recipe_for(data, size="tiny", **wishes):
     wishes = {"new_model": size, "data": str(data), "output": "model", "device": "cpu", "size": SIZE, "threads": 1, **wishes}
-    return with_wishes(default_fields(size, wishes), wishes, chosen=())
+    return apply_user_settings(default_fields(size, wishes), wishes, chosen=())
 
 
 def some_spans(count):
@@ -109,7 +109,7 @@ def test_two_clips_are_enough_and_one_is_not(tmp_path):
 def test_what_is_lost_of_a_clip_is_said(tmp_path):
     write(tmp_path / "upright.mp4", moving(17, height=128), heard=False)
     write(tmp_path / "wordy.mp4", moving(17, colour=90), caption="a square " * 500, heard=False)
-    cropped, shortened = warnings_of(check_footage(recipe_for(tmp_path), Watching()))
+    cropped, shortened = footage_warnings(check_footage(recipe_for(tmp_path), Watching()))
     assert "upright.mp4" in cropped and "size.width" in cropped
     assert "wordy.mp4" in shortened and "caption" in shortened
 
@@ -128,7 +128,7 @@ def test_without_folders_the_phases_take_ever_harder_clips():
     spans = some_spans(100)
 
     def numbers(phase):
-        own = spans_of_phase(phase, spans, folders={}, measures=lambda span: Measures(*[int(span.digest)] * 3))
+        own = spans_of_phase(phase, spans, folders={}, measures=lambda span: Difficulty(*[int(span.digest)] * 3))
         return [int(span.digest) for span in own]
 
     # The specification's hours: 30; 20 and 10 hard ones; 30 and 10 hard ones; 20.
@@ -140,14 +140,14 @@ def test_motion_and_changing_light_are_measured():
     street = torch.from_numpy(real_frames("bikes")[80:89])
     still = street[:1].expand(9, -1, -1, -1)
     fading = (still * torch.linspace(1.5, 0.5, 9).view(9, 1, 1, 1)).clamp(max=255).byte()
-    of_street, of_still, of_fading = (measure(frames, to_unit(frames[None])) for frames in (street, still, fading))
+    of_street, of_still, of_fading = (measure_difficulty(frames, to_unit(frames[None])) for frames in (street, still, fading))
     assert of_street.motion > of_still.motion == 0
     assert of_fading.light > of_still.light
 
 
 def test_a_long_scene_does_not_crowd_out_a_short_one():
     spans = [replace(span, captions=("short" if number == 0 else "long",)) for number, span in enumerate(some_spans(82))]
-    drawn = Counter(span.captions[0] for span in Pool("half", spans, rows=4000).draw(random.Random(0)))
+    drawn = Counter(span.captions[0] for span in SpanPool("half", spans, rows=4000).draw(random.Random(0)))
     assert drawn["short"] / 4000 == pytest.approx(1 / (1 + 81**0.5), abs=0.02)
 
 

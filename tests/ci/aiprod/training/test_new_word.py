@@ -7,7 +7,7 @@ import torch
 
 from aiprod.training.finetune.new_word import word_direction
 from aiprod.training.finetune.planner import make_recipe
-from aiprod.training.miniature.dataset import scenes_of
+from aiprod.training.miniature.dataset import scenes_from_seeds
 from aiprod.training.miniature.world.captions import write_caption
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.architectures import make_family
@@ -22,7 +22,7 @@ def ordinary_prompts() -> tuple[str, ...]:
 
 
 def test_the_ordinary_prompts_of_the_miniature_are_those_that_its_world_writes():
-    scenes = scenes_of(range(64), mix=SceneMix(two_objects=0.25, patterns=0.25))
+    scenes = scenes_from_seeds(range(64), mix=SceneMix(two_objects=0.25, patterns=0.25))
     written = [write_caption(scene, language="en", rng=random.Random(seed)).text for seed, scene in enumerate(scenes)]
     assert list(ordinary_prompts()) == written, "write these lines into aiprod_components/miniature/ordinary_prompts.txt"
 

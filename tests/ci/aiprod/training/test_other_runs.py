@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from aiprod.training.finetune.planner import plan_run
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from tests.support.aiprod.training.awkward import moving, write
@@ -39,7 +39,7 @@ def finished(clips, tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(folder)
         patch.setenv("AIPROD_DATA", "data")
-        carry_out(plan(), watcher=Quiet())
+        train_run(plan(), watcher=Quiet())
     return folder.rename(folder.with_name("moved"))
 
 
@@ -93,14 +93,14 @@ def test_a_command_for_a_lora_does_not_go_on_with_a_run_of_all_weights():
 
 def test_a_name_stays_with_its_run_until_it_is_moved():
     first = served()
-    trial = carry_out(plan(folder=Path("trial"), seed=1), watcher=Quiet()).read_bytes()
+    trial = train_run(plan(folder=Path("trial"), seed=1), watcher=Quiet()).read_bytes()
     assert served() == first
-    longer = carry_out(plan(steps=2), watcher=Quiet()).read_bytes()
+    longer = train_run(plan(steps=2), watcher=Quiet()).read_bytes()
     assert served() == longer != first
     repeated = run("train", "trial", "--json")
     assert "trial --take-name" in repeated.stderr and not json.loads(repeated.stdout)["runs"][0]["served"]
     assert run("train", "trial", "--take-name").exit_code == 0
-    carry_out(go_on(), watcher=Quiet())
+    train_run(go_on(), watcher=Quiet())
     assert served() == trial
 
 

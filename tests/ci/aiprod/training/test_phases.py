@@ -10,8 +10,8 @@ import yaml
 from aiprod.training.engine.loss_weights import Stress, weigh_changes
 from aiprod.training.finetune.phases import plan_phases
 from aiprod.training.finetune.recipe import TuningRecipe
-from aiprod.training.finetune.run import carry_out
-from aiprod.training.miniature.dataset import FRAME_RATE, clips_of
+from aiprod.training.finetune.run import train_run
+from aiprod.training.miniature.dataset import FRAME_RATE, render_clips
 from aiprod.training.miniature.world.captions import write_caption
 from aiprod.training.miniature.world.scenes import SceneMix, sample_scene
 from aiprod_components.architectures import make_family
@@ -35,7 +35,7 @@ def worlds(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for name, mix in SHOWN.items():
         (folder / "clips" / name).mkdir(parents=True)
         scene = sample_scene(random.Random(0), mix=mix)
-        frames = clips_of([scene], num_frames=9, size=32)
+        frames = render_clips([scene], num_frames=9, size=32)
         (folder / "clips" / name / "a.mp4").write_bytes(encode_chunks([frames], frame_rate=FRAME_RATE))
         (folder / "clips" / name / "a.txt").write_text(write_caption(scene, language="en", rng=random.Random(0)).text)
     return folder
@@ -55,7 +55,7 @@ def test_each_phase_begins_with_the_weights_of_the_one_before(
     recipes, results = list[TuningRecipe](), list[str]()
     for run in plan_phases(file, tiny, folder=tmp_path / "run", watcher=Quiet()):
         recipes.append(run.recipe)
-        results.append(str(carry_out(run, watcher=Quiet())))
+        results.append(str(train_run(run, watcher=Quiet())))
     assert [recipe.denoiser for recipe in recipes] == [None, *results[:-1]]
     assert [recipe.name for recipe in recipes] == [*(phase["name"] for phase in chosen[:-1]), "aiprod-v2"]
     assert all(recipe.stress != Stress() for recipe in recipes)

@@ -18,7 +18,7 @@ from aiprod.training.pretrain import pixels
 from aiprod.training.pretrain.footage import Span
 from aiprod.training.pretrain.pixels import CropSource, FrameReader
 from aiprod.training.pretrain.sizes import Crop
-from aiprod.training.pretrain.sources import Pool, SpanSource
+from aiprod.training.pretrain.sources import SpanPool, SpanSource
 from aiprod.training.supervision import retry_after_damage
 from aiprod_components.errors import InvalidMediaError
 from aiprod_components.values import VideoShape
@@ -109,7 +109,7 @@ def test_the_next_clips_are_decoded_side_by_side_before_a_batch_needs_them(decod
 
 
 def test_all_batches_of_a_step_have_one_size_so_that_no_worker_waits_for_another():
-    pools = [(Pool(view, archive(4), rows=1), weight) for view, weight in (("half", 0.85), ("full", 0.15))]
+    pools = [(SpanPool(view, archive(4), rows=1), weight) for view, weight in (("half", 0.85), ("full", 0.15))]
     source = SpanSource(None, pools, [], 0.0, accumulation=8)
     views = [{source.draw(8 * step + each, random.Random(8 * step + each)).view for each in range(8)} for step in range(1000)]
     assert views.count({"full"}) == 1000 - views.count({"half"}) == pytest.approx(150, abs=35)  # three standard deviations

@@ -17,7 +17,7 @@ from typer.testing import CliRunner
 
 from aiprod.cli.main import app
 from aiprod.training.finetune.planner import plan_run
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from aiprod.training.model_upload import model_files
 from testbed.models.tiny_aiprod import write_model
 from tests.support.aiprod.training.runs import QUICK, Quiet
@@ -93,7 +93,7 @@ def test_a_lora_is_published_with_its_samples_and_the_licence_of_its_base(
     run = plan_run(clips, wishes, folder=tmp_path / "run", watcher=Quiet())
     command = ["publish", str(run.folder), "--to", "me/zorb"]
     assert "is no run" in CliRunner().invoke(app, command).stderr
-    file = carry_out(run, watcher=Quiet())
+    file = train_run(run, watcher=Quiet())
 
     monkeypatch.setenv("HF_TOKEN", "wrong")
     refused = CliRunner().invoke(app, command)
@@ -110,7 +110,7 @@ def test_a_lora_is_published_with_its_samples_and_the_licence_of_its_base(
     assert yaml.safe_load(facts)["instance_prompt"] == "zorb"
     assert "all rights reserved" in text and "a square" not in text and str(clips) not in text
 
-    carry_out(plan_run(run.folder, {"samples": {"prompts": ["[trigger] in public"]}}, folder=None, watcher=Quiet()), watcher=Quiet())
+    train_run(plan_run(run.folder, {"samples": {"prompts": ["[trigger] in public"]}}, folder=None, watcher=Quiet()), watcher=Quiet())
     assert CliRunner().invoke(app, command).exit_code == 0
     assert b"zorb in public" in hub.files["README.md"] and "samples/1.mp4" in hub.files
 

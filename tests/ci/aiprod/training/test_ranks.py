@@ -10,7 +10,7 @@ from safetensors.torch import load_file
 
 from aiprod.training.engine.loop import read_log
 from aiprod.training.finetune.planner import plan_run
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from aiprod.training.hooks import hooks_of
 from aiprod_components.architectures import make_family
 from aiprod_components.families.training import Placement
@@ -36,7 +36,7 @@ def test_two_ranks_do_what_one_process_does_with_all_clips_of_a_step(wishes: dic
         plan_run(clips, QUICK | {"trigger": "zorb", "batch": 3} | wishes, folder=tmp_path / name, watcher=Quiet())
         for name in ("one", "two")
     )
-    result = carry_out(alone, watcher=Quiet())
+    result = train_run(alone, watcher=Quiet())
     if (
         together.recipe.kind == "full" and together.recipe.sharded
     ):  # each step begins at the shards of the one before, and one process takes the last
@@ -44,7 +44,7 @@ def test_two_ranks_do_what_one_process_does_with_all_clips_of_a_step(wishes: dic
             train_together(together, meeting=tmp_path / f"meeting-{step}", steps=1)
         assert sorted(folder.name for folder in together.folder.glob("shards-*")) == ["shards-000001", "shards-000002"]
         assert (together.folder / "checkpoint.pt").stat().st_size < 1e6
-        carry_out(together, watcher=Quiet())
+        train_run(together, watcher=Quiet())
         ours, theirs = (torch.load(run.folder / "checkpoint.pt") for run in (alone, together))
         torch.testing.assert_close(theirs["optimizer"]["state"], ours["optimizer"]["state"], rtol=1e-2, atol=1e-5)
     else:

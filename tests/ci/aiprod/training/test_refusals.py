@@ -9,7 +9,7 @@ import torch
 
 from aiprod.training.finetune.planner import make_recipe, plan_run
 from aiprod.training.finetune.recipe import write_recipe
-from aiprod.training.finetune.run import carry_out, claim_run
+from aiprod.training.finetune.run import claim_run, train_run
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import AiprodError
 from tests.support.aiprod.training.awkward import moving, write
@@ -104,7 +104,7 @@ def test_a_gpu_that_is_not_there_is_refused_in_the_plan(clips: Path, tmp_path: P
 def test_a_run_is_planned_for_the_gpu_of_another_machine_and_not_begun_here(clips: Path, tmp_path: Path) -> None:
     run = planned(clips, tmp_path, device="cuda", memory=24)
     with pytest.raises(AiprodError, match="no GPU here for device=cuda"):
-        carry_out(run, watcher=Quiet())
+        train_run(run, watcher=Quiet())
 
 
 @pytest.mark.usefixtures("no_gpu")

@@ -10,7 +10,7 @@ from torch import nn
 
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.precision import fastest_dtype
-from aiprod.training.objectives.backbones import generator_of, predict
+from aiprod.training.objectives.backbones import predict_velocity, seeded_generator
 from aiprod.training.objectives.base import BaseRecipe, Objective, RecipeSchedule, Workspace
 from aiprod_components.errors import DeviceMemoryError, InvalidRequestError
 from aiprod_components.kernels.blocks import modulated
@@ -39,9 +39,9 @@ class Denoising(Objective):
             self.model.lora = Adapters(self.model, rank=12, modules="attention|convolution")
 
     def loss(self, step):
-        latents = torch.randn(1, 8, 2, 2, 2, generator=generator_of(step))
+        latents = torch.randn(1, 8, 2, 2, 2, generator=seeded_generator(step))
         context = Context(torch.ones(1, 2, 8), torch.ones(1, 2, dtype=torch.bool), torch.ones(1, 3))
-        return {"loss": (predict(self.model, latents, torch.ones(1, 1, 2, 2, 2), context, video=VIDEO) - latents).square().mean()}
+        return {"loss": (predict_velocity(self.model, latents, torch.ones(1, 1, 2, 2, 2), context, video=VIDEO) - latents).square().mean()}
 
     def finish(self):
         self.finished = deepcopy(self.model.state_dict())

@@ -12,7 +12,7 @@ from torch import Tensor, nn
 from aiprod.training.engine.loop import Loop, Loss
 from aiprod.training.engine.matrix_optimizer import MatrixOptimizer
 from aiprod.training.engine.optimizer import Muon
-from aiprod.training.miniature.dataset import clips_of
+from aiprod.training.miniature.dataset import render_clips
 from aiprod.training.miniature.objectives import COMPONENTS
 from aiprod.training.miniature.quality.examiner import held_out_caption, held_out_scenes, judge_clip, summarize
 from aiprod.training.miniature.quality.page import render_sheets, render_tables
@@ -150,7 +150,7 @@ def test_the_quality_page_shows_the_figures():
 
 def test_attributes_of_an_unclean_clip_are_legible_but_not_right():
     scenes = held_out_scenes(1)
-    caption, frames = held_out_caption(scenes[0], 0), clips_of(scenes, num_frames=33, size=128)[0]
+    caption, frames = held_out_caption(scenes[0], 0), render_clips(scenes, num_frames=33, size=128)[0]
     holes = frames.clone()
     holes[:, ::8] = 255  # white stripes over everything
     clean, unclean = (judge_clip(clip, caption) for clip in (frames, holes))

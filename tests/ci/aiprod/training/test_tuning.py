@@ -22,12 +22,12 @@ from safetensors.torch import load_file
 from aiprod.training.data.cache import Example
 from aiprod.training.finetune import export
 from aiprod.training.finetune.batches import Batches
-from aiprod.training.finetune.flow import Errors, Flow
+from aiprod.training.finetune.flow import ClipErrors, FlowLoss
 from aiprod.training.finetune.planner import make_recipe, plan_run
 from aiprod.training.finetune.recipe import write_recipe
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from aiprod.training.finetune.samples import Sampler
-from aiprod.training.finetune.served_names import offer
+from aiprod.training.finetune.served_names import register_loras
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod import training as backbone_training
 from aiprod_components.calls import Denoise, Refine
@@ -45,8 +45,8 @@ from tests.support.aiprod.training.runs import QUICK, SMALL, Killed, Quiet, plan
 def trained(clips: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The LoRA of a run that nothing disturbed."""
     run = planned(clips, tmp_path_factory.mktemp("whole"))
-    file = carry_out(run, watcher=Quiet())
-    offer(run.recipe, run.family, folder=run.folder, takes_name=True)  # from the run of an earlier test
+    file = train_run(run, watcher=Quiet())
+    register_loras(run.recipe, run.family, folder=run.folder, takes_name=True)  # from the run of an earlier test
     return file
 
 
@@ -55,10 +55,10 @@ def test_a_run_that_is_killed_five_times_ends_with_the_same_bytes(clips: Path, t
     run = planned(clips, tmp_path, save_every_seconds=0.1)  # sometimes the last steps were not saved
     for steps in random.Random(0).choices((1, 2), k=5):
         with pytest.raises(Killed):
-            carry_out(run, watcher=Quiet(steps))
+            train_run(run, watcher=Quiet(steps))
         assert not (tmp_path / "zorb.safetensors").exists()
     run = plan_run(tmp_path, {}, folder=None, watcher=Quiet())  # `aiprod train runs/zorb`
-    assert carry_out(run, watcher=Quiet()).read_bytes() == trained.read_bytes()
+    assert train_run(run, watcher=Quiet()).read_bytes() == trained.read_bytes()
     steps = [json.loads(line)["step"] for line in (tmp_path / "log.jsonl").read_text().splitlines()]
     assert steps == sorted(set(steps))
 
@@ -112,12 +112,12 @@ def test_a_model_without_training_hooks_is_refused() -> None:
 @pytest.mark.slow
 def test_a_run_that_was_begun_before_words_had_factors_goes_on(clips: Path, trained: Path, tmp_path: Path) -> None:
     with pytest.raises(Killed):
-        carry_out(planned(clips, tmp_path, preservation={"word_factors": False}, save_every_seconds=0.001), watcher=Quiet(1))
+        train_run(planned(clips, tmp_path, preservation={"word_factors": False}, save_every_seconds=0.001), watcher=Quiet(1))
     for file, later in (("recipe.yaml", r"  word_factors: false\n"), ("data.jsonl", r', "reference": null, "mask": null')):
         text, found = re.subn(later, "", (tmp_path / file).read_text())
         assert found
         (tmp_path / file).write_text(text)
-    factors = read_lora(carry_out(plan_run(tmp_path, {}, folder=None, watcher=Quiet()), watcher=Quiet())).factors
+    factors = read_lora(train_run(plan_run(tmp_path, {}, folder=None, watcher=Quiet()), watcher=Quiet())).factors
     assert "text" not in factors and read_lora(trained).factors.keys() == {*factors, "text"}
 
 
@@ -127,28 +127,28 @@ def test_a_run_goes_on_with_its_clips_in_another_order_and_records_other_masks(c
     rows = [f"{clips}/0.mp4,a square,{mask}", f"{clips}/1.mp4,a ball,"]
     table.write_text("\n".join(["video,caption,mask", *rows]))
     with pytest.raises(Killed):
-        carry_out(planned(table, tmp_path / "run", save_every_seconds=0.001), watcher=Quiet(1))
+        train_run(planned(table, tmp_path / "run", save_every_seconds=0.001), watcher=Quiet(1))
     planned(table, tmp_path / "run")  # goes on
     table.write_text("\n".join(["video,caption,mask", *reversed(rows)]))
     assert [clip.row.video.name for clip in planned(table, tmp_path / "run").used] == ["0.mp4", "1.mp4"]
     table.write_text("\n".join(["video,caption,mask", *rows]))
     write(mask, 255 - moving(9), caption=None, heard=False)
-    carry_out(planned(table, tmp_path / "run"), watcher=Quiet())
+    train_run(planned(table, tmp_path / "run"), watcher=Quiet())
     (changed,) = json.loads((tmp_path / "run/changes.jsonl").read_text())["clips"]["changed"]
     assert changed.endswith("0.mp4")
 
 
 def test_an_infinite_gradient_stops_the_run(clips: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    compute = Flow.errors
+    compute = FlowLoss.errors
 
-    def explode(self: Flow, step: int) -> Errors:
+    def explode(self: FlowLoss, step: int) -> ClipErrors:
         errors = compute(self, step)
         errors.each.register_hook(lambda gradient: gradient * math.inf)
         return errors
 
-    monkeypatch.setattr(Flow, "errors", explode)
+    monkeypatch.setattr(FlowLoss, "errors", explode)
     with pytest.raises(AiprodError, match=r"gradient is not finite.* \d\.mp4, \d\.mp4.*learning_rate"):
-        carry_out(planned(clips, tmp_path), watcher=Quiet())
+        train_run(planned(clips, tmp_path), watcher=Quiet())
     assert not list(tmp_path.rglob("*.safetensors"))
 
 
@@ -156,9 +156,9 @@ def test_an_infinite_gradient_stops_the_run(clips: Path, tmp_path: Path, monkeyp
 def test_samples_are_made_before_the_first_step_and_along_the_way(clips: Path, tmp_path: Path) -> None:
     run = planned(clips, tmp_path, steps=2, batch=1, samples={"count": 1, "every": 1})
     with pytest.raises(Killed):
-        carry_out(run, watcher=Quiet(1))
+        train_run(run, watcher=Quiet(1))
     assert [file.parent.name for file in (tmp_path / "samples").rglob("*.mp4")] == ["without"]
-    carry_out(run, watcher=Quiet())
+    train_run(run, watcher=Quiet())
     made = {file.parent.name: decode_video(file.read_bytes()) for file in (tmp_path / "samples").rglob("*.mp4")}
     assert made.keys() == {"without", "000001", "000002"}
     assert (made["without"].float() - made["000002"].float()).abs().mean() < 60  # from the same seed, so it is the same scene
@@ -195,12 +195,12 @@ def test_figures_go_to_the_trackers_that_are_named(clips: Path, tmp_path: Path, 
     library.init = lambda **_: None  # type: ignore[attr-defined]
     library.log = lambda figures, step: seen.append((step, figures))  # type: ignore[attr-defined]
     monkeypatch.setitem(sys.modules, "trackio", library)
-    carry_out(planned(clips, tmp_path, steps=1, batch=1, learning_rate=0.1, report_to=["trackio"]), watcher=Quiet())
+    train_run(planned(clips, tmp_path, steps=1, batch=1, learning_rate=0.1, report_to=["trackio"]), watcher=Quiet())
     ((step, figures),) = seen
     assert step == 1 and figures.keys() == {"loss", "gradient_norm", "learning_rate", "seconds"}
     monkeypatch.setitem(sys.modules, "wandb", None)
     with pytest.raises(AiprodError, match=r"report_to.*pip install wandb"):
-        carry_out(planned(clips, tmp_path / "other", report_to=["wandb"]), watcher=Quiet())
+        train_run(planned(clips, tmp_path / "other", report_to=["wandb"]), watcher=Quiet())
 
 
 @pytest.mark.slow
@@ -234,7 +234,7 @@ def test_a_lora_learns_to_follow_a_smaller_reference(clips: Path, tmp_path: Path
     size = SMALL | {"height": 64, "width": 64}
     reference = {"control": "canny", "downscale": 2}
     run = planned(clips, tmp_path, kind="control", reference=reference, size=size, steps=2, batch=1)
-    file = carry_out(run, watcher=Quiet())
+    file = train_run(run, watcher=Quiet())
     with safe_open(file, "pt") as opened:
         assert opened.metadata() == {
             "component": "denoiser",
@@ -248,7 +248,7 @@ def test_a_lora_learns_to_follow_a_smaller_reference(clips: Path, tmp_path: Path
 
 
 def test_all_weights_can_be_trained(clips: Path, tmp_path: Path) -> None:
-    folder = carry_out(planned(clips, tmp_path, kind="full", steps=1, batch=1), watcher=Quiet())
+    folder = train_run(planned(clips, tmp_path, kind="full", steps=1, batch=1), watcher=Quiet())
     before, after = (load_file(place / "denoiser.safetensors") for place in (make_family("miniature").folder_of("denoiser"), folder))
     assert before.keys() == after.keys() and any(not torch.equal(before[name], after[name]) for name in before)
 

@@ -11,7 +11,7 @@ from safetensors.torch import save_file
 
 from aiprod.training.data.cache import Example
 from aiprod.training.engine.adapters import Adapters
-from aiprod.training.finetune.flow import Errors, Flow
+from aiprod.training.finetune.flow import ClipErrors, FlowLoss
 from aiprod.training.finetune.planner import make_recipe
 from aiprod.training.finetune.recipe import Stress, TuningRecipe
 from aiprod_components.architectures import make_family
@@ -48,12 +48,12 @@ PROMPTS = ("", "a zorb", "a", "a ball")  # what the first number of their embeds
 
 
 @pytest.fixture
-def flow(clips: Path, tmp_path: Path) -> tuple[Flow, Echo]:
+def flow(clips: Path, tmp_path: Path) -> tuple[FlowLoss, Echo]:
     """The objective on clips of zeros, 128 tokens each, without preserved prompts."""
     return make_flow(planned(clips, tmp_path, trigger=None, name="mine").recipe, tmp_path)
 
 
-def make_flow(recipe: TuningRecipe, folder: Path, *, mask: Path | None = None) -> tuple[Flow, Echo]:
+def make_flow(recipe: TuningRecipe, folder: Path, *, mask: Path | None = None) -> tuple[FlowLoss, Echo]:
     save_file({"latents": torch.zeros(1, 64, 8, 4, 4)}, folder / "zeros.safetensors")
     prompts = {text: folder / f"{number}.safetensors" for number, text in enumerate(PROMPTS)}
     for number, file in enumerate(prompts.values()):
@@ -61,10 +61,10 @@ def make_flow(recipe: TuningRecipe, folder: Path, *, mask: Path | None = None) -
     video = VideoShape(29, 64, 64, 16.0)
     examples = [Example(f"{number}", "a zorb", video, folder / "zeros.safetensors", mask=mask) for number in range(4)]
     echo, recipe = Echo(), recipe.model_copy(update={"steps": 400, "batch": 4})
-    return Flow(recipe, make_family("miniature"), echo, examples, prompts, cast(Adapters, echo)), echo
+    return FlowLoss(recipe, make_family("miniature"), echo, examples, prompts, cast(Adapters, echo)), echo
 
 
-def test_given_frames_have_no_noise_and_are_not_in_the_loss(flow: tuple[Flow, Echo]) -> None:
+def test_given_frames_have_no_noise_and_are_not_in_the_loss(flow: tuple[FlowLoss, Echo]) -> None:
     objective, echo = flow
     errors = torch.cat([objective.errors(step).each for step in range(100)])
     assert errors.max() < 1e-3  # of the given frames the answer is 100 off
@@ -72,7 +72,7 @@ def test_given_frames_have_no_noise_and_are_not_in_the_loss(flow: tuple[Flow, Ec
     assert (levels[:, 0] == 0).float().mean() == pytest.approx(0.3, abs=0.07) and (levels[:, 1:] > 0).all()
 
 
-def test_noise_levels_are_shifted_by_the_number_of_tokens(flow: tuple[Flow, Echo]) -> None:
+def test_noise_levels_are_shifted_by_the_number_of_tokens(flow: tuple[FlowLoss, Echo]) -> None:
     objective, echo = flow
     for step in range(200):
         objective.errors(step)
@@ -83,7 +83,7 @@ def test_noise_levels_are_shifted_by_the_number_of_tokens(flow: tuple[Flow, Echo
     assert (large.at(1024), large.at(4096)) == (0.95, 2.05)
 
 
-def test_a_dropped_caption_is_the_encoded_empty_prompt(flow: tuple[Flow, Echo]) -> None:
+def test_a_dropped_caption_is_the_encoded_empty_prompt(flow: tuple[FlowLoss, Echo]) -> None:
     objective, echo = flow
     for step in range(100):
         objective.errors(step)
@@ -116,7 +116,7 @@ def test_a_prompt_is_preserved_outside_of_the_clips_mask_too(clips: Path, tmp_pa
 
 
 def test_what_is_preserved_counts_as_much_as_hard_clips() -> None:
-    errors = Errors(("new", "old"), (0, 1), torch.tensor([1.0, 0.01]), preserved=(1,))
+    errors = ClipErrors(("new", "old"), (0, 1), torch.tensor([1.0, 0.01]), preserved=(1,))
     assert errors.loss(errors.each, Stress(hard_clips=2)).item() == pytest.approx((1 + 0.005) / 1.5, rel=0.01)
 
 

@@ -9,7 +9,7 @@ from tokenizers import Tokenizer
 from tokenizers.models import WordLevel
 from tokenizers.pre_tokenizers import Whitespace
 
-from aiprod.training.pretrain.text import write_untrained
+from aiprod.training.pretrain.text import write_initial_encoder
 from aiprod_components.errors import CheckpointError
 from aiprod_components.families.components import Component
 from aiprod_components.models.aiprod_v2.text_encoder import frozen_config, make_tokenizer
@@ -45,7 +45,7 @@ def written(request, tmp_path_factory):
     words = Tokenizer(WordLevel({word: number for number, word in enumerate(WORDS)}, unk_token="<unk>"))
     words.pre_tokenizer = Whitespace()
     hf.PreTrainedTokenizerFast(tokenizer_object=words, eos_token="</s>").save_pretrained(source)
-    write_untrained(str(source), model, seed=0)
+    write_initial_encoder(str(source), model, seed=0)
     assert str(source) not in (model / "text_encoder.json").read_text()
     shutil.rmtree(source)
     return whole.get_submodule(part), model
@@ -84,7 +84,7 @@ def test_a_tokenizer_that_cannot_read_captions_is_refused_before_training(tokeni
     if tokenizer is not None:
         tokenizer().save_pretrained(tmp_path / "source")
     with pytest.raises(CheckpointError, match=fault):
-        write_untrained(str(tmp_path / "source"), tmp_path / "model", seed=0)
+        write_initial_encoder(str(tmp_path / "source"), tmp_path / "model", seed=0)
 
 
 @pytest.mark.parametrize("kind", ["vit", "whisper"])

@@ -8,7 +8,7 @@ import torch
 from einops import rearrange
 from torch import Tensor
 
-from aiprod.training.miniature.dataset import clips_of
+from aiprod.training.miniature.dataset import render_clips
 from aiprod.training.miniature.world.scenes import SceneMix, sample_scene
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import ConfigError
@@ -122,7 +122,7 @@ def errors() -> dict[int, Tensor]:
     assert isinstance(trained, VideoVAE)
     with torch.inference_mode():
         scene = sample_scene(random.Random(6), mix=SceneMix())
-        latents = trained.encode(to_unit(clips_of([scene], num_frames=1, size=256)))
+        latents = trained.encode(to_unit(render_clips([scene], num_frames=1, size=256)))
         whole = trained.decode(latents)
         return {
             overlap: torch.cat(list(decode_stream(trained, latents, tiling=Tiling(8, overlap, chunk=1))), dim=2) - whole

@@ -7,7 +7,7 @@ import pytest
 import torch
 
 from aiprod.training.miniature.world.render import render_frames
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import Denoise, EncodeFootage
 from aiprod_components.local import LocalStages, NoProgress
@@ -30,7 +30,7 @@ SPAN = {"from_seconds": 0.8, "to_seconds": 1.2}  # frames 12 to 19, which are in
 @cache
 def clip() -> Footage:
     """Two seconds of the miniature's world, which show the prompt."""
-    scene = Scene((Thing("ball", "red", "big", "moves right", "slowly", (-0.2, 0.0)),), "black")
+    scene = Scene((SceneObject("ball", "red", "big", "moves right", "slowly", (-0.2, 0.0)),), "black")
     frames = render_frames([scene], num_frames=33, height=64, width=64, frame_rate=16.0)
     return check_footage(encode_mp4(Frames(frames, 16.0)), field="reference_video")
 

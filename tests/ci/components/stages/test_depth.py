@@ -11,7 +11,7 @@ from transformers import (
     DPTImageProcessorPil,
 )
 
-from aiprod.training.miniature.dataset import scenes_of
+from aiprod.training.miniature.dataset import scenes_from_seeds
 from aiprod.training.miniature.world.render import render
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod_components.architectures import make_family
@@ -68,7 +68,7 @@ def test_a_folder_without_such_a_model_is_named(tmp_path: Path):
 
 
 def test_the_things_of_the_miniature_are_found_without_a_model():
-    for scene in scenes_of(range(4), mix=SceneMix(patterns=0.5)):
+    for scene in scenes_from_seeds(range(4), mix=SceneMix(patterns=0.5)):
         truth, small = (render([scene], num_frames=3, height=side, width=side, frame_rate=16) for side in (128, 64))
         call = replace(CALL, footage=Footage(encode_mp4(Frames(truth.frames, 16.0))))
         near, true = read_control(call, NoProgress(), family=make_family("miniature"), device=CPU)[..., 0] > 127, small.depth < 1

@@ -6,8 +6,8 @@ from typing import Any, cast
 import pytest
 import torch
 
-from aiprod.training.miniature.dataset import clips_of
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.dataset import render_clips
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import ChooseByReward, ChooseDraft, DecodeVideo, Denoise, EncodePrompt
 from aiprod_components.errors import CancelledError
@@ -34,9 +34,9 @@ def stages() -> LocalStages:
 def choice(stages: LocalStages) -> ChooseDraft:
     """Between a square that melts into a star, a clean square, and one of another colour than was asked for."""
     looks = (("square", "red"), ("star", "red"), ("square", "blue"))
-    scenes = [Scene((Thing(shape, colour, "big", "moves right", "slowly", (-0.2, 0.0)),), "navy") for shape, colour in looks]
+    scenes = [Scene((SceneObject(shape, colour, "big", "moves right", "slowly", (-0.2, 0.0)),), "navy") for shape, colour in looks]
     with torch.inference_mode():
-        clean, star, blue = cast(VideoVAE, FAMILY.load("vae")).encode(to_unit(clips_of(scenes, num_frames=33, size=64))).split(1)
+        clean, star, blue = cast(VideoVAE, FAMILY.load("vae")).encode(to_unit(render_clips(scenes, num_frames=33, size=64))).split(1)
     melting = torch.cat([clean[:, :, :4], star[:, :, 4:]], dim=2)
     prompt = stages["text_encoder"].run(EncodePrompt("a big red square slowly moves right on a navy background", None), NoProgress())
     return ChooseDraft(prompt, tuple(map(Latents, (melting, clean, blue))), VideoShape(33, 64, 64, 16.0))

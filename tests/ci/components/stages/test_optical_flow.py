@@ -5,7 +5,7 @@ import torch
 from torch import Tensor
 
 from aiprod.training.miniature.world.render import Clip, render
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import DrawFlow, EstimateFlow
 from aiprod_components.errors import CancelledError
@@ -21,7 +21,7 @@ from tests.support.components.stages.watching import Counter
 
 FAMILY = make_family("miniature")
 RATE = 16.0
-SCENE = Scene((Thing("star", "yellow", "big", "moves right", "quickly", (-0.2, 0.0)),), "navy", "dots")
+SCENE = Scene((SceneObject("star", "yellow", "big", "moves right", "quickly", (-0.2, 0.0)),), "navy", "dots")
 LIMIT = 0.5  # pixels: the mean error on things that the weights are trained for
 
 

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 import torch
 
-from aiprod.training.miniature.control_clips import VIEWS
+from aiprod.training.miniature.control_clips import CONTROL_RENDERERS
 from aiprod.training.miniature.world.render import render
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import CheckpointError
 from aiprod_components.local import NoProgress
@@ -53,20 +53,20 @@ def test_without_a_model_the_video_is_taken_for_poses(shown):
     [("triangle", "spins"), ("ring", "orbits"), *(pytest.param(shape, "spins", marks=pytest.mark.slow) for shape in ("square", "star"))],
 )
 def test_the_pose_of_a_flat_thing_is_found_without_a_model(shape, motion):
-    scene = Scene((Thing(shape, "red", "big", motion, "quickly", (0.05, 0.0), 0.0),), "navy")
+    scene = Scene((SceneObject(shape, "red", "big", motion, "quickly", (0.05, 0.0), 0.0),), "navy")
     truth, small = (render([scene], num_frames=33, height=side, width=side, frame_rate=16) for side in (128, 64))
     family, video = make_family("miniature"), {"footage": Footage(encode_mp4(Frames(truth.frames, 16.0)))}
     request = parse_request({"prompt": "a ball", "control": "pose", "reference_video": video}, family=family)
     call = calls_of(request.plan(family))["reference"]
     found = read_control(call, NoProgress(), family=family, device=torch.device("cpu"))[..., 0] > 127
-    true = VIEWS["pose"](small, 16.0)[..., 0] > 127
+    true = CONTROL_RENDERERS["pose"](small, 16.0)[..., 0] > 127
     assert (found & true).sum() / (found | true).sum() > 0.8  # the lines are three pixels wide
 
 
 def test_of_two_things_the_larger_one_has_the_pose():
     things = (
-        Thing("ball", "red", "small", "stays still", "slowly", (-0.25, 0.0)),
-        Thing("star", "blue", "big", "spins", "slowly", (0.2, 0.0)),
+        SceneObject("ball", "red", "small", "stays still", "slowly", (-0.25, 0.0)),
+        SceneObject("star", "blue", "big", "spins", "slowly", (0.2, 0.0)),
     )
     clip = render([Scene(things, "gray")], num_frames=5, height=64, width=64, frame_rate=16)
     found, star = find_main_thing(clip.frames), clip.masks[0, :, 1]

@@ -8,8 +8,8 @@ from typing import cast
 import pytest
 import torch
 
-from aiprod.training.miniature.dataset import clips_of
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.dataset import render_clips
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import ChooseByReward
 from aiprod_components.errors import CancelledError
@@ -34,8 +34,8 @@ def stage() -> Reward:
 
 @pytest.fixture(scope="module")
 def drafts() -> dict[str, Latents]:
-    scenes = [Scene((Thing(shape, "red", "big", "moves right", "slowly", (-0.2, 0.0)),), "navy") for shape in ("square", "star")]
-    square, star = clips_of(scenes, num_frames=VIDEO.num_frames, size=64)
+    scenes = [Scene((SceneObject(shape, "red", "big", "moves right", "slowly", (-0.2, 0.0)),), "navy") for shape in ("square", "star")]
+    square, star = render_clips(scenes, num_frames=VIDEO.num_frames, size=64)
     empty = square[:, :1, :1].expand_as(square)
     clips = {"melting": torch.cat([square[:9], star[9:]]), "clean": square, "vanishing": torch.cat([square[:9], empty[9:]]), "empty": empty}
     with torch.inference_mode():

@@ -9,7 +9,7 @@ import torch
 from PIL import Image
 from torch import Tensor
 
-from aiprod.training.miniature.quality.examiner import png
+from aiprod.training.miniature.quality.examiner import encode_png
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod import vae_decoder
 from aiprod_components.architectures.aiprod.vae_decoder import VAEDecoder
@@ -112,7 +112,7 @@ def test_frames_that_two_clips_share_are_shown_once(stage: VAEDecoder, raw: list
 def test_an_image_that_the_first_frame_does_not_show_is_noticed(stage: VAEDecoder):
     encoder = VAEEncoder(make_family("miniature"), device=torch.device("cpu"))
     red, blue = (
-        encoder.run(EncodeImage(InputImage(png(torch.tensor(colour, dtype=torch.uint8).expand(32, 48, 3))), 32, 48), NoProgress())
+        encoder.run(EncodeImage(InputImage(encode_png(torch.tensor(colour, dtype=torch.uint8).expand(32, 48, 3))), 32, 48), NoProgress())
         for colour in ((180, 60, 40), (30, 60, 180))
     )
     call = some_call(red, frames=1, container="png")

@@ -6,9 +6,9 @@ import pytest
 import torch
 from torch import Tensor
 
-from aiprod.training.miniature.dataset import clips_of
+from aiprod.training.miniature.dataset import render_clips
 from aiprod.training.miniature.quality.examiner import psnr
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.architectures.aiprod.vae_encoder import VAEEncoder
 from aiprod_components.calls import EncodeFootage, EncodeTail, EncodeTracks
@@ -23,7 +23,7 @@ from aiprod_components.values import Footage, VideoShape
 from tests.support.components.stages.watching import Counter
 
 FAMILY = make_family("miniature")
-SCENE = Scene((Thing("ball", "red", "big", "moves right", "slowly", (-0.2, 0.0)),), "navy")
+SCENE = Scene((SceneObject("ball", "red", "big", "moves right", "slowly", (-0.2, 0.0)),), "navy")
 VIDEO = VideoShape(num_frames=17, height=64, width=64, frame_rate=16.0)
 
 
@@ -34,7 +34,7 @@ def stage() -> VAEEncoder:
 
 @cache
 def truth() -> Tensor:
-    return clips_of([SCENE], num_frames=33, size=64)
+    return render_clips([SCENE], num_frames=33, size=64)
 
 
 @cache

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from aiprod.training.miniature.playground_greetings import FOLDER, GREETINGS, make_examples, make_files, write_ideas
+from aiprod.training.miniature.playground_greetings import FOLDER, GREETINGS, ideas_of, make_examples, make_files
 from aiprod.training.miniature.world.grammar import LANGUAGES
 from aiprod_components.miniature.advice import EXAMPLES
 from tests.support.deployments.playground.actions import expect
@@ -20,7 +20,7 @@ IDEAS_ALONE = {"ig", "mi", "qu", "rw", "sn"}
 
 @pytest.mark.slow
 def test_the_page_greets_in_the_browsers_language_from_right_to_left_if_that_is_read_so(open_page: Open, server_url: str) -> None:
-    page, ideas = open_page(server_url, locale="ar-EG"), write_ideas("ar")
+    page, ideas = open_page(server_url, locale="ar-EG"), ideas_of("ar")
     texts, prompt = page.locator(".welcome > p"), page.get_by_label("What should happen?")
     expect(texts).to_have_text([GREETINGS["ar"]["greeting"], GREETINGS["ar"]["intro"]])
     expect(page.locator(".welcome button")).to_have_text(ideas)

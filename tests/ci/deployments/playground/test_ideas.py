@@ -7,10 +7,19 @@ import base64
 
 import pytest
 
-from aiprod.training.miniature.playground_greetings import write_ideas
+from aiprod.training.miniature.playground_greetings import ideas_of
 from aiprod.training.miniature.playground_samples import FOLDER, SAMPLES
 from aiprod.training.miniature.quality.examiner import Examiner
-from aiprod.training.miniature.quality.ideas import EXAMPLES, MAX_MISREAD, MIN_IDEAS, PHRASINGS, SPARES, IdeaFinder, describe, read_ideas
+from aiprod.training.miniature.quality.ideas import (
+    EXAMPLES,
+    MAX_SCORE,
+    MIN_IDEAS,
+    PHRASINGS,
+    SPARE_EXAMPLES,
+    IdeaFinder,
+    describe,
+    read_ideas,
+)
 from aiprod.training.miniature.world.grammar import LANGUAGES
 from aiprod_components.architectures import make_family
 from aiprod_components.local import run_plan
@@ -22,7 +31,7 @@ from tests.support.judged import faults, stated
 SEEDS = range(12)
 RETAKEN_FROM = 13  # the first frame of the latent in which the sample's span begins
 SHARES = 4  # of the seeds, which the ideas take in turn
-IDEAS = write_ideas("en")
+IDEAS = ideas_of("en")
 FIND_AGAIN = "run: python -m aiprod.training.miniature.quality.ideas"
 # What the page adds to a sample's files.
 SETTINGS = {
@@ -55,12 +64,12 @@ def test_each_idea_says_what_the_miniature_knows():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("example", [each for each in (*EXAMPLES, *SPARES) if translations(each)], ids=" ".join)
+@pytest.mark.parametrize("example", [each for each in (*EXAMPLES, *SPARE_EXAMPLES) if translations(each)], ids=" ".join)
 def test_the_translations_are_those_of_the_shipped_weights(examiner, example):
     """Judging them all again takes over an hour. So the denoiser reads all, and the judge sees the three that are read worst."""
     finder = IdeaFinder(examiner)
     shares = {text: finder.misread([text], example)[0] for text in translations(example)}
-    assert max(shares.values()) <= MAX_MISREAD, FIND_AGAIN
+    assert max(shares.values()) <= MAX_SCORE, FIND_AGAIN
     worst, english = sorted(shares, key=shares.get)[-3:], describe(example).text
     assert [text for text in worst if faults(examiner.frames({"prompt": text, "seed": 0}), english)] == [], FIND_AGAIN
 
@@ -72,7 +81,7 @@ def test_a_language_that_is_read_badly_gets_spare_ideas(examiner):
 
 
 def test_every_language_has_some_ideas_in_the_words_of_its_lexicon():
-    examples = {describe(each).text: each for each in (*EXAMPLES, *SPARES)}
+    examples = {describe(each).text: each for each in (*EXAMPLES, *SPARE_EXAMPLES)}
     assert [describe(each).text for each in EXAMPLES] == IDEAS
     assert {language for language, ideas in read_ideas().items() if len(ideas) >= MIN_IDEAS} == set(LANGUAGES)
     for language, ideas in read_ideas().items():

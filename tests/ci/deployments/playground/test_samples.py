@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from aiprod.training.miniature.playground_greetings import write_ideas
-from aiprod.training.miniature.playground_samples import FOLDER, TABLE
+from aiprod.training.miniature.playground_greetings import ideas_of
+from aiprod.training.miniature.playground_samples import FOLDER, TASKS_JS
 from tests.support.deployments.playground.actions import PROMPT, choose, create, expect, fill, violations
 
 LABELS = {
@@ -23,7 +23,7 @@ FRAME = """async () => {
 
 
 def test_the_table_of_the_page_is_the_one_that_is_judged():
-    assert (FOLDER / "tasks.js").read_text() == TABLE, "run: python -m aiprod.training.miniature.playground_samples"
+    assert (FOLDER / "tasks.js").read_text() == TASKS_JS, "run: python -m aiprod.training.miniature.playground_samples"
 
 
 @pytest.mark.slow
@@ -37,7 +37,7 @@ def test_each_task_makes_a_video_of_its_sample_without_a_warning(page):
         with page.expect_response("**/v1/videos") as answer:
             create(page)
         video = answer.value.json()
-        assert (video.get("prompt"), video.get("warnings")) == (write_ideas("en")[0], []), (task, video)
+        assert (video.get("prompt"), video.get("warnings")) == (ideas_of("en")[0], []), (task, video)
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from aiprod.training.miniature.world.render import render_frames
-from aiprod.training.miniature.world.scenes import MOTIONS, Scene, Thing
+from aiprod.training.miniature.world.scenes import MOTIONS, Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.media.frames import to_bytes, to_unit
 from aiprod_components.media.output.technical_check import TechnicalCheck, cells_of
@@ -18,8 +18,8 @@ from aiprod_components.models.aiprod_v2.video_vae import VideoVAE
 from aiprod_components.tensors import Waveform
 
 RATE = 16.0
-MOVING = Scene((Thing("ball", "red", "big", "moves right", "slowly", (-0.2, 0.0)),), "navy")
-STILL = Scene((Thing("star", "yellow", "small", "stays still", "slowly", (0.1, 0.1)),), "teal")
+MOVING = Scene((SceneObject("ball", "red", "big", "moves right", "slowly", (-0.2, 0.0)),), "navy")
+STILL = Scene((SceneObject("star", "yellow", "small", "stays still", "slowly", (0.1, 0.1)),), "teal")
 
 
 @cache
@@ -73,7 +73,9 @@ def test_a_fault_is_named_with_its_time(spoil: Callable[[Tensor], Tensor], found
 
 
 def slow(*motions: str) -> Tensor:
-    things = [Thing("cross", "white", "small", motion, "slowly", (0.0, 0.3 if motion == "bounces" else 0.0), 0.2) for motion in motions]
+    things = [
+        SceneObject("cross", "white", "small", motion, "slowly", (0.0, 0.3 if motion == "bounces" else 0.0), 0.2) for motion in motions
+    ]
     return render_frames([Scene((thing,), "brown") for thing in things], num_frames=33, height=64, width=64, frame_rate=RATE)
 
 

@@ -29,7 +29,7 @@ def test_the_lean_ways_are_as_near_to_float64_as_the_plain_one(tokens, dtype, si
         x = torch.randn(1, tokens, WIDTH).to(dtype)
         weight = network[0].weight.double() + 0.7 * lora.factors["0"].delta()
         exact = F.linear(x.double(), weight, network[0].bias.double() + 0.7 * lora.others[0][1].bias)
-        with LoraFuser(network, lean=lean).beside([(lora, [0.7])]):
+        with LoraFuser(network, lean=lean).apply_unfused([(lora, [0.7])]):
             return (network(x) - exact).norm()
 
     assert error(lean=True) < 1.1 * error(lean=False)
@@ -39,6 +39,6 @@ def test_a_call_that_fails_leaves_the_layer_its_own_weight():
     network, lora = layer_and_lora(torch.float32, size=0.1)
     x = torch.randn(2 * WIDTH, WIDTH)
     expected = network(x)
-    with pytest.raises(RuntimeError), LoraFuser(network, lean=True).beside([(lora, [1.0])]):
+    with pytest.raises(RuntimeError), LoraFuser(network, lean=True).apply_unfused([(lora, [1.0])]):
         network(x.double())
     assert torch.equal(network(x), expected)

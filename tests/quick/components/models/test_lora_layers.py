@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from aiprod_components.errors import CheckpointError
-from aiprod_components.lora.headers import layout_of, misfit
+from aiprod_components.lora.headers import find_shape_mismatch, layout_of
 from aiprod_components.lora.layers import LayerNames
 
 SHAPE = (8, 6)
@@ -62,12 +62,12 @@ def test_every_layer_is_found_behind_any_prefix_with_any_wrappers_and_separators
     ],
 )
 def test_a_layer_of_another_model_is_refused_though_its_name_ends_alike(other):
-    assert f"changes {other}, which this network lacks" in (misfit(read(pairs(other)).shapes, KNOWN) or "")
+    assert f"changes {other}, which this network lacks" in (find_shape_mismatch(read(pairs(other)).shapes, KNOWN) or "")
 
 
 @pytest.mark.parametrize("other", ["transformer_2.proj_out", "face_adapter.proj_out", "lora_unet_face_proj_out"])
 def test_a_second_network_in_a_file_is_not_taken_for_the_first(other):
-    assert f"changes {other}," in (misfit(read(pairs(other, LAYER)).shapes, KNOWN) or "")
+    assert f"changes {other}," in (find_shape_mismatch(read(pairs(other, LAYER)).shapes, KNOWN) or "")
 
 
 @pytest.mark.parametrize(

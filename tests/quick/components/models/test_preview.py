@@ -4,7 +4,7 @@ from typing import cast
 
 import torch
 
-from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, clips_of, scenes_of
+from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, render_clips, scenes_from_seeds
 from aiprod.training.miniature.quality.examiner import psnr
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod.training.objectives.preview import preview_target
@@ -36,6 +36,6 @@ def test_the_shipped_preview_resembles_decoded_frames():
     vae, preview = cast(VideoVAE, family.load("vae")), family.load("preview")
     seeds = range(FIRST_HELD_OUT_SEED + 100, FIRST_HELD_OUT_SEED + 104)
     with torch.inference_mode():
-        clips = [vae.encode(to_unit(clips_of(scenes_of([seed], mix=SceneMix()), num_frames=17, size=64))) for seed in seeds]
+        clips = [vae.encode(to_unit(render_clips(scenes_from_seeds([seed], mix=SceneMix()), num_frames=17, size=64))) for seed in seeds]
         likenesses = [psnr(preview(latents).clamp(0, 1), preview_target(latents, vae=vae, patch=8)) for latents in clips]
     assert sum(likenesses) / len(likenesses) > 23

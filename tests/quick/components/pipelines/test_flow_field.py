@@ -12,7 +12,7 @@ from torch.nn.functional import avg_pool2d
 from aiprod.training.miniature.judge.reader import read_clip
 from aiprod.training.miniature.quality.examiner import Examiner
 from aiprod.training.miniature.world.render import render
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.media.flow_files import read_flow
@@ -33,7 +33,7 @@ FLOW = saved(np.ones((32, 1, 1, 2)))
 
 @pytest.mark.slow
 def test_a_thing_follows_the_flow_against_its_prompt():
-    scene = Scene((Thing("ball", "red", "big", "moves right", "slowly", (-0.2, 0.1)),), "navy")
+    scene = Scene((SceneObject("ball", "red", "big", "moves right", "slowly", (-0.2, 0.1)),), "navy")
     truth = render([scene], num_frames=33, height=128, width=128, frame_rate=16)
     flow = saved(avg_pool2d(truth.flow[0], 4).permute(0, 2, 3, 1).numpy())
     frames = Examiner(FAMILY).frames({"prompt": "a big red ball moves left on a navy background", "seed": 0, "flow": flow})

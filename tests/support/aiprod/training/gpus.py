@@ -5,7 +5,7 @@ from contextlib import nullcontext
 import torch
 
 from aiprod.training.pretrain.parts import REQUIRED
-from aiprod.training.pretrain.recipe import default_fields, with_wishes
+from aiprod.training.pretrain.recipe import apply_user_settings, default_fields
 
 
 def pretend_gpu(monkeypatch, name, *, free, capability):
@@ -30,4 +30,4 @@ def pretend_gtx_1070(monkeypatch, *, free=7.4e9):
 def new_recipe(new_model, *, at_once=None, optional=(), **wishes):
     """Return the recipe of a size for a GPU, before it is fitted."""
     fields = default_fields(new_model, {"device": "cuda"}) | {"new_model": new_model, "data": "clips", "output": "model"}
-    return with_wishes(fields, {part: {"at_once": at_once} for part in (*REQUIRED, *optional)} | wishes, chosen=())
+    return apply_user_settings(fields, {part: {"at_once": at_once} for part in (*REQUIRED, *optional)} | wishes, chosen=())

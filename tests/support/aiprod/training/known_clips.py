@@ -11,7 +11,7 @@ from aiprod.training.objectives.base import Workspace
 from aiprod.training.objectives.distillation import DistillationObjective, DistillationRecipe
 from aiprod.training.objectives.flow import FlowObjective, FlowRecipe
 from aiprod.training.objectives.preview import PreviewObjective, PreviewRecipe
-from aiprod.training.objectives.prompts import FrozenPrompts
+from aiprod.training.objectives.prompts import FrozenPromptEncoder
 from aiprod.training.objectives.tiny_decoder import TinyDecoderObjective, TinyDecoderRecipe
 from aiprod.training.objectives.upsampler import UpsamplerObjective, UpsamplerRecipe
 from aiprod.training.objectives.vae import VAEObjective, VAERecipe
@@ -119,7 +119,7 @@ def place(folder):
 def flow(folder, clips=CLIPS, *, component="denoiser", **fields):
     usual = {"model": BACKBONE, "start_from": None, "sigmas": {"mean": 0.5, "std": 1.2}, "given": NOTHING_GIVEN}
     recipe = FlowRecipe(**settings(component, **usual | fields))
-    prompts = FrozenPrompts(folder, device=CPU)
+    prompts = FrozenPromptEncoder(folder, device=CPU)
     return FlowObjective(recipe, place(folder), Always(clips), prompts, distilled_sigmas=MODEL.distilled_sigmas)
 
 
@@ -129,7 +129,7 @@ def distillation(folder, clips=CLIPS, *, kept, **fields):
         DistillationRecipe(**settings("distilled", batch=len(clips.latents), **usual | fields)),
         place(folder),
         Always(clips),
-        FrozenPrompts(folder, device=CPU),
+        FrozenPromptEncoder(folder, device=CPU),
         sigmas=MODEL.distilled_sigmas,
         guidance_scale=MODEL.guidance_scale,
         cache=kept,
@@ -139,7 +139,7 @@ def distillation(folder, clips=CLIPS, *, kept, **fields):
 def sound_stream(folder, clips=CLIPS, **fields):
     usual = {"model": CONFIGS["sound_stream"], "start_from": None, "listening": False, "given": 0.35, "apart": 0.15}
     recipe = AudioStreamRecipe(**settings("sound_stream", sigmas={"mean": 0.5, "std": 1.3}, **usual | fields))
-    return AudioStreamObjective(recipe, place(folder), Always(clips), FrozenPrompts(folder, device=CPU))
+    return AudioStreamObjective(recipe, place(folder), Always(clips), FrozenPromptEncoder(folder, device=CPU))
 
 
 def audio_vae(folder, *, new_rows=0, **fields):

@@ -16,7 +16,7 @@ from aiprod.training.miniature.objectives.text import TextObjective, TextRecipe
 from aiprod.training.miniature.world.captions import write_caption
 from aiprod.training.miniature.world.grammar import SLOTS
 from aiprod.training.miniature.world.render import render
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from aiprod_components.models.configs import RAFT_SMALL, RewardConfig
 from testbed.models.tiny_aiprod import BACKBONE, CONFIGS
 from tests.support.aiprod.training.known_clips import CLIPS, NOTHING_GIVEN, Always, settings
@@ -50,7 +50,7 @@ def camera(folder, error=0.0, *, log_odds=0.0):
         things=4,
     )
     objective = CameraObjective(CameraRecipe(**fields), output=folder)
-    scene = Scene((Thing("ball", "red", "big", "stays still", "slowly", (0.0, 0.0)),), "navy")
+    scene = Scene((SceneObject("ball", "red", "big", "stays still", "slowly", (0.0, 0.0)),), "navy")
     objective.source = Always(replace(CLIPS, scenes=(scene, scene)))
     return teach_backbone(objective, error)
 

@@ -17,7 +17,7 @@ import torch.nn.functional as F
 from safetensors.torch import save_file
 
 from aiprod.training.data.cache import Example
-from aiprod.training.finetune.flow import Flow
+from aiprod.training.finetune.flow import FlowLoss
 from aiprod.training.finetune.planner import make_recipe
 from aiprod.training.objectives.sources import Pair
 from aiprod_components.architectures import make_family
@@ -210,4 +210,4 @@ def tuning(folder, error=0.0, *, clean=LATENTS[:1], mask=None, asked=None, audio
     weights = None if mask is None else cached(folder, weights=mask)
     example = Example("clip", "a ball", VIDEO, cached(folder, latents=clean), mask=weights, audio=heard)
     prompts = {"a ball": cached(folder, embeds=torch.ones(1, 1, 1), mask=torch.ones(1, 1, dtype=torch.bool))}
-    return Flow(recipe, family, SimpleNamespace(predict=predict), [example] * recipe.batch, prompts)
+    return FlowLoss(recipe, family, SimpleNamespace(predict=predict), [example] * recipe.batch, prompts)

@@ -9,7 +9,7 @@ from pathlib import Path
 import torch.distributed as dist
 
 from aiprod.training.finetune.planner import Run
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from tests.support.aiprod.training.runs import Killed, Quiet
 from tests.support.forked import forked_after
 
@@ -37,7 +37,7 @@ def on_ranks(work: Callable[[], object], *, meeting: Path) -> None:
 
 
 def train_together(run: Run, *, meeting: Path, steps: int | None = None) -> None:
-    on_ranks(partial(carry_out, run, watcher=Quiet(steps)), meeting=meeting)
+    on_ranks(partial(train_run, run, watcher=Quiet(steps)), meeting=meeting)
 
 
 def losses(folder: Path) -> list[float]:

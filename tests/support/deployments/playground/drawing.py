@@ -6,7 +6,7 @@ from functools import cache
 import torch
 
 from aiprod.training.miniature.world.render import render_frames
-from aiprod.training.miniature.world.scenes import BACKGROUNDS, COLOURS, MOTIONS, SHAPES, SIZES, Scene, Thing
+from aiprod.training.miniature.world.scenes import BACKGROUNDS, COLOURS, MOTIONS, SHAPES, SIZES, Scene, SceneObject
 from aiprod_components.media.output.encode import encode_audio, encode_mp4, encode_still
 from aiprod_components.media.output.thumbnails import thumbnail_and_sheet
 from aiprod_components.pipelines.request.video_request import VideoRequest
@@ -28,7 +28,7 @@ def draw(request: VideoRequest) -> Files:
     def named(words: Iterable[str], otherwise: str) -> str:
         return next((word for word in words if word in prompt), otherwise)
 
-    thing = Thing(named(SHAPES, "ball"), named(COLOURS, "red"), named(SIZES, "big"), named(MOTIONS, "spins"), "slowly", (0.0, 0.0))
+    thing = SceneObject(named(SHAPES, "ball"), named(COLOURS, "red"), named(SIZES, "big"), named(MOTIONS, "spins"), "slowly", (0.0, 0.0))
     smaller = -(-max(video.height, video.width) // LONGEST_SIDE)
     height, width = (side // smaller // 2 * 2 for side in (video.height, video.width))
     scene = Scene((thing,), named(BACKGROUNDS, next(iter(BACKGROUNDS))))

@@ -74,7 +74,7 @@ class Process:
 
 
 def _compute(fuser, *loras):
-    with fuser.beside([(lora, [1.0]) for lora in loras]):
+    with fuser.apply_unfused([(lora, [1.0]) for lora in loras]):
         return fuser.model(torch.ones(1, WIDTH, device=PRETEND)).tolist()
 
 

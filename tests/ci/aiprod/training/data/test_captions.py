@@ -11,9 +11,9 @@ from aiprod.cli.main import app
 from aiprod.training.data.prompts import as_prompt
 from aiprod.training.data.rows import read_rows
 from aiprod.training.data.triggers import with_trigger, without_trigger
-from aiprod.training.finetune.flow import Flow
+from aiprod.training.finetune.flow import FlowLoss
 from aiprod.training.finetune.planner import plan_run
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from aiprod_components.architectures import make_family
 from aiprod_components.pipelines import parse_request
 from tests.support.aiprod.training.runs import QUICK, Quiet
@@ -91,9 +91,9 @@ def test_a_clip_may_have_several_captions(table, folder):
 def test_each_step_draws_one_of_a_clips_captions(folder, monkeypatch):
     write(folder, {"captions.json": '{"a.mp4": ["a red ball", "a ball rolls"], "b.mp4": "a ring"}'})
     run = plan_run(folder, QUICK | {"steps": 8, "caption_dropout": 0}, folder=folder / "run", watcher=Quiet())
-    asked, predict = [], Flow._predict
-    monkeypatch.setattr(Flow, "_predict", lambda *given: asked.extend(given[-1]) or predict(*given))
-    carry_out(run, watcher=Quiet())
+    asked, predict = [], FlowLoss._predict
+    monkeypatch.setattr(FlowLoss, "_predict", lambda *given: asked.extend(given[-1]) or predict(*given))
+    train_run(run, watcher=Quiet())
     assert len(run.used) == 2 and set(asked) == {"a red ball", "a ball rolls", "a ring"}
 
 

@@ -30,7 +30,7 @@ def frames_of(name):
 def cuts_in(frames, rate=25):
     finder = CutFinder()
     for number, frame in enumerate(frames):
-        finder.see(number / rate, frame)
+        finder.add_frame(number / rate, frame)
     return [round(at * rate) for at in finder.cuts]
 
 

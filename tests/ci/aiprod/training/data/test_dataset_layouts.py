@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from aiprod.training.data.cells import MISSING
+from aiprod.training.data.cells import MISSING_VALUES
 from aiprod.training.data.rows import read_rows
 
 
@@ -45,7 +45,7 @@ def test_a_cell_gives_the_captions_that_it_means(cell, captions):
     assert [(row.captions, row.error) for row in read("a.mp4", {})] == [(captions, "")]
 
 
-@pytest.mark.parametrize("cell", sorted(MISSING | {"NA", "#N/A", "#NV", "#DIV/0!"}))
+@pytest.mark.parametrize("cell", sorted(MISSING_VALUES | {"NA", "#N/A", "#NV", "#DIV/0!"}))
 def test_a_missing_value_is_no_caption_and_no_mask(cell):
     (row,) = read("a.mp4", {"metadata.csv": f"video,caption,mask\na.mp4,{cell},{cell}"})
     assert (row.caption, row.mask, row.error) == ("", None, "")

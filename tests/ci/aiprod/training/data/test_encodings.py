@@ -10,12 +10,12 @@ import yaml
 from typer.testing import CliRunner
 
 from aiprod.cli.main import app
-from aiprod.training.data.rows import check_decoded, read_rows
-from aiprod.training.finetune.dataset import note_clips
+from aiprod.training.data.rows import check_text_encoding, read_rows
+from aiprod.training.finetune.dataset import record_clips
 from aiprod.training.finetune.planner import plan_run
 from aiprod.training.finetune.recipe import write_recipe
 from aiprod.training.pretrain.footage import check_footage
-from aiprod.training.pretrain.recipe import default_fields, with_wishes
+from aiprod.training.pretrain.recipe import apply_user_settings, default_fields
 from aiprod_components.errors import InvalidRequestError
 from tests.support.aiprod.training.runs import QUICK, Quiet
 
@@ -53,7 +53,7 @@ def write(folder, files, encoding):
 def test_captions_are_refused_until_their_encoding_is_named(encoding, layout, tmp_path):
     write(tmp_path, LAYOUTS[layout](CAPTIONS[encoding]), encoding)
     with pytest.raises(InvalidRequestError, match=r"\.(txt|csv|json): line \d is not in UTF-8; .*--encoding"):
-        check_decoded(read_rows(tmp_path))
+        check_text_encoding(read_rows(tmp_path))
     assert [row.caption for row in read_rows(tmp_path, encoding=encoding)] == CAPTIONS[encoding]
 
 
@@ -75,7 +75,7 @@ def start(source, **wishes):
     """Plan a run, write what it writes before its first step, and return its captions."""
     run = plan_run(Path(source), wishes, folder=RUN, watcher=Quiet())
     write_recipe(run.recipe, run.folder)
-    note_clips(run.clips, run.folder)
+    record_clips(run.clips, run.folder)
     return [clip.row.caption for clip in run.used]
 
 
@@ -111,7 +111,7 @@ def test_a_new_model_reads_its_captions_in_the_named_encoding(caption):
     caption.write_bytes(CAT.encode("windows-1257"))
     size = {"width": 64, "height": 64, "num_frames": 17}
     wishes = {"new_model": "tiny", "data": "clips", "output": "model", "size": size, "device": "cpu"}
-    recipe = with_wishes(default_fields("tiny", wishes), wishes, chosen=())
+    recipe = apply_user_settings(default_fields("tiny", wishes), wishes, chosen=())
     with pytest.raises(InvalidRequestError, match=r"0\.txt.*--encoding"):
         check_footage(recipe, Quiet())
     footage = check_footage(recipe.model_copy(update={"encoding": "windows-1257"}), Quiet())

@@ -137,15 +137,15 @@ def test_a_model_of_the_larger_defaults_design_answers_without_torchvision(tmp_p
     config = Qwen3VLConfig(text_config=text | sizes | {"rope_parameters": rope}, vision_config=vision | sizes, **tokens)
     Qwen3VLForConditionalGeneration(config).save_pretrained(tmp_path)
     monkeypatch.setattr(captions, "MAX_TOKENS", 4)
-    shown = captions.images_of(write(tmp_path / "new.mp4", moving(9), caption=None))
+    shown = captions.sample_frames(write(tmp_path / "new.mp4", moving(9), caption=None))
     assert captions.LocalCaptioner(tmp_path, device=torch.device("cpu")).describe(shown, "What happens?")
 
 
 @pytest.mark.slow
 def test_the_real_default_describes_real_footage_with_the_name_of_the_hint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    published(captions.SMALL)
+    published(captions.SMALL_MODEL)
     monkeypatch.setattr("aiprod_components.local.best_device", lambda: torch.device("cpu"))
-    monkeypatch.setattr(captions, "IMAGES", 2)
+    monkeypatch.setattr(captions, "FRAMES_PER_CLIP", 2)
     monkeypatch.setattr(captions, "MAX_TOKENS", 40)
     write(tmp_path / "phone.mp4", read_film(footage("carphone_pristine"), VideoShape(9, 144, 192, 16.0)), caption=None, heard=False)
     result = CliRunner().invoke(app, ["data", "caption", str(tmp_path), "--hint", "The man is called zorb."])
@@ -176,7 +176,7 @@ def test_a_model_that_is_neither_a_folder_nor_a_name_is_refused(model: str, tmp_
     assert result.exit_code == 2 and f"--model {model} is neither a folder" in result.stderr
 
 
-@pytest.mark.parametrize(("free", "model"), [(31e9, captions.LARGE), (15e9, captions.SMALL)])
+@pytest.mark.parametrize(("free", "model"), [(31e9, captions.LARGE_MODEL), (15e9, captions.SMALL_MODEL)])
 def test_on_a_gpu_without_bfloat16_the_default_must_fit_in_float32(free, model, monkeypatch):
     monkeypatch.setattr(captions, "lacks_bfloat16", lambda device: True)
     monkeypatch.setattr(torch.cuda, "mem_get_info", lambda device: (free, 32e9))

@@ -49,7 +49,7 @@ def test_clips_masks_audios_and_bad_files_share_a_few_processes(tmp_path, childr
         (folder.parent / f"{number:02}.txt").write_text("a square")
         Image.new("L", (64, 64), number).save(folder / f"{number:02}.png")
     clips = check_clips(read_rows(folder.parent), BUCKETS, audio=True)
-    assert [clip.with_audio and "mask" in clip.beside for clip in clips] == [bool(number % 3) for number in range(30)]
+    assert [clip.with_audio and "mask" in clip.companion_digests for clip in clips] == [bool(number % 3) for number in range(30)]
     assert len(children) <= 6  # on each processor: for frames, for sound, and for a trial before bad files are blamed
 
 

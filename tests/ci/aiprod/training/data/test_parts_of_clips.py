@@ -6,7 +6,7 @@ import pytest
 
 from aiprod.training.data.check import check_clips
 from aiprod.training.data.rows import read_rows
-from aiprod.training.finetune.dataset import note_clips
+from aiprod.training.finetune.dataset import record_clips
 from aiprod.training.finetune.planner import plan_run
 from aiprod.training.finetune.recipe import write_recipe
 from aiprod_components.errors import InvalidRequestError
@@ -17,7 +17,7 @@ from tests.support.aiprod.training.runs import Quiet, planned
 
 def begin(run):
     write_recipe(run.recipe, run.folder)
-    note_clips(run.clips, run.folder)
+    record_clips(run.clips, run.folder)
 
 
 def go_on(folder, **wishes):
@@ -62,7 +62,9 @@ def test_a_run_of_an_earlier_release_goes_on_with_its_long_clips_and_parts(film,
 
 
 def reason_for(cells, film):
-    (clip,) = check_clips(read_rows(table_with(cells, film)), [VideoShape(9, 64, 64, 16.0)], facts=film.parent, with_images=False)
+    (clip,) = check_clips(
+        read_rows(table_with(cells, film)), [VideoShape(9, 64, 64, 16.0)], inspection_cache=film.parent, with_images=False
+    )
     return clip.reason
 
 

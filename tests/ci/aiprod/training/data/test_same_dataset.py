@@ -14,8 +14,8 @@ from typer.testing import CliRunner
 
 from aiprod.cli.main import app
 from aiprod.cli.videos.outputs import write_output
-from aiprod.training.data.rows import GENERATED, read_rows
-from aiprod.training.finetune.dataset import note_clips
+from aiprod.training.data.rows import GENERATED_REASON, read_rows
+from aiprod.training.finetune.dataset import record_clips
 from aiprod.training.finetune.model_card import Sample, files_to_publish, write_model_card
 from aiprod.training.finetune.planner import make_recipe, plan_run
 from aiprod.training.finetune.recipe import write_recipe
@@ -47,7 +47,7 @@ def begin(**wishes):
     """Write what a run writes before its first step, and return what it is trained on."""
     run = plan(**wishes)
     write_recipe(run.recipe, run.folder)
-    note_clips(run.clips, run.folder)
+    record_clips(run.clips, run.folder)
     return trained_on(run)
 
 
@@ -132,7 +132,7 @@ def test_an_early_run_goes_on_without_what_its_release_did_not_read(home):
         run = go_on(RUN)
         assert trained_on(run) == begun and not any(clip.row.mask for clip in run.used)
         write_recipe(run.recipe, RUN)
-        note_clips(run.clips, RUN)
+        record_clips(run.clips, RUN)
 
 
 def generate(file):
@@ -151,8 +151,8 @@ def test_a_video_that_was_generated_among_clips_is_left_out_until_it_gets_a_capt
     begun = begin(caption="a thing")
     generate(Path("clips/a-zorb.mp4"))
     run = go_on(RUN)
-    assert trained_on(run) == begun and run.clips[-1].reason == GENERATED
-    assert f"a-zorb.mp4: {GENERATED}" in aiprod("data", "caption", "clips").stderr
+    assert trained_on(run) == begun and run.clips[-1].reason == GENERATED_REASON
+    assert f"a-zorb.mp4: {GENERATED_REASON}" in aiprod("data", "caption", "clips").stderr
     assert [row.error for row in read_rows(Path("clips/a-zorb.mp4"))] == [""]
     Path("clips/a-zorb.txt").write_text("a zorb")
     assert [row.error for row in read_rows(Path("clips"))] == [""] * 4
@@ -164,7 +164,7 @@ def test_a_folder_of_generated_videos_is_a_dataset_and_footage_in_the_place_of_o
         generate(Path(f"made/{name}.mp4"))
     assert [row.error for row in read_rows(Path("made"))] == ["", ""]
     Path("made/b.mp4").write_bytes(b"footage")
-    assert [row.error for row in read_rows(Path("made"))] == [GENERATED, ""]
+    assert [row.error for row in read_rows(Path("made"))] == [GENERATED_REASON, ""]
 
 
 def test_a_run_among_its_clips_is_no_part_of_them(home):

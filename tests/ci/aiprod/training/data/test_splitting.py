@@ -14,7 +14,7 @@ from typer.testing import CliRunner
 from aiprod.cli.main import app
 from aiprod.training.data.captions import clean_caption
 from aiprod.training.data.cuts import CutFinder
-from aiprod.training.data.hints import unheeded, with_names
+from aiprod.training.data.hints import describe_ignored_hint, insert_names
 from aiprod_components.media.films import SAMPLE_RATE, read_film_audio, scan_video_file
 from tests.support.aiprod.training.awkward import moving, tone, write
 
@@ -22,7 +22,7 @@ from tests.support.aiprod.training.awkward import moving, tone, write
 def cuts_in(frames: np.ndarray) -> list[int]:
     finder = CutFinder()
     for number, frame in enumerate(frames):
-        finder.see(float(number), frame)
+        finder.add_frame(float(number), frame)
     return [int(at) for at in finder.cuts]
 
 
@@ -169,6 +169,6 @@ def test_a_server_describes_the_clips_that_have_no_caption(chat: tuple[str, list
 )
 def test_a_hint_is_honoured_or_what_the_caption_lacks_is_said(hint: str, written: str | None, lacks: str) -> None:
     said = "A rabbit sees a man. The rabbit runs."
-    assert with_names(said, hint) == (written or said)
-    report = unheeded(written or said, hint)
+    assert insert_names(said, hint) == (written or said)
+    report = describe_ignored_hint(written or said, hint)
     assert lacks in report and bool(report) == bool(lacks)

@@ -10,7 +10,7 @@ import pytest
 
 from aiprod.training.data import captions
 from aiprod.training.data.rows import read_rows
-from aiprod.training.data.translator import name_languages
+from aiprod.training.data.translator import parse_languages
 from tests.support.commands import refused, run
 
 ENGLISH = "A red ball rolls to the left of the table."
@@ -101,11 +101,11 @@ def test_a_damaged_file_is_named_and_not_overwritten(folder, chat):
 
 @pytest.mark.parametrize("listed", ["de ja, Swiss German,lao", "de;ja;swiss  german;Lao;"])
 def test_languages_are_listed_as_people_list_them(listed):
-    assert name_languages(listed) == ["German", "Japanese", "Swiss German", "Lao"]
+    assert parse_languages(listed) == ["German", "Japanese", "Swiss German", "Lao"]
 
 
 def test_an_unknown_code_and_a_model_that_cannot_translate_are_refused(folder, chat, monkeypatch):
-    monkeypatch.setattr(captions, "default_model", lambda device: captions.SMALL)
+    monkeypatch.setattr(captions, "default_model", lambda device: captions.SMALL_MODEL)
     for code in ("nl", "deu"):
         assert "English name, such as Dutch" in refused(translate(folder, chat, code), code=2)
     assert "writes only English" in refused(run("data", "caption", str(folder), "--languages", "de"), code=2)

@@ -10,11 +10,11 @@ import torch
 from matplotlib.cbook import get_sample_data
 from PIL import Image
 
-from aiprod.training.miniature.playground_greetings import GREETINGS, write_ideas
+from aiprod.training.miniature.playground_greetings import GREETINGS, ideas_of
 from aiprod.training.miniature.world.captions import write_caption
 from aiprod.training.miniature.world.grammar import LANGUAGES
 from aiprod.training.miniature.world.render import render_frames
-from aiprod.training.miniature.world.scenes import Scene, SceneMix, Thing, sample_scene
+from aiprod.training.miniature.world.scenes import Scene, SceneMix, SceneObject, sample_scene
 from aiprod_components.hub.catalogue import CATALOGUE
 from aiprod_components.media.output.encode import encode_chunks, encode_still
 from aiprod_components.miniature.advice import warn_of_prompts
@@ -24,7 +24,7 @@ from testbed.servers.api import READER
 from tests.support.footage import CLIPS, footage
 from tests.support.parameters import slow_but
 
-BALL = Thing("ball", "red", "big", "moves right", "slowly", (0.0, 0.0))
+BALL = SceneObject("ball", "red", "big", "moves right", "slowly", (0.0, 0.0))
 
 
 def warnings(prompt="a red ball", **fields):
@@ -98,13 +98,13 @@ PROMPTS = {
 @pytest.mark.parametrize("prompt", PROMPTS)
 def test_the_recommended_prompt_is_an_idea_of_the_page_in_the_prompts_language(prompt):
     language, said = PROMPTS[prompt], warn_of_prompts([prompt])
-    assert re.search(r'such as "(.+?)"', said)[1] == write_ideas(language)[0]
+    assert re.search(r'such as "(.+?)"', said)[1] == ideas_of(language)[0]
     assert language == "en" or said.startswith(GREETINGS[language]["intro"])
 
 
 @pytest.mark.slow
 def test_no_idea_of_any_language_is_warned_of():
-    assert [idea for language in LANGUAGES for idea in write_ideas(language) if warn_of_prompts([idea])] == []
+    assert [idea for language in LANGUAGES for idea in ideas_of(language) if warn_of_prompts([idea])] == []
 
 
 @pytest.mark.parametrize(

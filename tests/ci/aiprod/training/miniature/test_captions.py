@@ -21,19 +21,19 @@ from aiprod.training.miniature.world.grammar import (
     load_lexicon,
     read_lexicon,
 )
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from tests.support.aiprod.training.miniature.languages import FIRST_LANGUAGES, every_language
 
 UNTIDY = re.compile(r"[{}\[\]|~]|\s\s|^\s|\s$|\s[,.;:、。，]|[,;:、，—-]$|^[,.;:、。，—-]|[,、，]\s*[,、，。.]|[.。]{2}")
-BALL = Thing("ball", "red", "big", "bounces", "slowly", (0.0, 0.0))
-SQUARE = Thing("square", "blue", "small", "stays still", "slowly", (0.2, 0.0))
+BALL = SceneObject("ball", "red", "big", "bounces", "slowly", (0.0, 0.0))
+SQUARE = SceneObject("square", "blue", "small", "stays still", "slowly", (0.2, 0.0))
 
 
 def random_scene(rng: random.Random, *, two: bool) -> Scene:
-    def thing() -> Thing:
+    def thing() -> SceneObject:
         shape, colour = rng.choice(world.SHAPES), rng.choice(list(world.COLOURS))
         size, motion = rng.choice(list(world.SIZES)), rng.choice(list(world.MOTIONS))
-        return Thing(shape, colour, size, motion, rng.choice(world.SPEEDS), (0.0, 0.0))
+        return SceneObject(shape, colour, size, motion, rng.choice(world.SPEEDS), (0.0, 0.0))
 
     things = (thing(), thing()) if two else (thing(),)
     background, pattern = rng.choice(list(world.BACKGROUNDS)), rng.choice(world.PATTERNS)

@@ -10,11 +10,11 @@ from PIL import Image
 
 from aiprod.training.miniature.world.render import render_frames
 from aiprod.training.miniature.world.scenes import SceneMix, sample_scene
-from aiprod_components.miniature.input_images import SIDE, shows_pattern, shows_world
+from aiprod_components.miniature.input_images import SIDE, looks_like_training_data, shows_pattern
 
 
 def is_known(image: Image.Image) -> bool:
-    return shows_world(np.asarray(image.resize((SIDE, SIDE), Image.Resampling.BILINEAR)))
+    return looks_like_training_data(np.asarray(image.resize((SIDE, SIDE), Image.Resampling.BILINEAR)))
 
 
 def as_jpeg(image: Image.Image) -> Image.Image:

@@ -26,7 +26,7 @@ from aiprod.training.miniature.world.scenes import (
     SHAPES,
     Scene,
     SceneMix,
-    Thing,
+    SceneObject,
     sample_scene,
 )
 from tests.support.parameters import slow_but
@@ -37,7 +37,7 @@ SINGLE, PATTERNED, MOVING = SceneMix(pairs="all"), SceneMix(patterns=1.0, pairs=
 PAIR, EVERYTHING = SceneMix(two_objects=1.0, pairs="all"), SceneMix(two_objects=0.5, patterns=0.6, cameras=0.3, pairs="all")
 # `make test-ci` reads every fourth clip, `make test-slow` all of them.
 thinned = pytest.mark.parametrize("step", [4, pytest.param(1, marks=pytest.mark.slow)], ids=["some", "all"])
-STAR = Thing("star", "yellow", "big", "moves right", "slowly", (-0.2, 0.1))
+STAR = SceneObject("star", "yellow", "big", "moves right", "slowly", (-0.2, 0.1))
 SCENE = Scene((STAR,), "navy")
 
 
@@ -128,7 +128,7 @@ def test_a_wrong_attribute_is_scored_wrong_and_the_others_right() -> None:
 def test_a_relation_has_a_direction_and_two_objects_are_not_one() -> None:
     left, right = (
         replace(STAR, motion="spins", size="small", start=(-0.25, 0.0)),
-        Thing("ball", "red", "small", "grows", "slowly", (0.25, 0.0)),
+        SceneObject("ball", "red", "small", "grows", "slowly", (0.25, 0.0)),
     )
     scene = Scene((left, right), "gray", relation="left of")
     reading = read_clip(film(scene), frame_rate=FRAME_RATE)
@@ -218,7 +218,7 @@ def test_in_a_refused_clip_every_attribute_is_wrong() -> None:
 
 # --- sound
 def test_a_bounce_clicks_when_the_thing_touches_the_floor() -> None:
-    thing = Thing("ball", "red", "small", "bounces", "quickly", (0.1, 0.3), phase=0.7)
+    thing = SceneObject("ball", "red", "small", "bounces", "quickly", (0.1, 0.3), phase=0.7)
     times = [time for time, _ in bounces_in(Scene((thing,), "black"), num_frames=33, frame_rate=FRAME_RATE)]
     heights = MOTIONS["bounces"](torch.tensor(times), thing.speed, thing.phase).y
     assert len(times) == 2 and heights.abs().max() < 1e-4 * BOUNCE_HEIGHT

@@ -3,19 +3,19 @@
 import pytest
 import torch
 
-from aiprod.training.miniature.quality.controls import COMPARED, distance_from_path
+from aiprod.training.miniature.quality.controls import COMPARISONS, distance_from_path
 from aiprod.training.miniature.world.render import render
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 
 
 def clip(motion: str, *, start: tuple[float, float] = (0.1, 0.0), shape: str = "triangle"):
-    scene = Scene(things=(Thing(shape, "red", "big", motion, "slowly", start, 0.0),), background="gray")
+    scene = Scene(things=(SceneObject(shape, "red", "big", motion, "slowly", start, 0.0),), background="gray")
     return render([scene], num_frames=33, height=128, width=128, frame_rate=16.0)
 
 
 def test_a_pose_is_followed_in_place_and_angle():
     truth = clip("spins")
-    follows = COMPARED["pose"]
+    follows = COMPARISONS["pose"]
     assert follows(truth.frames[0], truth)
     assert not follows(clip("stays still").frames[0], truth), "it does not turn"
     assert not follows(clip("spins", start=(0.15, 0.0)).frames[0], truth), "it is elsewhere"

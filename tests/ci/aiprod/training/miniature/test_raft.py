@@ -14,12 +14,12 @@ from aiprod.training.miniature.objectives.raft import RAFTObjective, RAFTRecipe,
 from aiprod.training.miniature.recipe_files import read_recipe
 from aiprod.training.miniature.world.layers import LayeredWorld
 from aiprod.training.miniature.world.render import Clip, render
-from aiprod.training.miniature.world.scenes import Scene, Thing
+from aiprod.training.miniature.world.scenes import Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 
 RECIPES = Path(__file__).parents[5] / "aiprod/training/recipes"
-BALL = Thing("ball", "red", "big", "moves right", "quickly", (-0.2, 0.1))
+BALL = SceneObject("ball", "red", "big", "moves right", "quickly", (-0.2, 0.1))
 
 
 def rendered(*scenes: Scene, num_frames: int = 3) -> Clip:
@@ -71,7 +71,7 @@ def test_ground_counts_where_its_motion_can_be_seen(pattern: str, camera: str, i
 
 
 def test_a_window_shows_a_part_of_the_clip_with_its_flow_and_a_thing_in_it():
-    scenes = [Scene((BALL,), "navy", "dots"), Scene((BALL, Thing("star", "green", "small", "spins", "slowly", (0.3, -0.3))), "gray")]
+    scenes = [Scene((BALL,), "navy", "dots"), Scene((BALL, SceneObject("star", "green", "small", "spins", "slowly", (0.3, -0.3))), "gray")]
     clip = rendered(*scenes)
     for seed in range(10):
         cut = crop_clip(clip, scenes, random.Random(seed), size=32)

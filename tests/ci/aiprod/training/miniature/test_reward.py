@@ -7,10 +7,10 @@ import pytest
 import torch
 import yaml
 
-from aiprod.training.miniature.dataset import clips_of
+from aiprod.training.miniature.dataset import render_clips
 from aiprod.training.miniature.labelled_drafts import measure_frames
 from aiprod.training.miniature.objectives import reward
-from aiprod.training.miniature.world.scenes import SHAPES, Scene, Thing
+from aiprod.training.miniature.world.scenes import SHAPES, Scene, SceneObject
 from aiprod_components.architectures import make_family
 from aiprod_components.miniature import SHIPPED_WEIGHTS
 from aiprod_components.models.reward import STATISTICS
@@ -19,7 +19,7 @@ RECIPE = Path(__file__).parents[5] / "aiprod/training/recipes/reward.yaml"
 
 
 def test_the_recipe_labels_drafts_and_writes_small_weights_that_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reward, "CHOICES", 1)
+    monkeypatch.setattr(reward, "DRAFTS_PER_PROMPT", 1)
     weights = Path(shutil.copytree(SHIPPED_WEIGHTS, tmp_path / "weights", ignore=shutil.ignore_patterns("reward.*")))
     record = yaml.safe_load(RECIPE.read_text())
     record |= {"cache": str(tmp_path), "drafts": 1, "validation_prompts": 1, "draft_steps": 2, "batch": 2}
@@ -30,7 +30,9 @@ def test_the_recipe_labels_drafts_and_writes_small_weights_that_load(tmp_path: P
 
 
 def test_labels_name_the_shape_and_the_frame_whose_outline_is_wrong() -> None:
-    (clip,) = clips_of([Scene((Thing("square", "red", "big", "stays still", "slowly", (0.0, 0.0)),), "navy")], num_frames=5, size=64)
+    (clip,) = render_clips(
+        [Scene((SceneObject("square", "red", "big", "stays still", "slowly", (0.0, 0.0)),), "navy")], num_frames=5, size=64
+    )
     clip[3, :32, :32] = clip[0, 0, 0]
     _, faults = measure_frames(clip)
     assert SHAPES[faults[0, 2:].argmin()] == "square" and (faults[:, 0] > 0.15).tolist() == [False, False, False, True, False]

@@ -9,7 +9,7 @@ from einops import rearrange, reduce
 from torch import Tensor
 
 from aiprod.training.miniature.world.render import Clip, render, render_frames
-from aiprod.training.miniature.world.scenes import HELD_OUT_PAIRS, SHAPES, Scene, SceneMix, Thing, sample_scene
+from aiprod.training.miniature.world.scenes import HELD_OUT_PAIRS, SHAPES, Scene, SceneMix, SceneObject, sample_scene
 
 EVERYTHING = SceneMix(two_objects=0.5, patterns=0.7, cameras=0.5, pairs="all")
 SINGLE = SceneMix(pairs="all")
@@ -59,7 +59,7 @@ def test_flow_leads_every_pixel_to_its_place_in_the_next_frame() -> None:
 
 
 def test_flow_rotates_with_a_spinning_thing() -> None:
-    thing = Thing("square", "red", "big", "spins", "quickly", (0.0, 0.0))
+    thing = SceneObject("square", "red", "big", "spins", "quickly", (0.0, 0.0))
     clip = clip_of([Scene((thing,), "black")], num_frames=2)
     y, x = torch.meshgrid(torch.arange(64) - 31.5, torch.arange(64) - 31.5, indexing="ij")
     turn = torch.tensor(2.2 / 16)
@@ -70,7 +70,7 @@ def test_flow_rotates_with_a_spinning_thing() -> None:
 
 @pytest.mark.parametrize("camera", ["static", "dolly in", "jib up"])
 def test_flow_of_the_background_is_the_camera_s(camera: str) -> None:
-    thing = Thing("ball", "red", "small", "stays still", "slowly", (-0.3, -0.3))
+    thing = SceneObject("ball", "red", "small", "stays still", "slowly", (-0.3, -0.3))
     flow = clip_of([Scene((thing,), "black", "dots", camera)], num_frames=2).flow[0, 0]
     corner = flow[:, -1, -1]
     expected = {"static": (0.0, 0.0), "dolly in": (0.44, 0.44), "jib up": (0.0, 0.56)}[camera]

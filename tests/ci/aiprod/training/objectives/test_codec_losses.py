@@ -8,7 +8,7 @@ import torch
 import torch.nn.functional as F
 from torch.testing import assert_close
 
-from aiprod.training.objectives.least_squares import fit_map, principal_components
+from aiprod.training.objectives.least_squares import fit_linear_map, principal_components
 from aiprod.training.objectives.upsampler import interpolating_map
 from aiprod_components.architectures import make_family
 from aiprod_components.models.aiprod_v2.linear_code import LinearCode
@@ -84,7 +84,7 @@ def test_principal_components_are_the_axes_of_the_widest_spread():
 def test_a_fitted_map_is_the_ridge_regression_of_all_batches():
     given = 3 * torch.eye(3).repeat_interleave(2000, dim=0)  # orthogonal, so the ridge only shrinks the map
     true = noise(3, 2, seed=0)
-    fitted = fit_map(((rows, rows @ true) for rows in given.split(1000)), ridge=0.25)
+    fitted = fit_linear_map(((rows, rows @ true) for rows in given.split(1000)), ridge=0.25)
     assert_close(fitted, true / 1.25, rtol=1e-3, atol=0)
 
 

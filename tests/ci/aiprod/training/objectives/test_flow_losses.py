@@ -7,7 +7,7 @@ import torch
 from torch.testing import assert_close
 
 from aiprod.training.engine.precision import autocast
-from aiprod.training.objectives.own_steps import learn_steps
+from aiprod.training.objectives.own_steps import trajectory_loss
 from tests.support.aiprod.training import known_clips as known
 from tests.support.aiprod.training import lab_oracles, oracles
 from tests.support.aiprod.training.known_clips import CLIPS, HALVED, LATENTS, NOTHING_GIVEN, REFERENCES, as_tokens
@@ -179,7 +179,7 @@ def test_things_count_more_for_the_camera_except_at_high_noise(log_odds, wanted,
 
 def test_an_own_step_at_little_noise_counts_no_more_than_one_at_the_sharpest_level():
     clean = torch.zeros(1, 1, 1, 1, 1)
-    loss, _ = learn_steps(lambda x, level: x / level + 1, clean, clean + 1, clean + 1, (1.0, 0.15, 0.0))
+    loss, _ = trajectory_loss(lambda x, level: x / level + 1, clean, clean + 1, clean + 1, (1.0, 0.15, 0.0))
     assert loss.item() == pytest.approx((1 + (0.15 / 0.3) ** 2) / 2)
 
 

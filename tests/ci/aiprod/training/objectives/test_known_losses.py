@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 from aiprod import training
-from aiprod.training.finetune.flow import Flow
+from aiprod.training.finetune.flow import FlowLoss
 from aiprod.training.objectives.preview import PreviewObjective
 from tests.support.aiprod.training import lab_oracles, oracles
 from tests.support.aiprod.training.all_objectives import objectives_in
@@ -51,7 +51,7 @@ def test_the_loss_follows_from_the_error_in_training_and_on_held_out_clips(name,
     objective = make(tiny, error)
     if isinstance(objective, PreviewObjective):
         losses = [objective.train(tiny)["held_out"]]
-    elif isinstance(objective, Flow):
+    elif isinstance(objective, FlowLoss):
         losses = [objective.loss(step).value.item() for step in range(4)]
     else:
         held_out = {} if name in OTHER_FIGURES else objective.held_out()

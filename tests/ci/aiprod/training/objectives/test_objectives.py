@@ -11,15 +11,15 @@ import pytest
 import torch
 import yaml
 
-from aiprod.training.miniature.dataset import scenes_of
+from aiprod.training.miniature.dataset import scenes_from_seeds
 from aiprod.training.miniature.objectives import COMPONENTS
 from aiprod.training.miniature.objectives.backbones import flow_objective
-from aiprod.training.miniature.objectives.cross_attention import BackboneReader
+from aiprod.training.miniature.objectives.cross_attention import CrossAttentionProbe
 from aiprod.training.miniature.recipe_files import read_recipe
 from aiprod.training.miniature.world.scenes import SceneMix
 from aiprod.training.objectives.flow import FlowObjective
-from aiprod.training.objectives.own_steps import learn_steps
-from aiprod.training.objectives.prompts import FrozenPrompts
+from aiprod.training.objectives.own_steps import trajectory_loss
+from aiprod.training.objectives.prompts import FrozenPromptEncoder
 from aiprod_components.architectures import make_family
 from aiprod_components.errors import InvalidRequestError
 from aiprod_components.lora.files import read_lora
@@ -81,14 +81,14 @@ def test_the_lora_of_a_move_learns_from_its_own_clips_alone(recipe_of, weights: 
     train(recipe_of("patterns"), weights=weights)
     files = cameras_of(make_family("miniature", weights=str(weights)))
     changed = {move.replace("_", " ") for move, file in files.items() if read_lora(file.path).factors["leave"].up.any()}
-    assert changed and changed <= {scene.camera for scene in scenes_of(range(4), mix=SceneMix(cameras=1))}
+    assert changed and changed <= {scene.camera for scene in scenes_from_seeds(range(4), mix=SceneMix(cameras=1))}
 
 
 @pytest.mark.slow
 def test_a_trained_backbone_reads_the_new_embeds_as_the_old():
     place: Any = {"weights": SHIPPED_WEIGHTS, "device": torch.device("cpu")}
-    reader = BackboneReader("denoiser", **place)
-    captions = FrozenPrompts(**place)
+    reader = CrossAttentionProbe("denoiser", **place)
+    captions = FrozenPromptEncoder(**place)
 
     def distance(one: str, other: str) -> float:
         texts = [[f"a {colour} {text}" for colour in ("red", "blue")] for text in (one, other)]
@@ -151,7 +151,7 @@ def test_each_step_learns_from_where_the_one_before_led():
         seen.append(latents[1].mean().item())
         return torch.full_like(latents, 0.5)  # half of the way to the clean latents
 
-    error, reached = learn_steps(predict, clean, noise, free, (1.0, 0.5, 0.0))
+    error, reached = trajectory_loss(predict, clean, noise, free, (1.0, 0.5, 0.0))
     assert seen == [1.0, 0.75]
     assert reached[1].mean().item() == 0.5
     share = free.mean().item()

@@ -12,7 +12,7 @@ import torch.nn.functional as F
 
 from aiprod import training
 from aiprod.training import miniature
-from aiprod.training.finetune.flow import Flow
+from aiprod.training.finetune.flow import FlowLoss
 from aiprod.training.objectives.sources import Pair
 from aiprod_components.architectures import make_family
 from aiprod_components.calls import (
@@ -53,7 +53,7 @@ SAMPLING = Sampling(shifted_flow(6, shift=MODEL.shift), Guidance(), seed=7)
 CAPTION = CAPTIONS[0]
 TEXTS = (CAPTION, "")  # the denoiser learns the second clip for the empty prompt
 ONE_CAPTION = replace(CLIPS, texts=(CAPTION, CAPTION), copies=4)
-OVERFITTED = {Flow}  # in test_lora_overfitting.py
+OVERFITTED = {FlowLoss}  # in test_lora_overfitting.py
 
 
 def overfits(*objectives):

@@ -8,7 +8,7 @@ import pytest
 import torch
 import yaml
 
-from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, clips_of, scenes_of
+from aiprod.training.miniature.dataset import FIRST_HELD_OUT_SEED, render_clips, scenes_from_seeds
 from aiprod.training.miniature.latent_cache import ClipSet
 from aiprod.training.miniature.objectives import COMPONENTS
 from aiprod.training.miniature.quality.examiner import psnr
@@ -74,7 +74,7 @@ def test_the_name_of_a_cache_distinguishes_size_rate_and_control():
 def test_the_shipped_upsamplers_show_the_clip_at_its_new_size(name: str, small: int, side: int):
     family, seed = make_family("miniature"), FIRST_HELD_OUT_SEED
     vae, network = cast(VideoVAE, family.load("vae")), family.load(name)
-    low, high = (to_unit(clips_of(scenes_of([seed], mix=SceneMix()), num_frames=17, size=size)) for size in (small, side))
+    low, high = (to_unit(render_clips(scenes_from_seeds([seed], mix=SceneMix()), num_frames=17, size=size)) for size in (small, side))
     with torch.inference_mode():
         shown = vae.decode(network(vae.encode(low)))
     assert shown.shape == high.shape

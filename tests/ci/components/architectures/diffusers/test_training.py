@@ -21,11 +21,11 @@ from aiprod.cli.main import app
 from aiprod.training.data.cache import Cache, default_cache
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.checkpoints import saved_step
-from aiprod.training.finetune.flow import Flow
+from aiprod.training.finetune.flow import FlowLoss
 from aiprod.training.finetune.model_card import files_to_publish
 from aiprod.training.finetune.planner import make_recipe, plan_run
-from aiprod.training.finetune.run import carry_out
-from aiprod.training.finetune.samples import for_samples
+from aiprod.training.finetune.run import train_run
+from aiprod.training.finetune.samples import with_sampling_options
 from aiprod.training.hooks import layer_pattern
 from aiprod_components.architectures import ARCHITECTURES, make_family
 from aiprod_components.architectures.diffusers.family import DiffusersFamily
@@ -70,7 +70,7 @@ def clips(tmp_path_factory):
 def pair(clips, folder_of, tmp_path_factory):
     """A finished run of Wan 2.2 A14B that nothing disturbed."""
     run = planned(clips, folder_of("wan-2.2-a14b"), tmp_path_factory.mktemp("pair"), name="pair", steps=4)
-    carry_out(run, watcher=Quiet())
+    train_run(run, watcher=Quiet())
     return run
 
 
@@ -92,7 +92,7 @@ def test_each_wan_is_trained_and_served_at_once_and_diffusers_computes_the_same(
     monkeypatch.setenv("AIPROD_DATA", str(tmp_path / "data"))  # in which no other run has the name
     served = Served(folder_of(kind))  # before the run
     run = planned(clips, folder_of(kind), tmp_path, trigger="zorb", batch=2, preservation={"prompts": ["a cat"]}, samples=SAMPLED)
-    carry_out(run, watcher=Quiet())
+    train_run(run, watcher=Quiet())
     names = ["zorb_high_noise", "zorb_low_noise"] if "a14b" in kind else ["zorb"]
     assert sorted(file.stem for file in tmp_path.glob("*.safetensors")) == names
     assert all(load_file(file).keys() == COMFYUI for file in run.results)
@@ -119,12 +119,12 @@ def test_each_wan_is_trained_and_served_at_once_and_diffusers_computes_the_same(
 def test_the_loss_falls_on_clips_that_training_never_saw(kind, folder_of, tmp_path):
     shown, unseen = write_clips(tmp_path / "shown", range(0, 120, 20)), write_clips(tmp_path / "unseen", [150, 200])
     run = planned(shown, folder_of(kind), tmp_path / "run", steps=100, rank=8, batch=2, checkpointing=False)
-    carry_out(run, watcher=Quiet())
+    train_run(run, watcher=Quiet())
     examples, prompts = encoded(planned(unseen, folder_of(kind), tmp_path / "other"))
     for expert, file in zip(run.experts, run.results, strict=True):
         network = network_of(expert)
         adapters = Adapters(network.module, modules=layer_pattern(run.recipe.layers, run.family), rank=8)
-        flow, losses = Flow(run.recipe, run.family, network, examples, prompts, levels=expert.levels), []
+        flow, losses = FlowLoss(run.recipe, run.family, network, examples, prompts, levels=expert.levels), []
         for _ in ("without", "with"):
             with torch.no_grad():
                 losses.append(flow.errors_of(examples * 8, random.Random(1)).each.mean().item())
@@ -140,7 +140,7 @@ def test_a_pair_that_is_stopped_in_each_of_its_halves_ends_with_the_same_bytes(p
     run = planned(clips, folder_of("wan-2.2-a14b"), tmp_path, name="pair", steps=4, save_every_seconds=1e-6)
     for steps, ended in ((2, []), (3, ["pair_high_noise"])):
         with pytest.raises(Killed):
-            carry_out(run, watcher=Stopping(steps))
+            train_run(run, watcher=Stopping(steps))
         assert [file.stem for file in tmp_path.glob("*.safetensors")] == ended
     with pytest.raises(AiprodError, match="has not ended"):
         files_to_publish(tmp_path, repository="me/pair")
@@ -153,7 +153,7 @@ def test_a_pair_that_is_stopped_in_each_of_its_halves_ends_with_the_same_bytes(p
 @pytest.mark.slow
 def test_a_process_that_is_killed_leaves_what_the_next_one_needs(clips, folder_of, tmp_path):
     wishes = {"steps": 30, "save_every_seconds": 1e-6, "stored_as": "float8", "weights": str(folder_of("wan-2.2-5b"))}
-    whole = carry_out(plan_run(clips, QUICK | wishes, folder=tmp_path / "whole", watcher=Quiet()), watcher=Quiet())
+    whole = train_run(plan_run(clips, QUICK | wishes, folder=tmp_path / "whole", watcher=Quiet()), watcher=Quiet())
     words = ["train", str(clips), "--folder", str(tmp_path / "run"), *as_settings(QUICK | wishes)]
     with subprocess.Popen([sys.executable, "-c", "from aiprod.cli.main import app; app()", *words]) as process:
         while process.poll() is None and not (tmp_path / "run/checkpoint.pt").is_file():
@@ -169,7 +169,7 @@ def test_two_ranks_train_the_pair_that_one_process_does(sharded, clips, folder_o
     """In bfloat16, beside which Wan keeps some weights in float32."""
     wishes = {"batch": 2, "steps": 1, "sharded": sharded, "stored_as": "bfloat16"}
     alone, together = (planned(clips, folder_of("wan-2.2-a14b"), tmp_path / name, **wishes) for name in ("alone", "together"))
-    carry_out(alone, watcher=Quiet())
+    train_run(alone, watcher=Quiet())
     train_together(together, meeting=tmp_path / "meeting")
     for one, other in zip(alone.results, together.results, strict=True):
         assert torch.cosine_similarity(learnt(one), learnt(other), dim=0) > 0.95
@@ -198,7 +198,7 @@ def test_a_pair_begins_with_a_pair_and_one_half_can_be_trained_alone(by_one_name
     wishes = {name: value for name, value in QUICK.items() if name != "rank"} | {"weights": str(folder_of("wan-2.2-a14b"))}
     begins = "pair" if by_one_name else [str(pair.results[0]), "pair_low_noise"]
     wishes |= {"from_lora": begins, "transformer": "low", "steps": 1, "learning_rate": 1e-9}
-    file = carry_out(plan_run(clips, wishes, folder=tmp_path, watcher=Quiet()), watcher=Quiet())
+    file = train_run(plan_run(clips, wishes, folder=tmp_path, watcher=Quiet()), watcher=Quiet())
     assert list(tmp_path.glob("*.safetensors")) == [file] and file.stem == "zorb_low_noise"
     torch.testing.assert_close(load_file(file), load_file(pair.results[1]))
 
@@ -213,7 +213,7 @@ def test_a_run_begins_with_a_lora_of_musubi_tuner_and_keeps_its_layers_rank_and_
     for wishes, said in (({}, "has rank 4, and rank is 2"), ({"layers": "text"}, "add picture to layers")):
         with pytest.raises(AiprodError, match=said):
             planned(clips, folder_of("wan-2.1-i2v"), tmp_path / "run", **begin, **wishes)
-    ours = load_file(carry_out(planned(clips, folder_of("wan-2.1-i2v"), tmp_path / "run", **begin, rank=6), watcher=Quiet()))
+    ours = load_file(train_run(planned(clips, folder_of("wan-2.1-i2v"), tmp_path / "run", **begin, rank=6), watcher=Quiet()))
     a, b = (ours[f"diffusion_model.blocks.1.cross_attn.k_img.lora_{factor}.weight"].float() for factor in "AB")
     torch.testing.assert_close(b @ a, up @ down / 4, rtol=0, atol=5e-3)  # float16
 
@@ -230,7 +230,7 @@ def test_still_images_are_trained_and_left_out_where_the_model_begins_with_one(k
     for clip in clips.glob("*.mp4"):
         Image.fromarray(read_film(clip, VideoShape(1, SIDE, SIDE, 16.0))[0]).save(tmp_path / "photos" / f"{clip.stem}.jpg")
     run = planned(tmp_path / "photos", folder_of(kind), tmp_path / "run", caption="a street", samples=SAMPLED)
-    carry_out(run, watcher=Quiet())
+    train_run(run, watcher=Quiet())
     assert run.has_ended and [clip.bucket.num_frames for clip in run.used] == [1, 1]
     assert {file.read_bytes()[4:8] for file in (tmp_path / "run/samples").rglob("*.mp4")} == {b"ftyp"}
     with pytest.raises(AiprodError, match=r"is a picture.*twin for text"):
@@ -245,7 +245,7 @@ def test_still_images_are_trained_and_left_out_where_the_model_begins_with_one(k
 def test_each_way_to_keep_the_weights_learns_what_float32_does(kind, stored_as, offloaded, clips, folder_of, tmp_path):
     """But for what they round. The first step of Adam is the gradient's sign."""
     ways = {"plain": {}, "narrow": {"stored_as": stored_as, "offloaded": offloaded, "precision": "bfloat16"}}
-    files = [carry_out(planned(clips, folder_of(kind), tmp_path / name, steps=1, **way), watcher=Quiet()) for name, way in ways.items()]
+    files = [train_run(planned(clips, folder_of(kind), tmp_path / name, steps=1, **way), watcher=Quiet()) for name, way in ways.items()]
     assert torch.cosine_similarity(*map(learnt, files), dim=0) > 0.7
 
 
@@ -262,7 +262,7 @@ def test_one_large_network_is_loaded_at_a_time_beside_the_one_that_is_trained(cl
 
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setattr(DiffusersFamily, "load", noting)
-    carry_out(planned(clips, folder_of("wan-2.2-a14b"), tmp_path / "run", stored_as="float8", samples=SAMPLED), watcher=Quiet())
+    train_run(planned(clips, folder_of("wan-2.2-a14b"), tmp_path / "run", stored_as="float8", samples=SAMPLED), watcher=Quiet())
     samples, expected = ("text_encoder", "transformer", "transformer_2"), [("text_encoder",)]
     expected += [(name,) for name in samples]
     for trained in samples[1:]:
@@ -273,7 +273,7 @@ def test_one_large_network_is_loaded_at_a_time_beside_the_one_that_is_trained(cl
 @pytest.mark.slow
 def test_all_weights_of_a_wan_are_trained_and_its_cached_clips_are_decoded(clips, folder_of, tmp_path):
     run = planned(clips, folder_of("wan-2.1"), tmp_path / "run", kind="full", learning_rate=1e-3, samples=SAMPLED)
-    folders = (folder_of("wan-2.1"), carry_out(run, watcher=Quiet()))
+    folders = (folder_of("wan-2.1"), train_run(run, watcher=Quiet()))
     before, after = (diffusers.WanTransformer3DModel.from_pretrained(folder / "transformer") for folder in folders)
     assert not torch.equal(before.proj_out.weight, after.proj_out.weight)
     examples, _ = encoded(run)
@@ -329,14 +329,14 @@ def test_a_network_that_does_not_fit_is_named_with_the_way_out(network, said, cl
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setattr(DiffusersFamily, "load", load)
     with pytest.raises(AiprodError, match=f"too little memory for {said}"):
-        carry_out(planned(clips, folder_of("wan-2.1"), tmp_path / "run", stored_as=None, samples=SAMPLED), watcher=Quiet())
+        train_run(planned(clips, folder_of("wan-2.1"), tmp_path / "run", stored_as=None, samples=SAMPLED), watcher=Quiet())
 
 
 @pytest.mark.slow
 def test_clips_may_be_longer_than_the_longest_sample(folder_of, tmp_path):
     clips, size = write_clips(tmp_path / "clips", [0], frames=85), {"num_frames": 85, "height": 32, "width": 32}
     run = planned(clips, folder_of("wan-2.1"), tmp_path / "run", size=size, steps=1, samples=SAMPLED)
-    carry_out(run, watcher=Quiet())
+    train_run(run, watcher=Quiet())
     assert run.used[0].bucket.num_frames > run.family.limits.max_frames and (tmp_path / "run/samples/000001/1.mp4").is_file()
 
 
@@ -344,7 +344,7 @@ def test_clips_may_be_longer_than_the_longest_sample(folder_of, tmp_path):
 def test_a_short_sample_of_the_published_size_is_decoded_in_16_gb(folder_of, tmp_path):
     weights = write_true_model("wan2.2-5b", tmp_path / "model", tiny=folder_of, num_layers=1)
     family = make_family("it", weights=str(weights))
-    family = for_samples(family, make_recipe({"data": "clips", "device": "cuda"}, family))
+    family = with_sampling_options(family, make_recipe({"data": "clips", "device": "cuda"}, family))
     plan = parse_request({"prompt": "a street", "num_frames": 9}, family=family).plan(family)
     assert Rehearsal(family, plan).needs_of("vae_decoder").peak < 16e9
 

@@ -10,7 +10,7 @@ from PIL import Image
 
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.engine.precision import autocast
-from aiprod.training.finetune.flow import Flow
+from aiprod.training.finetune.flow import FlowLoss
 from aiprod.training.hooks import hooks_of, layer_pattern
 from aiprod_components.media.films import read_film
 from testbed.models.tiny_diffusers import wan_transformer
@@ -53,7 +53,7 @@ def test_inputs_and_target_are_those_of_the_pipeline(kind, first_frame, clips, f
             clip = pipeline.vae.encode(pipeline.video_processor.preprocess_video(images)).latent_dist.mode()
         network, zero = network_of(expert), torch.zeros_like(clip, requires_grad=True)
         ours = answering(network.module, zero)
-        Flow(run.recipe, run.family, network, examples, prompts, levels=expert.levels).errors(0).each.sum().backward()
+        FlowLoss(run.recipe, run.family, network, examples, prompts, levels=expert.levels).errors(0).each.sum().backward()
         target = -zero.grad * zero.grad.count_nonzero() / 2  # of a mean squared error, where the answer is zero
 
         # One step of Euler, from the level that training drew to none.
@@ -74,7 +74,7 @@ def test_inputs_and_target_are_those_of_the_pipeline(kind, first_frame, clips, f
 def test_weights_in_bfloat16_compute_as_when_they_are_served_without_autocast(clips, folder_of, tmp_path):
     run = planned(clips, folder_of("wan-2.2-5b"), tmp_path, stored_as="bfloat16")
     examples, prompts = encoded(run)
-    flow = Flow(run.recipe, run.family, network_of(run.experts[0]), examples, prompts)
+    flow = FlowLoss(run.recipe, run.family, network_of(run.experts[0]), examples, prompts)
     with autocast("cpu", torch.bfloat16):
         trained = flow.velocity_of(examples)
     assert torch.equal(trained, flow.velocity_of(examples))
@@ -85,7 +85,7 @@ def test_training_attends_with_pytorchs_kernel_where_another_is_faster(clips, fo
     run = planned(clips, folder_of("wan-2.2-5b"), tmp_path)
     examples, prompts = encoded(run)
     with torch.no_grad():
-        assert Flow(run.recipe, run.family, network_of(run.experts[0]), examples, prompts).velocity_of(examples).isfinite().all()
+        assert FlowLoss(run.recipe, run.family, network_of(run.experts[0]), examples, prompts).velocity_of(examples).isfinite().all()
 
 
 def test_each_of_two_transformers_gets_its_part_of_the_shifted_noise_levels(clips, folder_of, tmp_path):
@@ -97,7 +97,7 @@ def test_each_of_two_transformers_gets_its_part_of_the_shifted_noise_levels(clip
     for expert, (minimum, maximum) in zip(run.experts, [(875, 1000), (0, 875)], strict=True):
         network, rows = network_of(expert), 300
         asked = answering(network.module, torch.zeros(rows, 16, 2, 8, 8))
-        Flow(run.recipe, run.family, network, examples, prompts, levels=expert.levels).errors_of(examples * rows, random.Random(0))
+        FlowLoss(run.recipe, run.family, network, examples, prompts, levels=expert.levels).errors_of(examples * rows, random.Random(0))
         drawn, within = asked[0]["timestep"], usual[(minimum <= usual) & (usual < maximum)]
         assert minimum <= drawn.min() and drawn.max() <= maximum
         shares = (drawn[:, None] < within.quantile(quantiles)).float().mean(dim=0)

@@ -15,7 +15,7 @@ from aiprod.training.data.check import Clip
 from aiprod.training.data.rows import Row
 from aiprod.training.engine.adapters import Adapters
 from aiprod.training.finetune.planner import fit_memory, make_recipe, plan_run
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.training import TRAINING, LTX2Network
 from aiprod_components.errors import AiprodError
@@ -56,7 +56,7 @@ def test_diffusers_loads_the_whole_lora_and_computes_the_same(
         extra = {"kind": "control", "reference": {"control": control, "downscale": 2}}
     weights = folder_of("2.3" if control else "2.5")  # which makes samples in eight steps
     run = plan_run(tmp_path / "clips", TINY | extra | {"weights": str(weights)}, folder=tmp_path / "run", watcher=Quiet())
-    file = carry_out(run, watcher=Quiet())
+    file = train_run(run, watcher=Quiet())
 
     assert [sample.parent.name for sample in sorted(file.parent.rglob("*.mp4"))] == ([] if control else ["000005", "without"])
     family = family_of(weights, precision="float32", loras=str(file.parent))

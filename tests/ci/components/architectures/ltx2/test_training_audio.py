@@ -12,9 +12,9 @@ import torch
 from safetensors.torch import load_file, save_file
 
 from aiprod.training.data.cache import Cache, Example, default_cache
-from aiprod.training.finetune.flow import Flow
+from aiprod.training.finetune.flow import FlowLoss
 from aiprod.training.finetune.planner import Run, plan_run
-from aiprod.training.finetune.run import carry_out
+from aiprod.training.finetune.run import train_run
 from aiprod_components.architectures.ltx2.family import LTX2Family
 from aiprod_components.architectures.ltx2.latents import Normalization, audio_tokens_of
 from aiprod_components.calls import EncodeAudio
@@ -71,14 +71,14 @@ def cached(plan: Planner, tmp_path_factory: pytest.TempPathFactory) -> Cached:
 )
 @pytest.mark.slow
 def test_every_layer_of_a_group_learns(wishes: dict[str, Any], layers: set[str], plan: Planner, tmp_path: Path) -> None:
-    factors = read_lora(carry_out(plan(tmp_path, **wishes), watcher=Quiet())).factors
+    factors = read_lora(train_run(plan(tmp_path, **wishes), watcher=Quiet())).factors
     assert {name.split(".")[2] for name in factors} == layers
     assert [name for name, pair in factors.items() if "gate" in name or not pair.up.any()] == []
 
 
 def test_a_run_on_all_weights_trains_the_audio_and_leaves_the_gates(plan: Planner, tmp_path: Path) -> None:
     run = plan(tmp_path, kind="full")
-    trained = replace(run.family, replaced={"transformer": carry_out(run, watcher=Quiet())})
+    trained = replace(run.family, replaced={"transformer": train_run(run, watcher=Quiet())})
     before, after = (family.load("transformer").state_dict() for family in (run.family, trained))
     same = {name for name in before if torch.equal(before[name], after[name])}
     assert set() < {name for name in before if "to_gate_logits" in name} <= same
@@ -88,7 +88,7 @@ def test_a_run_on_all_weights_trains_the_audio_and_leaves_the_gates(plan: Planne
 @pytest.mark.slow
 def test_a_run_on_all_weights_keeps_small_updates(plan: Planner, tmp_path: Path) -> None:
     run = plan(tmp_path, kind="full", stored_as=None, precision="bfloat16", learning_rate=1e-5, steps=2)
-    folders = (Path(str(run.recipe.weights)), carry_out(run, watcher=Quiet()))
+    folders = (Path(str(run.recipe.weights)), train_run(run, watcher=Quiet()))
     before, after = (load_file(next(folder.glob("transformer/*.safetensors")))["proj_out.weight"] for folder in folders)
     assert (before.to(after.dtype) != after).float().mean() > 0.9
 
@@ -97,10 +97,10 @@ def test_a_run_on_all_weights_keeps_small_updates(plan: Planner, tmp_path: Path)
 def test_a_run_whose_recipe_does_not_name_trained_as_goes_on_in_bfloat16(plan: Planner, tmp_path: Path) -> None:
     wishes: dict[str, Any] = {"kind": "full", "stored_as": None, "steps": 2}
     with pytest.raises(Killed):
-        carry_out(plan(tmp_path, trained_as="bfloat16", **wishes), watcher=Quiet(1))
+        train_run(plan(tmp_path, trained_as="bfloat16", **wishes), watcher=Quiet(1))
     recipe = tmp_path / "recipe.yaml"
     recipe.write_text(re.sub(r"trained_as: .*\n", "", recipe.read_text()))
-    (file,) = carry_out(plan(tmp_path, **wishes), watcher=Quiet()).glob("transformer/*.safetensors")
+    (file,) = train_run(plan(tmp_path, **wishes), watcher=Quiet()).glob("transformer/*.safetensors")
     assert load_file(file)["proj_out.weight"].dtype == torch.bfloat16
 
 
@@ -124,26 +124,26 @@ def test_broken_audio_stops_the_run_by_the_name_of_the_clip(cached: Cached, tmp_
     save_file({"latents": torch.full((1, 18, 128), math.nan)}, tmp_path / "broken")
     broken = replace(examples[0], audio=tmp_path / "broken")
     with pytest.raises(AiprodError, match=r"sound of high\.mp4.*not finite"):
-        Flow(run.recipe, run.family, cast(Any, None), [broken], prompts).errors(0)
+        FlowLoss(run.recipe, run.family, cast(Any, None), [broken], prompts).errors(0)
 
 
 @pytest.mark.slow
 def test_a_killed_run_with_audio_ends_with_the_same_bytes(plan: Planner, tmp_path: Path) -> None:
     with pytest.raises(Killed):
-        carry_out(plan(tmp_path / "killed"), watcher=Quiet(3))
-    resumed, whole = (carry_out(plan(tmp_path / name), watcher=Quiet()) for name in ("killed", "whole"))
+        train_run(plan(tmp_path / "killed"), watcher=Quiet(3))
+    resumed, whole = (train_run(plan(tmp_path / name), watcher=Quiet()) for name in ("killed", "whole"))
     assert resumed.read_bytes() == whole.read_bytes()
 
 
 @pytest.mark.slow
 def test_a_run_whose_recipe_does_not_name_audio_goes_on_without_it(plan: Planner, tmp_path: Path) -> None:
     with pytest.raises(Killed):
-        carry_out(plan(tmp_path, sound=False), watcher=Quiet(2))
+        train_run(plan(tmp_path, sound=False), watcher=Quiet(2))
     for file, later in (("recipe.yaml", r"sound: false\n"), ("data.jsonl", r', "with_sound": false')):
         text, found = re.subn(later, "", (tmp_path / file).read_text())
         assert found
         (tmp_path / file).write_text(text)
-    resumed, whole = (carry_out(run, watcher=Quiet()) for run in (plan(tmp_path), plan(tmp_path / "whole", sound=False)))
+    resumed, whole = (train_run(run, watcher=Quiet()) for run in (plan(tmp_path), plan(tmp_path / "whole", sound=False)))
     assert resumed.read_bytes() == whole.read_bytes()
 
 
@@ -165,6 +165,6 @@ def test_audio_that_cannot_be_learnt_is_refused(wishes: dict[str, Any], said: st
 @pytest.mark.parametrize("sharded", [False, True])
 def test_two_ranks_train_loud_and_muted_clips_as_one_process_does(sharded: bool, plan: Planner, tmp_path: Path) -> None:
     alone, together = (plan(tmp_path / name, steps=10, sharded=sharded) for name in ("one", "two"))
-    carry_out(alone, watcher=Quiet())
+    train_run(alone, watcher=Quiet())
     train_together(together, meeting=tmp_path / "meeting")
     assert losses(together.folder) == pytest.approx(losses(alone.folder), rel=1e-4)

@@ -7,7 +7,7 @@ import numpy as np
 import torch
 
 from aiprod.training.data.cache import Cache, default_cache
-from aiprod.training.finetune.flow import texts_of
+from aiprod.training.finetune.flow import training_prompts
 from aiprod.training.finetune.planner import plan_run
 from aiprod.training.hooks import hooks_of
 from aiprod_components.families.training import Placement
@@ -48,7 +48,7 @@ def planned(clips, weights, folder, **wishes):
 
 def encoded(run):
     """Return the examples and the prompts of a run."""
-    cache, texts = Cache(default_cache(), run.family, device=CPU), texts_of(run.recipe, [clip.row.caption for clip in run.used])
+    cache, texts = Cache(default_cache(), run.family, device=CPU), training_prompts(run.recipe, [clip.row.caption for clip in run.used])
     return cache.encode_clips(run.used, watch=lambda done: None), cache.encode_texts(texts, watch=lambda done: None)
 
 
